@@ -55,7 +55,7 @@ impl Connections {
         let mut all = Vec::new();
         for overheard in self.overheard.try_iter() {
             let (host, events) = match overheard {
-                Overheard::Opened(number, host, member) => {
+                Overheard::Opened { number, host, member } => {
                     self.dialers.insert(number, host);
                     self.taps.open(number, member);
                     continue;
@@ -106,7 +106,7 @@ impl ProcessWorld {
         app.read_at = now;
         app.output.begin_process();
         if let Some(relays) = &self.relays {
-            relays.app(host, member.host.pid().expect("it has just started"));
+            relays.set_app_group(host, member.host.pid().expect("it has just started"));
         }
         Ok(())
     }

@@ -39,7 +39,7 @@ impl ProcessWorld {
         started.snap = data.join("member/snap");
         started.identity = None;
         if let Some(relays) = &self.relays {
-            relays.process(member, started.host.pid().expect("it has just started"));
+            relays.set_process(member, started.host.pid().expect("it has just started"));
         }
         Ok(())
     }

@@ -52,6 +52,29 @@ pub enum Dialers {
     Clients,
 }
 
+/// The relay in front of one port of a member.
+#[derive(Clone)]
+struct Relay {
+    member: MemberIndex,
+    dialers: Dialers,
+    /// Where the member listens.
+    upstream: SocketAddr,
+    shared: Arc<Shared>,
+}
+
+/// The process that has dialed a connection.
+struct Dialer {
+    /// `None` for a peer that could not be identified. No fault affects its connection.
+    end: Option<End>,
+    /// Whether its calls are recorded. That is so for applications and programs outside the run.
+    is_tapped: bool,
+}
+
+impl Dialer {
+    /// The world's own clients, which record their calls themselves.
+    const OWN_CLIENTS: Dialer = Dialer { end: Some(End::Clients), is_tapped: false };
+}
+
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<Links>,
@@ -121,7 +144,7 @@ impl Relays {
     }
 
     /// Sets the process group of an application.
-    pub fn app(&self, host: MemberIndex, group: u32) {
+    pub fn set_app_group(&self, host: MemberIndex, group: u32) {
         self.shared.lock().apps.insert(host, group);
     }
 
@@ -139,13 +162,13 @@ impl Relays {
         let upstream: SocketAddr = upstream.parse().expect("the world made this address");
         let listener = TcpListener::bind(at).map_err(harness)?;
         self.listening.push(listener.local_addr().map_err(harness)?);
-        let shared = Arc::clone(&self.shared);
-        std::thread::spawn(move || accept(&listener, (member, dialers), upstream, &shared));
+        let relay = Relay { member, dialers, upstream, shared: Arc::clone(&self.shared) };
+        std::thread::spawn(move || relay.accept(&listener));
         Ok(())
     }
 
     /// Sets a member's process ID.
-    pub fn process(&self, member: MemberIndex, pid: u32) {
+    pub fn set_process(&self, member: MemberIndex, pid: u32) {
         self.shared.lock().processes.insert(member, pid);
     }
 
@@ -309,128 +332,109 @@ impl Shared {
     }
 }
 
-fn accept(
-    listener: &TcpListener,
-    (member, dialers): (MemberIndex, Dialers),
-    upstream: SocketAddr,
-    shared: &Arc<Shared>,
-) {
-    for downstream in listener.incoming() {
-        if shared.lock().is_over {
-            return;
-        }
-        let Ok(downstream) = downstream else { continue };
-        let shared = Arc::clone(shared);
-        std::thread::spawn(move || {
-            // Connect first: if the member is not listening, the expensive owner lookup is
-            // unnecessary. During a partition, the dialer must be identified before connecting.
-            let mut early = None;
-            if shared.lock().cuts.is_empty() {
-                let Ok(connected) = TcpStream::connect(upstream) else { return };
-                early = Some(connected);
+impl Relay {
+    /// Serves each connection on a thread of its own, until the relays are dropped.
+    fn accept(&self, listener: &TcpListener) {
+        for downstream in listener.incoming() {
+            if self.shared.lock().is_over {
+                return;
             }
-            let (dialer_end, is_tapped) = match dialers {
-                Dialers::Clients if shared.tap.is_none() => (Some(End::Clients), false),
-                _ => dialer(&downstream, dialers, &shared),
-            };
-            // A connection that cannot be relayed is closed: the member does not listen.
-            let ends = (dialer_end, End::Member(member));
-            let _ = relay(downstream, ends, is_tapped, early, upstream, &shared);
-        });
+            let Ok(downstream) = downstream else { continue };
+            let relay = self.clone();
+            // An error, as when the member does not listen, only closes the connection.
+            std::thread::spawn(move || relay.serve(downstream));
+        }
     }
-}
 
-/// Relays a connection until both directions have ended. It connects to `upstream`, unless the
-/// caller has done that `early`.
-fn relay(
-    downstream: TcpStream,
-    (dialer_end, member_end): (Option<End>, End),
-    is_tapped: bool,
-    early: Option<TcpStream>,
-    upstream: SocketAddr,
-    shared: &Arc<Shared>,
-) -> std::io::Result<()> {
-    let there = dialer_end.map(|end| (end, member_end));
-    let back = dialer_end.map(|end| (member_end, end));
-    let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
-    let upstream = match early {
-        Some(connected) => connected,
-        None => TcpStream::connect(upstream)?,
-    };
-    downstream.set_nodelay(true)?;
-    upstream.set_nodelay(true)?;
-    let connection = Connection {
-        dialer_end,
-        member_end,
-        downstream: downstream.try_clone()?,
-        upstream: upstream.try_clone()?,
-        unnotified: None,
-    };
-    shared.lock().connections.insert(number, connection);
-    let tap = shared.tap.as_ref().filter(|_| is_tapped);
-    if let (Some(tap), End::Member(member)) = (tap, member_end) {
-        let host = if let Some(End::Member(host)) = dialer_end { Some(host) } else { None };
-        tap.tell(Overheard::Opened(number, host, member));
+    /// Relays a connection until both directions have ended.
+    fn serve(&self, downstream: TcpStream) -> std::io::Result<()> {
+        let shared = &self.shared;
+        // Connect first: if the member is not listening, the expensive owner lookup is
+        // unnecessary. During a partition, the dialer must be identified before connecting.
+        let is_partitioned = !shared.lock().cuts.is_empty();
+        let early = if is_partitioned { None } else { Some(TcpStream::connect(self.upstream)?) };
+        let Dialer { end: dialer_end, is_tapped } = match self.dialers {
+            Dialers::Clients if shared.tap.is_none() => Dialer::OWN_CLIENTS,
+            _ => self.identify(&downstream),
+        };
+        let member_end = End::Member(self.member);
+        let there = dialer_end.map(|end| (end, member_end));
+        let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
+        let upstream = match early {
+            Some(connected) => connected,
+            None => TcpStream::connect(self.upstream)?,
+        };
+        downstream.set_nodelay(true)?;
+        upstream.set_nodelay(true)?;
+        let connection = Connection {
+            dialer_end,
+            member_end,
+            downstream: downstream.try_clone()?,
+            upstream: upstream.try_clone()?,
+            unnotified: None,
+        };
+        let responses = Ends {
+            number,
+            tapped: is_tapped.then_some(Tapped::Responses),
+            link: dialer_end.map(|end| (member_end, end)),
+            source: upstream.try_clone()?,
+            sink: downstream.try_clone()?,
+            to: dialer_end,
+        };
+        let requests = Ends {
+            number,
+            tapped: is_tapped.then_some(Tapped::Requests),
+            link: there,
+            source: downstream,
+            sink: upstream,
+            to: Some(member_end),
+        };
+        shared.lock().connections.insert(number, connection);
+        let tap = shared.tap.as_ref().filter(|_| is_tapped);
+        if let Some(tap) = tap {
+            let host = if let Some(End::Member(host)) = dialer_end { Some(host) } else { None };
+            tap.tell(Overheard::Opened { number, host, member: self.member });
+        }
+        std::thread::scope(|scope| {
+            scope.spawn(|| carry(responses, shared));
+            carry(requests, shared);
+        });
+        shared.lock().connections.remove(&number);
+        if let Some(tap) = tap {
+            tap.tell(Overheard::Closed(number));
+        }
+        Ok(())
     }
-    let responses = Ends {
-        number,
-        tapped: is_tapped.then_some(Tapped::Responses),
-        link: back,
-        source: upstream.try_clone()?,
-        sink: downstream.try_clone()?,
-        to: dialer_end,
-    };
-    let tapped = is_tapped.then_some(Tapped::Requests);
-    let requests = Ends {
-        number,
-        tapped,
-        link: there,
-        source: downstream,
-        sink: upstream,
-        to: Some(member_end),
-    };
-    let answering = {
-        let shared = Arc::clone(shared);
-        std::thread::spawn(move || carry(responses, &shared))
-    };
-    carry(requests, shared);
-    // The thread exits when its sockets close, and does not panic.
-    let _ = answering.join();
-    shared.lock().connections.remove(&number);
-    if let Some(tap) = tap {
-        tap.tell(Overheard::Closed(number));
+
+    /// Finds the process that has dialed a connection.
+    #[cfg(target_os = "linux")]
+    fn identify(&self, downstream: &TcpStream) -> Dialer {
+        let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());
+        let socket = ends.and_then(|(here, there)| owner::socket_between(here, there));
+        let holds = |pid: u32| socket.is_some_and(|socket| owner::holds(pid, socket));
+        if self.dialers == Dialers::Peers {
+            let processes = self.shared.lock().processes.clone();
+            let owner = processes.into_iter().find(|(_, pid)| holds(*pid));
+            return Dialer { end: owner.map(|(member, _)| End::Member(member)), is_tapped: false };
+        }
+        if holds(std::process::id()) {
+            return Dialer::OWN_CLIENTS;
+        }
+        let apps = self.shared.lock().apps.clone();
+        // The leaders of the groups are tried first, because listing a group reads all of `/proc`.
+        let app = apps.iter().find(|(_, leader)| holds(**leader));
+        let app = app.or_else(|| apps.iter().find(|(_, group)| owner::group(**group).any(holds)));
+        let end = app.map_or(End::Clients, |(host, _)| End::Member(*host));
+        Dialer { end: Some(end), is_tapped: true }
     }
-    Ok(())
+
+    #[cfg(not(target_os = "linux"))]
+    fn identify(&self, _: &TcpStream) -> Dialer {
+        unreachable!("only Linux has relays")
+    }
 }
 
 fn close(socket: &TcpStream) {
     // The socket may already be closed.
     let _ = socket.shutdown(Shutdown::Both);
-}
-
-/// Identifies the process that dialed a connection, if possible. Also returns whether the relay
-/// must record its calls, which is true for applications and for programs outside the run.
-#[cfg(target_os = "linux")]
-fn dialer(downstream: &TcpStream, dialers: Dialers, shared: &Shared) -> (Option<End>, bool) {
-    let ends = downstream.peer_addr().ok().zip(downstream.local_addr().ok());
-    let socket = ends.and_then(|(here, there)| owner::socket_between(here, there));
-    let holds = |pid: u32| socket.is_some_and(|socket| owner::holds(pid, socket));
-    if dialers == Dialers::Peers {
-        let processes = shared.lock().processes.clone();
-        let owner = processes.into_iter().find(|(_, pid)| holds(*pid));
-        return (owner.map(|(member, _)| End::Member(member)), false);
-    }
-    if holds(std::process::id()) {
-        return (Some(End::Clients), false);
-    }
-    let apps = shared.lock().apps.clone();
-    // The leaders of the groups are tried first, because listing a group reads all of `/proc`.
-    let app = apps.iter().find(|(_, leader)| holds(**leader));
-    let app = app.or_else(|| apps.iter().find(|(_, group)| owner::group(**group).any(holds)));
-    (Some(app.map_or(End::Clients, |(host, _)| End::Member(*host))), true)
-}
-
-#[cfg(not(target_os = "linux"))]
-fn dialer(_: &TcpStream, _: Dialers, _: &Shared) -> (Option<End>, bool) {
-    unreachable!("only Linux has relays")
 }

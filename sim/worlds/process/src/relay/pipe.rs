@@ -4,8 +4,7 @@
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, sync_channel};
+use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
 use detsim_kernel::seed::Streams;
@@ -43,38 +42,35 @@ pub struct Ends {
 }
 
 /// Relays one direction until the source closes.
-pub fn carry(ends: Ends, shared: &Arc<Shared>) {
-    let mut draws = Streams::new(ends.number).stream(&format!("relay/{:?}", ends.to));
-    // This fails only if the process has no descriptors left, and nothing can be relayed then.
-    let Ok(mut source) = ends.source.try_clone() else { return };
-    let number = ends.number;
-    let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
-    let link = ends.link;
+pub fn carry(ends: Ends, shared: &Shared) {
     let (send, receive) = sync_channel(CHUNKS_IN_FLIGHT_MAX);
-    let writer = {
-        let shared = Arc::clone(shared);
-        std::thread::spawn(move || write(ends, &receive, &shared))
-    };
+    std::thread::scope(|scope| {
+        scope.spawn(|| write(&ends, receive, shared));
+        read(&ends, send, shared);
+    });
+}
+
+/// Queues each chunk of the source with its due time, until the source or the writer ends.
+fn read(ends: &Ends, chunks: SyncSender<(Instant, Vec<u8>)>, shared: &Shared) {
+    let mut draws = Streams::new(ends.number).stream(&format!("relay/{:?}", ends.to));
+    let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
     let mut chunk = vec![0; CHUNK];
-    let mut last = Instant::now();
+    let mut due = Instant::now();
     // An error, such as a reset, ends the direction like an EOF.
-    while let Ok(read @ 1..) = source.read(&mut chunk) {
+    while let Ok(length @ 1..) = (&ends.source).read(&mut chunk) {
         if let Some(tap) = tap {
-            tap.sent(number, &chunk[..read]);
+            tap.sent(ends.number, &chunk[..length]);
         }
         // A chunk is never due before its predecessor, because TCP keeps the order.
-        last = last.max(shared.due(link, read, &mut draws));
-        if send.send((last, chunk[..read].to_vec())).is_err() {
+        due = due.max(shared.due(ends.link, length, &mut draws));
+        if chunks.send((due, chunk[..length].to_vec())).is_err() {
             break;
         }
     }
-    drop(send);
-    // The thread does not panic.
-    let _ = writer.join();
 }
 
 /// Writes each chunk to the sink when it is due and the link is open.
-fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
+fn write(ends: &Ends, chunks: Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
     for (due, chunk) in chunks {
         if !shared.await_passage(ends.link, due) {
             return close(&ends.source);
@@ -82,7 +78,7 @@ fn write(mut ends: Ends, chunks: &Receiver<(Instant, Vec<u8>)>, shared: &Shared)
         if let Some(tap) = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Responses)) {
             tap.tell(Overheard::Received(ends.number, chunk.clone()));
         }
-        if ends.sink.write_all(&chunk).is_err() {
+        if (&ends.sink).write_all(&chunk).is_err() {
             // The receiver is gone. This is when a half-open sender finds out.
             return close(&ends.source);
         }

@@ -8,8 +8,8 @@ use mio::Waker;
 /// An event on a recorded connection, which is identified by its number.
 #[derive(Debug)]
 pub enum Overheard {
-    /// The application on a host, or a program outside the run, has connected to a member.
-    Opened(u64, Option<MemberIndex>, MemberIndex),
+    /// The application on `host` has connected to `member`. A program outside the run has no host.
+    Opened { number: u64, host: Option<MemberIndex>, member: MemberIndex },
     /// The client has sent bytes. The relay forwards them when the `SyncSender` is dropped.
     Sent(u64, Vec<u8>, SyncSender<()>),
     /// The client is about to receive bytes.

@@ -36,7 +36,7 @@ fn a_dialing_member_is_identified_by_its_process() {
     let mut relays = Relays::default();
     let upstream = member.local_addr().unwrap().to_string();
     relays.add(MemberIndex(1), Dialers::Peers, "127.0.0.1:0", &upstream).unwrap();
-    relays.process(MemberIndex(0), std::process::id());
+    relays.set_process(MemberIndex(0), std::process::id());
     let mut here = TcpStream::connect(relays.listening[0]).unwrap();
     let (mut there, _) = member.accept().unwrap();
     relays.reset((End::Member(MemberIndex(0)), End::Member(MemberIndex(2))));

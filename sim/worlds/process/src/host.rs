@@ -27,6 +27,9 @@ use super::small_disk::SmallDisk;
 /// A shell reports the end by a signal as this exit code plus the signal's number.
 pub const SIGNALLED: i32 = 128;
 
+/// The name of the copy of a disk that `remember` saves in the host's directory.
+const REMEMBERED: &str = "remembered";
+
 /// A member's directory and process.
 #[derive(Debug)]
 pub struct Host {
@@ -62,7 +65,7 @@ pub struct Incarnation {
 }
 
 impl Host {
-    /// Creates the directory.
+    /// Creates the host's directory. With a `small_disk`, the disk in it is a link to that.
     pub(crate) fn new(
         directory: PathBuf,
         small_disk: Option<SmallDisk>,
@@ -87,16 +90,18 @@ impl Host {
     }
 
     /// Fills the member's disk. Returns false if the member uses the machine's disk.
-    pub(crate) fn fill_disk(&mut self) -> Result<bool, WorldError> {
+    pub(crate) fn fill_disk(&self) -> Result<bool, WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(false) };
-        if self.is_running() && !self.is_paused {
-            // Pause the process, because concurrent writes would be lost.
-            self.pause()?;
-            let filled = self.fill_disk();
-            self.resume()?;
-            return filled;
+        // The process is paused meanwhile, because concurrent writes would be lost.
+        let must_pause = self.is_running() && !self.is_paused;
+        if must_pause {
+            self.stop_threads()?;
         }
-        disk.fill().map_err(io_error(&disk.path()))?;
+        let filled = disk.fill().map_err(io_error(&disk.path()));
+        if must_pause {
+            self.signal(Signal::CONT)?;
+        }
+        filled?;
         Ok(true)
     }
 
@@ -128,13 +133,13 @@ impl Host {
     /// the link to the member's own file system.
     pub fn find_link(&self) -> Option<PathBuf> {
         let disk = self.disk();
-        let is_own = disk.read_link().ok() == self.small_disk.as_ref().map(SmallDisk::path);
-        if is_own { find_link(&disk) } else { Some(disk) }
+        let expected_target = self.small_disk.as_ref().map(SmallDisk::path);
+        if disk.read_link().ok() == expected_target { find_link(&disk) } else { Some(disk) }
     }
 
     /// Saves a copy of the member's disk.
     pub fn remember(&self) -> std::io::Result<()> {
-        let aside = self.directory.join("remembered");
+        let aside = self.directory.join(REMEMBERED);
         if aside.exists() {
             std::fs::remove_dir_all(&aside)?;
         }
@@ -144,7 +149,7 @@ impl Host {
     /// Restores the copy saved by `remember`. Returns false if there is none.
     pub fn roll_back(&mut self) -> std::io::Result<bool> {
         let disk = self.disk();
-        let aside = self.directory.join("remembered");
+        let aside = self.directory.join(REMEMBERED);
         if !aside.exists() {
             return Ok(false);
         }
@@ -221,7 +226,8 @@ impl Host {
         self.incarnations.last_mut().expect("a process was started").ended = Some(Instant::now());
     }
 
-    /// Appends a tool's output to the log. The tool ran from `started` until now.
+    /// Appends the output of a tool that ran from `started` until now to the log. The output is
+    /// dropped if a server runs.
     pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
         if self.is_running() {
             // The running server owns the log file. The tool's exit status still says why it
@@ -267,7 +273,6 @@ impl Host {
         let child = self.hardware.spawn(command).map_err(io_error(program))?;
         self.child = Some(child);
         self.is_stopping = false;
-        self.is_paused = false;
         self.exit = None;
         Ok(())
     }
@@ -289,8 +294,15 @@ impl Host {
         self.signal(Signal::TERM)
     }
 
-    /// Pauses the process, and returns once all its threads have stopped.
+    /// Pauses the process until `resume`.
     pub(crate) fn pause(&mut self) -> Result<(), WorldError> {
+        self.stop_threads()?;
+        self.is_paused = true;
+        Ok(())
+    }
+
+    /// Sends SIGSTOP, and returns once all threads of the process have stopped, or it has exited.
+    fn stop_threads(&self) -> Result<(), WorldError> {
         self.signal(Signal::STOP)?;
         let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
@@ -299,7 +311,6 @@ impl Host {
                 "cannot wait for the process to stop after SIGSTOP: {error}"
             ))
         })?;
-        self.is_paused = true;
         Ok(())
     }
 
@@ -331,10 +342,11 @@ impl Host {
         Ok(file)
     }
 
+    /// Reads the last process's log from one of its offsets. A log that cannot be read counts as
+    /// empty, because a member that was never started has no log file.
     fn read_log(&self, from: fn(&Incarnation) -> u64) -> Vec<u8> {
         let mut bytes = Vec::new();
         let read = self.open_log(from).and_then(|mut file| file.read_to_end(&mut bytes));
-        // A member that was never started has no log file.
         read.map(|_| bytes).unwrap_or_default()
     }
 
@@ -380,7 +392,7 @@ impl Host {
         Exit { code, reason: log::exit_reason(&self.log()) }
     }
 
-    fn signal(&mut self, signal: Signal) -> Result<(), WorldError> {
+    fn signal(&self, signal: Signal) -> Result<(), WorldError> {
         let Some(child) = &self.child else {
             return Err(WorldError::Harness("the member is not running".to_owned()));
         };
@@ -399,11 +411,11 @@ impl Drop for Host {
 /// A command whose process dies with the harness, even if the harness is killed. Without a suitable
 /// `setpriv`, the process outlives a killed harness.
 fn dying_with_harness(program: &Path) -> Command {
-    static CAN_BIND: LazyLock<bool> = LazyLock::new(|| {
+    static HAS_SETPRIV: LazyLock<bool> = LazyLock::new(|| {
         let tried = through_setpriv(Path::new("true")).env_clear().output();
         tried.is_ok_and(|output| output.status.success())
     });
-    if *CAN_BIND { through_setpriv(program) } else { Command::new(program) }
+    if *HAS_SETPRIV { through_setpriv(program) } else { Command::new(program) }
 }
 
 /// A command whose process is killed when the thread that spawned it exits.

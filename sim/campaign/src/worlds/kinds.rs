@@ -91,7 +91,8 @@ pub static WORLDS: [WorldKind; 5] = [
             if options.is_benchmark() {
                 needs.push(Capability::Http);
             }
-            let mut world = ProcessWorld::before(choice.audience.clone(), &programs, &needs)?;
+            let mut world =
+                ProcessWorld::with_audience(choice.audience.clone(), &programs, &needs)?;
             if let Some(tls) = choice.tls(scenario) {
                 world.use_tls(tls)?;
             }

@@ -124,7 +124,7 @@ impl ProcessWorld {
 
     fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.refuse_links()?;
-        let log = &self.members[member].log.clone();
+        let log = &self.members[member].wal.clone();
         let damaged = match fault {
             DiskFault::SyncLatency(_)
             | DiskFault::Bandwidth(_)

@@ -19,15 +19,17 @@ impl ProcessWorld {
     ) -> Result<(), WorldError> {
         let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
         let flags = self.flags(member, server, launch)?;
-        flags.iter().flat_map(confine::urls).try_for_each(|url| self.addresses.claim(&url))?;
+        for url in flags.iter().flat_map(confine::urls) {
+            self.addresses.claim(&url)?;
+        }
         let arguments = detsim_servers::arguments(&flags);
         let program = server.program.clone();
         let version = server.version.clone();
-        let value = |flag: &str| arguments.iter().find_map(|given| given.strip_prefix(flag));
-        let urls = value("--listen-client-urls=").expect("it has a default");
-        self.point_clients_at(member, urls);
-        let data = Path::new(value("--data-dir=").expect("it has a default"));
-        let log = value("--wal-dir=").filter(|dir| !dir.is_empty()).map(PathBuf::from);
+        let value =
+            |flag: &str| flags.iter().find(|(name, _)| name == flag).map(|(_, value)| value);
+        self.point_clients_at(member, value("listen-client-urls").expect("it has a default"));
+        let data = Path::new(value("data-dir").expect("it has a default"));
+        let wal = value("wal-dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
         let started = &mut self.members[member];
         if launch.wipe {
             started.host.wipe()?;
@@ -35,7 +37,7 @@ impl ProcessWorld {
         confine::create_log_directories(&flags)?;
         started.host.start(&program, &arguments, confine::variables(launch)?)?;
         evidence::add_once(&mut started.servers, &version);
-        started.log = log.unwrap_or_else(|| data.join("member/wal"));
+        started.wal = wal.unwrap_or_else(|| data.join("member/wal"));
         started.snap = data.join("member/snap");
         started.identity = None;
         if let Some(relays) = &self.relays {

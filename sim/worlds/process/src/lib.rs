@@ -111,8 +111,10 @@ pub struct ProcessWorld {
     sockets: ClientHost,
     /// The ID of the harness's last own request. They count down from the largest.
     last_probe: OpId,
+    /// When `reap` last looked for exited processes.
     reaped: Instant,
     busy: busy::Busy,
+    /// The events that `advance` has not returned yet.
     waiting: VecDeque<WorldEvent>,
 }
 
@@ -130,8 +132,8 @@ struct Member {
     host: Host,
     /// The application's output, if this host runs an application instead of a member.
     app: Option<App>,
-    /// The WAL directory.
-    log: PathBuf,
+    /// The directory of the WAL.
+    wal: PathBuf,
     /// The directory of the database and snapshots.
     snap: PathBuf,
     /// The member ID that the process reported in a status response.
@@ -215,9 +217,10 @@ impl ProcessWorld {
     ///
     /// # Errors
     ///
-    /// If a program is neither etcd nor detcd, or no ports are free.
+    /// If a program is neither etcd nor detcd, no ports are free, or the world's directory or the
+    /// polling of its sockets cannot be set up.
     pub fn new(programs: &[&Path], needs: &[Capability]) -> Result<ProcessWorld, WorldError> {
-        ProcessWorld::before(None, programs, needs)
+        ProcessWorld::with_audience(None, programs, needs)
     }
 
     /// Like [`ProcessWorld::new`], for a run that a user may watch. Such a run gets the same ports
@@ -226,7 +229,7 @@ impl ProcessWorld {
     /// # Errors
     ///
     /// As [`ProcessWorld::new`].
-    pub fn before(
+    pub fn with_audience(
         audience: Option<Audience>,
         programs: &[&Path],
         needs: &[Capability],
@@ -360,13 +363,14 @@ impl ProcessWorld {
             relays.add(member, Dialers::Clients, &at, &upstream)?;
         }
         let address = self.addresses.client(member).parse().ok();
+        // These are the member's `public_endpoint` and `direct_endpoint`.
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
-        let log = host.data("data/member/wal");
+        let wal = host.data("data/member/wal");
         let snap = host.data("data/member/snap");
         self.members.push(Member {
             host,
             app,
-            log,
+            wal,
             snap,
             identity: None,
             effects: Default::default(),
@@ -397,11 +401,11 @@ impl World for ProcessWorld {
             if self.reaped.elapsed() >= REAP_EVERY {
                 self.reap();
             }
-            if self
-                .audience
-                .take_if(|audience| audience.interrupt.load(Ordering::Relaxed))
-                .is_some()
+            if let Some(Audience { interrupt, .. }) = &self.audience
+                && interrupt.load(Ordering::Relaxed)
             {
+                // The user has left, so the interruption is reported only once.
+                self.audience = None;
                 return WorldEvent::Interrupted;
             }
             if self.waiting.is_empty() {

@@ -1,7 +1,7 @@
 //! The load of a Kubernetes API server, in phases that build on each other: objects of 2 to 8 KB
 //! are created and updated by transactions while each kind is watched, then they are read and
-//! listed, and the database is saved, compacted and defragmented. Every answer is checked for its
-//! size, so that a server cannot be fast by leaving something out.
+//! listed, and the database is saved, compacted and defragmented. Objects and events are counted,
+//! so that a server cannot be fast by leaving some out.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -23,6 +23,9 @@ use super::{CallId, STRIDE, wait};
 /// lease.
 const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
 const LEASE: i64 = 1;
+/// The range of the sizes of values, in bytes.
+const VALUE_MIN: usize = 2_048;
+const VALUE_MAX: usize = 8_192;
 
 /// The concurrency of the load. Both numbers are chosen, and changing them changes its results.
 const CONNECTIONS: usize = 4;
@@ -156,7 +159,8 @@ impl ApiServer {
         Ok(server)
     }
 
-    /// Runs a phase. Returns how long each write, read or list took, in nanoseconds.
+    /// Runs a phase. Returns how long each write, read or repetition took, in nanoseconds. The
+    /// phases must run in the order of [`Phase::ALL`].
     ///
     /// # Errors
     ///
@@ -241,7 +245,7 @@ impl ApiServer {
             let mut page = pb::RangeResponse::default();
             self.ask(RANGE, &request, |answer| page = answer)?;
             found += page.kvs.len();
-            let (Some(last), true) = (page.kvs.last(), page.more) else { return Ok(found) };
+            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(found) };
             request.key = [&last.key[..], b"\0"].concat().into();
             if request.revision == 0 {
                 request.revision = page.header.map_or(0, |header| header.revision);
@@ -252,8 +256,9 @@ impl ApiServer {
     /// Writes the first `count` objects, and waits until the watchers have seen it.
     fn write(&mut self, count: usize) -> io::Result<Vec<u64>> {
         let next = self.revision() + 1;
-        // From index 2 on, `KINDS` has each kind once.
-        for kind in &KINDS[2..] {
+        let mut kinds = KINDS.to_vec();
+        kinds.dedup();
+        for kind in kinds {
             self.watch(kind, next);
         }
         let take = |server: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
@@ -261,17 +266,18 @@ impl ApiServer {
             server.pod_writes += u64::from(kind_of(number) == "pods");
             check_count("writes succeeded", answer.succeeded.into(), 1)
         };
-        let latencies = self.ask_all("/etcdserverpb.KV/Txn", count, ApiServer::update, take)?;
+        let latencies =
+            self.ask_all("/etcdserverpb.KV/Txn", count, ApiServer::conditional_put, take)?;
         self.writes += count as u64;
         self.await_events(count as u64).map(|()| latencies)
     }
 
-    /// Puts an object if it is unchanged, and otherwise reads it.
-    fn update(&self, number: usize) -> pb::TxnRequest {
+    /// The transaction that puts an object if it is unchanged, and otherwise reads it.
+    fn conditional_put(&self, number: usize) -> pb::TxnRequest {
         let seed = number + self.writes as usize;
-        // The primes scatter the value's position in `noise`, and its size between 2 and 8 KB.
-        let at = seed * 7_919 % (self.noise.len() - 8_192);
-        let bytes = 2_048 + seed * 104_729 % 6_144;
+        // The primes scatter the value's position in `noise`, and its size.
+        let at = seed * 7_919 % (self.noise.len() - VALUE_MAX);
+        let bytes = VALUE_MIN + seed * 104_729 % (VALUE_MAX - VALUE_MIN);
         let key = key(number);
         let revision = self.revisions[number];
         let lease = if kind_of(number) == "events" { LEASE } else { 0 };
@@ -342,9 +348,9 @@ impl ApiServer {
                 let stream = self.callers[index].call(method, &message);
                 waiting.insert((index, stream), (number, Instant::now()));
             }
-            for (call, message) in self.exchange()? {
-                let Some(message) = message else { continue };
-                let Some((number, began)) = waiting.remove(&call) else { continue };
+            for (index, event) in self.exchange()? {
+                let ChannelEvent::Message { stream, message, .. } = event else { continue };
+                let Some((number, began)) = waiting.remove(&(index, stream)) else { continue };
                 latencies.push(began.elapsed().as_nanos() as u64);
                 take(self, number, A::decode(message)?)?;
             }
@@ -361,34 +367,34 @@ impl ApiServer {
     ) -> io::Result<()> {
         let own = (0, self.callers[0].call(method, &framed(request)));
         loop {
-            for (_, message) in self.exchange()?.into_iter().filter(|(call, _)| *call == own) {
-                let Some(message) = message else { return Ok(()) };
-                take(A::decode(message)?);
+            for (index, event) in self.exchange()? {
+                match event {
+                    ChannelEvent::Message { stream, message, .. } if (index, stream) == own => {
+                        take(A::decode(message)?);
+                    }
+                    ChannelEvent::Ended { stream, .. } if (index, stream) == own => return Ok(()),
+                    _ => {}
+                }
             }
         }
     }
 
     /// Sends what is pending, and waits for input. Counts the events of watches, and returns the
-    /// responses of other calls, with `None` for the end of one.
-    fn exchange(&mut self) -> io::Result<Vec<(CallId, Option<Bytes>)>> {
+    /// other input, each with the index of its connection.
+    fn exchange(&mut self) -> io::Result<Vec<(usize, ChannelEvent)>> {
         self.callers.iter_mut().try_for_each(Caller::flush)?;
-        let mut responses = Vec::new();
+        let mut others = Vec::new();
         for index in wait(&self.callers, None)? {
             for event in self.callers[index].receive()? {
-                match event {
-                    ChannelEvent::Message { stream, message, .. } => {
-                        match self.watches.get_mut(&(index, stream)) {
-                            Some(seen) => {
-                                *seen += pb::WatchResponse::decode(message)?.events.len() as u64
-                            }
-                            None => responses.push(((index, stream), Some(message))),
-                        }
-                    }
-                    ChannelEvent::Ended { stream, .. } => responses.push(((index, stream), None)),
-                    ChannelEvent::Ready | ChannelEvent::GoAway => {}
+                if let ChannelEvent::Message { stream, message, .. } = &event
+                    && let Some(seen) = self.watches.get_mut(&(index, *stream))
+                {
+                    *seen += pb::WatchResponse::decode(message.clone())?.events.len() as u64;
+                } else {
+                    others.push((index, event));
                 }
             }
         }
-        Ok(responses)
+        Ok(others)
     }
 }

@@ -84,9 +84,9 @@ pub struct Load {
     pub ask: RequestKind,
     /// When calls begin.
     pub pace: Pace,
-    /// No call starts after this time, or after `calls_max` calls.
+    /// No call starts after this time.
     pub time: Duration,
-    /// See `time`.
+    /// No call starts after this many calls.
     pub calls_max: u64,
     /// The size of the key space. This many consecutive calls touch each key once.
     pub keys: u64,
@@ -114,7 +114,7 @@ impl Clients {
     ///
     /// # Errors
     ///
-    /// If a member does not accept a connection.
+    /// If a member does not accept a connection, or a watch fails.
     pub fn connect(
         load: Load,
         addresses: &[String],
@@ -153,7 +153,7 @@ impl Clients {
     ///
     /// # Errors
     ///
-    /// If a call fails, or a connection is lost.
+    /// If a call fails, a connection is lost, or the last calls get no answer.
     pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Latencies> {
         let Load { ask, pace, time, calls_max, keys, .. } = self.load;
         let mut report_at = Instant::now() + PROGRESS;
@@ -165,9 +165,11 @@ impl Clients {
         } else {
             None
         };
+        // Each call is due at the very start of its interval.
         let mut arrive =
             || arrivals.as_mut().map(|arrivals| began + arrivals.next(|_| 0).since(Time::ZERO));
         let mut next = arrive();
+        let is_within_limits = |number: u64, at: Instant| number < calls_max && at - began < time;
         loop {
             let now = Instant::now();
             if now >= report_at {
@@ -176,9 +178,7 @@ impl Clients {
             }
             // Start the calls that are due. In an open loop, `next` is when the next call is due.
             // In a closed loop it is `None`, and a call needs an idle client.
-            while calls < calls_max
-                && next.unwrap_or(now) - began < time
-                && next.is_none_or(|due| due <= now)
+            while is_within_limits(calls, next.unwrap_or(now)) && next.is_none_or(|due| due <= now)
             {
                 let index = match pace {
                     Pace::Open(_) => Some(calls as usize % self.callers.len()),
@@ -186,14 +186,12 @@ impl Clients {
                 };
                 let Some(index) = index else { break };
                 let (method, message) = ask.request(calls, keys);
-                self.waiting.insert(
-                    (index, self.callers[index].call(method, &message)),
-                    next.unwrap_or(now),
-                );
+                let stream = self.callers[index].call(method, &message);
+                self.waiting.insert((index, stream), next.unwrap_or(now));
                 calls += 1;
                 next = arrive();
             }
-            let next = next.filter(|due| *due - began < time && calls < calls_max);
+            let next = next.filter(|due| is_within_limits(calls, *due));
             if next.is_none() && latencies.len() == calls {
                 return Ok(latencies);
             }
@@ -242,7 +240,8 @@ impl Clients {
     }
 }
 
-/// Waits for input or until `until`; returns the indices of the readable connections.
+/// Waits for input or until `until`; returns the indices of the readable connections. Without
+/// `until`, it fails after `SILENCE`.
 fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     let mut sockets: Vec<PollFd<'_>> = callers
         .iter()
@@ -252,7 +251,7 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     let limit = Timespec::try_from(left).map_err(io::Error::other)?;
     let ready = poll(&mut sockets, Some(&limit))?;
     if ready == 0 && until.is_none() {
-        return Err(io::Error::other("the server has not responded for two minutes"));
+        return Err(io::Error::other(format!("the server has not responded for {SILENCE:?}")));
     }
     let sockets = sockets.iter().enumerate();
     Ok(sockets.filter(|(_, socket)| !socket.revents().is_empty()).map(|(index, _)| index).collect())

@@ -10,6 +10,7 @@ use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::{Path, PathBuf};
 
 use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fstatvfs, seek};
+use rustix::io::Errno;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, FsPickFlags, MountAttrFlags, fsconfig_create, fsconfig_reconfigure,
     fsconfig_set_string, fsmount, fsopen, fspick,
@@ -91,8 +92,11 @@ fn punch_unwritten(file: &File) -> io::Result<()> {
         if hole >= length {
             break;
         }
-        // The seek fails past the last data.
-        at = seek(file, SeekFrom::Data(hole)).unwrap_or(length);
+        at = match seek(file, SeekFrom::Data(hole)) {
+            // No data follows the hole.
+            Err(Errno::NXIO) => length,
+            data => data?,
+        };
         let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
         fallocate(file, flags, hole, at - hole)?;
     }

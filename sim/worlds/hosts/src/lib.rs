@@ -94,21 +94,27 @@ pub fn path(dir: &str) -> String {
     parts.join("/")
 }
 
-/// Like [`path`], and follows symbolic links, with which a script may switch data directories.
+/// Like [`path`], and follows symbolic links, with which a script may switch data directories. If
+/// the path has more links than Linux would follow, as in a cycle, the result still contains one.
 pub fn resolve(disk: &Disk, name: &str) -> String {
     /// How many symbolic links Linux follows.
     const LINKS_MAX: usize = 40;
-    // Replaces the first symbolic link in a path by its target. Returns `None` if the path has no
-    // link.
-    let follow = |name: &String| {
-        name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
-            let (link, rest) = name.split_at(end);
-            let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
-            let from = if to.starts_with('/') { "" } else { link };
-            (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
-        })
-    };
-    std::iter::successors(Some(path(name)), follow).take(LINKS_MAX).last().unwrap_or_default()
+    let mut name = path(name);
+    for _ in 0..LINKS_MAX {
+        let Some(followed) = follow_first_link(disk, &name) else { break };
+        name = followed;
+    }
+    name
+}
+
+/// Replaces the first symbolic link in a path by its target. Returns `None` if there is none.
+fn follow_first_link(disk: &Disk, name: &str) -> Option<String> {
+    name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
+        let (link, rest) = name.split_at(end);
+        let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
+        let from = if to.starts_with('/') { "" } else { link };
+        (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
+    })
 }
 
 /// The exit status of a process that was killed, as a shell reports `SIGKILL`.
@@ -135,7 +141,23 @@ pub fn address(url: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use detsim_kernel::disk::DiskTimes;
+    use detsim_kernel::seed::Streams;
+
     use super::*;
+
+    #[test]
+    fn a_path_is_resolved_through_forty_links_and_no_more() {
+        let disk = Disk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
+        for link in 0..=40 {
+            let name = link.to_string();
+            disk.create(&name).unwrap();
+            let inode = disk.metadata(&name).unwrap().inode;
+            disk.with_attributes(inode, |it| it.target = (link + 1).to_string());
+        }
+        assert_eq!(resolve(&disk, "1/wal"), "41/wal");
+        assert_eq!(resolve(&disk, "0/wal"), "40/wal");
+    }
 
     #[test]
     fn a_url_without_a_port_has_that_of_its_scheme() {

@@ -127,15 +127,17 @@ pub fn client_address(member: MemberIndex) -> String {
     format!("{}:2379", host_address(member))
 }
 
-/// `host:port` of a URL, with the scheme's port when it names none.
+/// `host:port` of a URL, with the scheme's port when it names none. The host `localhost` becomes
+/// `127.0.0.1`.
 pub fn address(url: &str) -> String {
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
-    let host = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
-    // The colons within the brackets of an IPv6 address do not introduce a port.
-    if host.rsplit(']').next().is_some_and(|tail| tail.contains(':')) {
-        return host;
-    }
-    let port = if scheme == "https" { 443 } else { 80 };
+    let authority = rest.split('/').next().unwrap_or_default();
+    let (host, port) = match authority.rsplit_once(':') {
+        // The colons within the brackets of an IPv6 address do not introduce a port.
+        Some((host, port)) if !port.contains(']') => (host, port),
+        _ => (authority, if scheme == "https" { "443" } else { "80" }),
+    };
+    let host = if host == "localhost" { "127.0.0.1" } else { host };
     format!("{host}:{port}")
 }
 
@@ -164,5 +166,11 @@ mod tests {
         assert_eq!(address("https://[::1]"), "[::1]:443");
         assert_eq!(address("http://n2/"), "n2:80");
         assert_eq!(address("http://localhost:2380"), "127.0.0.1:2380");
+    }
+
+    #[test]
+    fn a_name_that_only_contains_localhost_is_kept() {
+        assert_eq!(address("http://localhost.example:2380"), "localhost.example:2380");
+        assert_eq!(address("http://my-localhost"), "my-localhost:80");
     }
 }

@@ -14,7 +14,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{World, WorldError};
 
 use crate::disk::{Fault as DeviceFault, OperationKind, PageCache, VirtualDisk};
-use crate::{Kernel, OnKernel, Testbed, host_at, host_of, killed, member_on};
+use crate::{Kernel, OnKernel, POWER_LOSS, SIGKILL, Testbed, host_at, host_of, killed, member_on};
 
 /// A constant list of the given capabilities, followed by those of every world on the kernel.
 #[macro_export]
@@ -114,7 +114,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
     match fault {
         Fault::Kill(member) => {
             kernel.kill(host_of(member));
-            world.killed(member, killed("signal: killed"));
+            world.killed(member, killed(SIGKILL));
         }
         Fault::PowerLoss(members) => {
             for member in members {
@@ -159,7 +159,7 @@ fn cut_power(world: &mut impl OnKernel, member: MemberIndex) {
     let running = kernel.processes_with(host_of(member));
     kernel.power_off(host_of(member));
     for host in running {
-        world.killed(member_on(host), killed("power loss"));
+        world.killed(member_on(host), killed(POWER_LOSS));
     }
 }
 

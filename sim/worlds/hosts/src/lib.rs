@@ -117,6 +117,11 @@ fn follow_first_link(disk: &Disk, name: &str) -> Option<String> {
     })
 }
 
+/// The reason in the exit status of a process that `SIGKILL` has ended.
+const SIGKILL: &str = "signal: killed";
+/// The reason in the exit status of a process whose machine has lost power.
+pub const POWER_LOSS: &str = "power loss";
+
 /// The exit status of a process that was killed, as a shell reports `SIGKILL`.
 pub fn killed(reason: &str) -> Exit {
     Exit { code: 137, reason: reason.to_owned() }

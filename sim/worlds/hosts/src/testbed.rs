@@ -20,7 +20,10 @@ use detsim_world::{DiskFile, DiskState, Exit, WorldError, WorldEvent, with_urls}
 
 use crate::backup::{self, Snapshot, Snapshots};
 use crate::clients::Connections;
-use crate::{CLIENTS, Event, Kernel, client_address, host_at, host_of, killed, member_on};
+use crate::{
+    CLIENTS, Event, Kernel, POWER_LOSS, SIGKILL, client_address, host_at, host_of, killed,
+    member_on,
+};
 
 /// The state of a member's or an application's host that the kernel does not track.
 #[derive(Debug, Default)]
@@ -160,7 +163,7 @@ impl Testbed {
         self.fact(("crash point", member));
         self.happened.push_back(WorldEvent::Crashed { member });
         let has_lost_power = self.hosts[member].crash_point.take().is_some_and(|it| it.power);
-        killed(if has_lost_power { "power loss" } else { "signal: killed" })
+        killed(if has_lost_power { POWER_LOSS } else { SIGKILL })
     }
 
     /// A harness error whose text is a member's name, followed by `predicate`.

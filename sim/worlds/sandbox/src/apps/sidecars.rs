@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 
 use detsim_hosts::backup::identify;
 use detsim_hosts::clients::socket_of;
-use detsim_hosts::{Event, Installation, OnKernel, host_of, killed, path};
+use detsim_hosts::{Event, Installation, OnKernel, POWER_LOSS, host_of, killed, path};
 use detsim_kernel::disk::Disk;
 use detsim_kernel::net::SocketId;
 use detsim_record::{MemberIndex, Time};
@@ -159,7 +159,7 @@ impl<W: OnKernel> WithApps<W> {
         }
         ended.retain(|host| !self.testbed().kernel.has_process(host_of(*host)));
         for host in ended {
-            self.killed(host, killed("power loss"));
+            self.killed(host, killed(POWER_LOSS));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_hosts::{Event, OnKernel, Testbed, killed};
+use detsim_hosts::{Event, OnKernel, POWER_LOSS, Testbed, killed};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{End, Fault, Stall};
@@ -65,7 +65,7 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
             // Applications end before members, whatever the order of the hosts.
             for host in self.hosts() {
                 if hosts.contains(&host) {
-                    self.killed(host, killed("power loss"));
+                    self.killed(host, killed(POWER_LOSS));
                 }
             }
         }

@@ -14,7 +14,9 @@ use detsim_record::MemberIndex;
 use detsim_world::{World, WorldError};
 
 use crate::disk::{Fault as DeviceFault, OperationKind, PageCache, VirtualDisk};
-use crate::{Kernel, OnKernel, POWER_LOSS, SIGKILL, Testbed, host_at, host_of, killed, member_on};
+use crate::{
+    Host, Kernel, OnKernel, POWER_LOSS, SIGKILL, Testbed, host_at, host_of, killed, member_on,
+};
 
 /// A constant list of the given capabilities, followed by those of every world on the kernel.
 #[macro_export]
@@ -206,7 +208,7 @@ fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
 /// Injects a disk fault, and counts it as an effect if it has damaged a file.
 fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
     let kernel = &mut testbed.kernel;
-    let (wal_dir, snap_dir) = &testbed.hosts[member].dirs;
+    let Host { wal_dir, snap_dir, .. } = &testbed.hosts[member];
     let host = host_of(member);
     let disk = VirtualDisk::over(kernel.disk(host).clone(), PageCache::default());
     let mut is_damaged = false;

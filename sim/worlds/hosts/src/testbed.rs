@@ -29,8 +29,10 @@ use crate::{
 #[derive(Debug, Default)]
 pub struct Host {
     pub is_app: bool,
-    /// The WAL directory and the snapshot directory. Disk faults damage the files in them.
-    pub dirs: (String, String),
+    /// The WAL directory of the host's last server. Disk faults damage the files in it.
+    pub wal_dir: String,
+    /// The directory of that server's database and snapshots, which disk faults damage too.
+    pub snap_dir: String,
     /// How the host's last process ended.
     pub exit: Option<Exit>,
     /// The point at which the host's process is to be killed.
@@ -90,8 +92,7 @@ impl Testbed {
     /// See `Simulation::commit_in_wal`.
     pub fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
         let mut wal = crate::wal::WalReader::default();
-        let (wal_dir, _) = &self.hosts[member].dirs;
-        wal.read(self.kernel.disk(host_of(member)), wal_dir);
+        wal.read(self.kernel.disk(host_of(member)), &self.hosts[member].wal_dir);
         (wal.commit > 0).then_some(wal.commit)
     }
 
@@ -206,6 +207,7 @@ impl Testbed {
     /// The state of a member's disk.
     pub fn disk_state(&self, member: MemberIndex) -> DiskState {
         let disk = self.kernel.disk(host_of(member));
+        // The errors are in the order in which `fails_next` reports them.
         let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
         let errors = errors.into_iter().zip(disk.fails_next());
         let pending_errors = errors.filter_map(|(it, is_next)| is_next.then_some(it)).collect();
@@ -258,6 +260,7 @@ impl Testbed {
     /// Changes the URLs of simulated hosts in a text to `https`, if the world uses TLS.
     pub fn with_scheme(&self, text: &str) -> String {
         match self.connections.tls {
+            // Simulated hosts have their addresses in 10.0.0.0/16: see `host_address`.
             Some(_) => text.replace("http://10.0.", "https://10.0."),
             None => text.to_owned(),
         }

@@ -13,7 +13,6 @@ use detcd::storage::disk::Disk;
 use detcd::storage::wal::REPAIRED;
 use detcd::time::Now;
 use detcd_wire::node::Node;
-use detsim_hosts::disk::VirtualDisk;
 use detsim_hosts::{host_of, path};
 use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
 
@@ -77,11 +76,8 @@ impl Workers {
     /// The workers' open transfers and temporary files, and their counters.
     pub fn counts(&self, world: &Shared) -> WorkerCounts {
         let (pins, receipts) = self.database.as_ref().map_or((0, 0), DatabaseWorker::transfers);
-        let is_kept = |name: &&String| {
-            *name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
-        };
         let names = self.snap_files(world);
-        let temporary_files = (names.len() - names.iter().filter(is_kept).count()) as u64;
+        let temporary_files = names.iter().filter(|name| !is_permanent(name)).count() as u64;
         let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
         WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
     }
@@ -161,7 +157,9 @@ impl Workers {
             // cannot open the database, the member fails to open it below.
             damage = engine.check(&disk.fork(0), &format!("{snap_dir}/db")).unwrap_or_default();
         }
-        world.testbed.hosts[self.index].dirs = (wal_dir, snap_dir);
+        let host = &mut world.testbed.hosts[self.index];
+        host.wal_dir = wal_dir;
+        host.snap_dir = snap_dir;
         let wal = world.options.wal;
         let files: Arc<dyn Disk> = Arc::new(disk);
         let mut lines = Vec::new();
@@ -209,7 +207,7 @@ impl Workers {
         let lines = log.take_lines();
         self.observe_job(world, Lane::Log, name, changes, lines);
         if matches!(done, LogDone::Purged) {
-            self.count_logs(&world.disk(self.index), &world.testbed.hosts[self.index].dirs);
+            self.count_files_left(world);
         }
         Ok(WorkerState::Log(done))
     }
@@ -238,8 +236,7 @@ impl Workers {
 
     /// The names in the member's snapshot directory.
     fn snap_files(&self, world: &Shared) -> Vec<String> {
-        let (_, snap_dir) = &world.testbed.hosts[self.index].dirs;
-        world.disk(self.index).names(snap_dir)
+        world.disk(self.index).names(&world.testbed.hosts[self.index].snap_dir)
     }
 
     /// The number of writes, syncs and metadata operations on the member's disk so far.
@@ -259,6 +256,7 @@ impl Workers {
         for line in lines {
             world.log(self.index, line);
         }
+        // An ordinary write of the log is in the trace already, as the member's output.
         if name != "log" {
             world.testbed.fact((name, self.index));
         }
@@ -271,14 +269,20 @@ impl Workers {
     }
 
     /// Counts the segments and snapshots that a purge has left, without a disk operation.
-    fn count_logs(&mut self, disk: &VirtualDisk, (wal_dir, snap_dir): &(String, String)) {
-        let snapshots: Vec<u64> = indexes(&disk.names(snap_dir), ".snap").collect();
-        let segments: Vec<u64> = indexes(&disk.names(wal_dir), ".wal").collect();
+    fn count_files_left(&mut self, world: &Shared) {
+        let wal_files = world.disk(self.index).names(&world.testbed.hosts[self.index].wal_dir);
+        let snapshots: Vec<u64> = indexes(&self.snap_files(world), ".snap").collect();
+        let segments: Vec<u64> = indexes(&wal_files, ".wal").collect();
         self.newest_snapshot = snapshots.last().copied().unwrap_or(0);
         self.files.snapshots = snapshots.len() as u64;
         self.files.segments = segments.len() as u64;
         self.files.second_begins = segments.get(1).copied().unwrap_or(u64::MAX);
     }
+}
+
+/// Whether a file in the snapshot directory is meant to outlast the job that has created it.
+fn is_permanent(name: &str) -> bool {
+    name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
 }
 
 /// The raft index in each of the names that have this suffix.

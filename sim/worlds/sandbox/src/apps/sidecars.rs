@@ -135,7 +135,7 @@ impl<W: OnKernel> WithApps<W> {
         // The directory of a running member's own database is not searched.
         let in_use = match self.apps[&app].on {
             Some(member) if testbed.kernel.has_process(host_of(member)) => {
-                Some(testbed.hosts[member].dirs.1.clone())
+                Some(testbed.hosts[member].snap_dir.clone())
             }
             _ => None,
         };

@@ -119,7 +119,8 @@ impl Hosts for SandboxWorld {
         let wal = if wal_dir.is_empty() { inside("wal") } else { wal_dir };
         let snap = inside("snap");
         let host = &mut self.testbed.hosts[member];
-        host.dirs = (wal, snap);
+        host.wal_dir = wal;
+        host.snap_dir = snap;
         host.exit = None;
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());

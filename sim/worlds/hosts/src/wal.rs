@@ -7,8 +7,8 @@ use detcd::proto::{raftpb, v2pb, walpb};
 use detsim_kernel::disk::Disk;
 use prost::Message as _;
 
-/// The size of the length prefix of a record. Records are padded to a multiple of it.
-const FRAME: u64 = 8;
+/// The size of a record's frame in bytes. Records are padded to a multiple of it.
+pub const FRAME: u64 = 8;
 
 // The types of records, with etcd's numbers.
 const METADATA: i64 = 1;
@@ -16,6 +16,22 @@ const ENTRY: i64 = 2;
 const STATE: i64 = 3;
 const CRC: i64 = 4;
 const SNAPSHOT: i64 = 5;
+
+/// The frame that precedes each record of a segment.
+pub struct RecordFrame {
+    /// The size of the record in bytes; 0 in the unused rest of a segment.
+    pub length: u64,
+    /// The number of bytes between the record and the next frame.
+    pub padding: u64,
+}
+
+impl RecordFrame {
+    /// Decodes a frame, whose low 56 bits are the length, and whose next three are the padding.
+    pub fn decode(bytes: [u8; FRAME as usize]) -> RecordFrame {
+        let frame = u64::from_le_bytes(bytes);
+        RecordFrame { length: frame & u64::MAX >> 8, padding: frame >> 56 & 7 }
+    }
+}
 
 /// An entry that a member has written.
 #[derive(Debug)]
@@ -90,11 +106,12 @@ impl WalReader {
     /// The next record, unless it is missing, damaged, or only partly written so far.
     fn next_record(&mut self, disk: &Disk, inode: u64) -> Option<walpb::Record> {
         let frame = disk.peek_inode(inode, self.offset, FRAME)?.try_into().ok()?;
-        // The top byte holds the padding, which is ignored because the length determines it.
-        let length = u64::from_le_bytes(frame) & u64::MAX >> 8;
+        // The frame's padding is ignored, because the length determines it.
+        let length = RecordFrame::decode(frame).length;
         let begins = self.offset + FRAME;
         let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;
         let record = walpb::Record::decode(&*bytes).ok()?;
+        // A `CRC` record has no data. It carries the running checksum over to a new segment.
         if record.r#type() != CRC
             && record.crc() != crc32c::crc32c_append(self.chain, record.data())
         {

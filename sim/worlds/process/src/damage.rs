@@ -1,5 +1,6 @@
-//! Damages a member's log, database and snapshots on the real disk, as the virtual disk does. The
-//! process may be running; it notices when it reads the files.
+//! Damages a member's log, database and snapshots on the real disk. The kinds of damage are those
+//! of the virtual disk, but the place is not random. The process may be running; it notices when it
+//! reads the files.
 
 use std::fs::{File, OpenOptions};
 use std::io;
@@ -7,10 +8,11 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 use detsim_hosts::disk::{Change, damaged_file, damaging_change};
+use detsim_hosts::wal::{FRAME, RecordFrame};
 use detsim_kernel::disk::SECTOR;
 use detsim_language::fault::{FileDamage, Missing};
 
-/// Zeroes the last used sector of the newest segment. Returns false if there is no segment.
+/// Zeroes the last used sector of the newest segment. Returns false if there is no such sector.
 pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
     let Some((file, used)) = newest(log)? else { return Ok(false) };
     let offset = (used - 1) / SECTOR * SECTOR;
@@ -77,15 +79,12 @@ struct Record {
     next: u64,
 }
 
-/// The record at `at`, unless the log ends there. A record's eight-byte frame has its length in the
-/// low 56 bits and its padding in the high bits.
+/// The record whose frame is at `at`, unless the log ends there.
 fn record(file: &File, at: u64) -> io::Result<Option<Record>> {
-    let mut frame = [0; 8];
+    let mut frame = [0; FRAME as usize];
     file.read_exact_at(&mut frame, at)?;
-    let frame = u64::from_le_bytes(frame);
-    let length = frame & ((1 << 56) - 1);
-    let padding = frame >> 56 & 7;
-    let end = at + 8 + length;
+    let RecordFrame { length, padding } = RecordFrame::decode(frame);
+    let end = at + FRAME + length;
     Ok((length > 0).then_some(Record { last: end - 1, next: end + padding }))
 }
 

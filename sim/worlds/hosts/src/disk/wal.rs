@@ -1,14 +1,12 @@
-//! Damage to a write-ahead log. Each record of a segment has an eight-byte frame, with its length
-//! in the low 56 bits and its padding in the high bits. Records are not decoded.
+//! Damages a write-ahead log on a simulated disk. Records are found by their frames, and are not
+//! decoded.
 
 use detcd::storage::disk::Path;
 use detsim_kernel::disk::{Extent, SECTOR};
 use detsim_language::fault::Missing;
 
 use super::{Damage, VirtualDisk, join};
-
-/// The size of a record's frame in bytes.
-const FRAME: u64 = 8;
+use crate::wal::{FRAME, RecordFrame};
 
 impl VirtualDisk {
     /// Tears the tail of the newest log segment in `dir` by zeroing up to three whole sectors. Does
@@ -71,9 +69,7 @@ impl VirtualDisk {
             if self.peek(path, at, &mut frame) < frame.len() {
                 return None;
             }
-            let frame = u64::from_le_bytes(frame);
-            let length = frame & ((1 << 56) - 1);
-            let padding = frame >> 56 & 7;
+            let RecordFrame { length, padding } = RecordFrame::decode(frame);
             let end = at.checked_add(FRAME)?.checked_add(length)?;
             at = end + padding;
             (length > 0 && end <= len).then_some(end)

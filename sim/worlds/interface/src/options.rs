@@ -348,6 +348,43 @@ fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
     }
 }
 
+/// The options that a script sets, and those that its statements and options imply. If an option
+/// occurs more than once in the result, its first value counts.
+fn given_and_implied(script: &Script) -> Settings {
+    let mut given = Settings::default();
+    for (_, statement) in script.statements() {
+        if let Statement::Option(settings) = statement {
+            given.0.extend(settings.0.iter().cloned());
+        }
+    }
+    // The script's last setting of an option wins.
+    given.0.reverse();
+    let has_statement = |is_wanted: fn(&Statement) -> bool| {
+        script.statements().any(|(_, statement)| is_wanted(statement))
+    };
+    if has_statement(is_measuring) {
+        let costs = CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
+        let implied = costs.into_iter().chain([("measure", Value::Switch)]);
+        given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
+    }
+    if has_statement(changes_flags) {
+        given.0.push(("translate-flags".to_owned(), Value::Switch));
+    }
+    if given.has("benchmark") || has_statement(needs_bytes) {
+        // This comes first, so that it overrides the script's own `wire`.
+        given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
+    }
+    if given.has("benchmark") {
+        // The windows of etcd's Go client grow to this, so they do not limit a long link.
+        given.0.push(("client-window".to_owned(), Value::Size(16 << 20)));
+    }
+    if given.has("production") {
+        // These come last, so that the script's own options override them.
+        given.0.extend(Options::production().0);
+    }
+    given
+}
+
 /// The options of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
@@ -383,38 +420,7 @@ impl Options {
 
     /// A script's options, with defaults filled in and random choices resolved.
     pub fn of(script: &Script, seed: u64) -> Options {
-        let mut given = Settings::default();
-        for (_, statement) in script.statements() {
-            if let Statement::Option(settings) = statement {
-                given.0.extend(settings.0.iter().cloned());
-            }
-        }
-        // The last setting wins.
-        given.0.reverse();
-        let has_statement = |is_wanted: fn(&Statement) -> bool| {
-            script.statements().any(|(_, statement)| is_wanted(statement))
-        };
-        if has_statement(is_measuring) {
-            let costs =
-                CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
-            let implied = costs.into_iter().chain([("measure", Value::Switch)]);
-            given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
-        }
-        if has_statement(changes_flags) {
-            given.0.push(("translate-flags".to_owned(), Value::Switch));
-        }
-        if given.has("benchmark") || has_statement(needs_bytes) {
-            given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
-        }
-        if given.has("benchmark") {
-            // The windows of etcd's Go client grow to this, so they do not limit a long link.
-            given.0.push(("client-window".to_owned(), Value::Size(16 << 20)));
-        }
-        if given.has("production") {
-            // These come last, so that the script's own options override them.
-            given.0.extend(Options::production().0);
-        }
-        let mut settings = given.with_defaults(OPTIONS);
+        let mut settings = given_and_implied(script).with_defaults(OPTIONS);
         for (name, value) in &mut settings.0 {
             match (name.as_str(), &mut *value) {
                 ("wire", Value::Words(words)) if *words == ["drawn"] => {
@@ -559,6 +565,7 @@ impl Options {
         Some(match self.settings.words("stored-values").first()?.as_str() {
             "uncached" => 0,
             "mixed" => 3,
+            // The only other value is `cached`.
             _ => 4,
         })
     }
@@ -619,7 +626,7 @@ impl Options {
         let word = self.settings.words("wal-segment").first();
         match word.and_then(|word| ValueType::Size.read(word)) {
             Some(Value::Size(bytes)) => bytes,
-            _ => unreachable!("one size is decided"),
+            _ => unreachable!("`Options::of` has drawn one size"),
         }
     }
 
@@ -636,7 +643,7 @@ impl Options {
 
     /// The known bugs of etcd that the run tries to trigger instead of avoiding them.
     pub fn reproduced(&self) -> impl Iterator<Item = &str> {
-        self.settings.text("reproduce").into_iter().flat_map(|names| names.split_terminator(','))
+        self.settings.text("reproduce").unwrap_or_default().split_terminator(',')
     }
 
     /// In `option reproduce=`, this word stands for every known bug.
@@ -650,7 +657,7 @@ impl Options {
     /// The known bugs whose findings do not fail the run, unless `option reproduce=` names them
     /// too.
     pub fn accepted(&self) -> impl Iterator<Item = &str> {
-        self.settings.text("accept").into_iter().flat_map(|names| names.split_terminator(','))
+        self.settings.text("accept").unwrap_or_default().split_terminator(',')
     }
 
     /// In `option accept=`, this word stands for the bugs that no patch of the server's minor

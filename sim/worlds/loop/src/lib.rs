@@ -50,7 +50,7 @@ use self::outside::Outside;
 use self::process::Process;
 
 /// The chunk size of database transfers, scaled down to match the small simulated databases.
-const PIECE_BYTES: usize = 8 << 10;
+const CHUNK_BYTES: usize = 8 << 10;
 
 /// The parameters that determine a run, together with the calls made on the world.
 #[derive(Clone, Debug)]
@@ -117,7 +117,7 @@ impl Options {
             work: (Duration::from_micros(10), Duration::from_micros(200)),
             disk: DiskTimes::SSD,
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
-            engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(PIECE_BYTES),
+            engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(CHUNK_BYTES),
             page_cache: PageCache::default(),
             archiving: Archiving::DEFAULT,
             step_keys_max: STEP_KEYS_MAX,
@@ -217,40 +217,42 @@ pub fn carried(script: &Script, seed: u64) -> LoopWorld {
 /// Builds a world from a script's options. `forced_wire` overrides `option wire=`.
 fn build(script: &Script, seed: u64, forced_wire: Option<Wire>) -> LoopWorld {
     let seed = script.initial_seed(seed);
-    let options = detsim_world::options::Options::of(script, seed);
-    let mut settings = Options::new(seed);
-    settings.peers.latency = options.latency();
-    settings.clients.latency = options.latency();
-    settings.client_window_bytes = options.client_window();
-    settings.tcp_window_bytes = options.tcp_window();
-    settings.connections = options.connections();
-    settings.wire = forced_wire.unwrap_or(options.wire());
-    settings.gateway = options.gateway();
-    settings.dialects = options.dialects();
+    let given = detsim_world::options::Options::of(script, seed);
+    let mut options = Options {
+        client_window_bytes: given.client_window(),
+        tcp_window_bytes: given.tcp_window(),
+        connections: given.connections(),
+        direct_follower_reads: given.direct_follower_reads(),
+        thrifty_reads: given.thrifty_reads(),
+        prompt_renewals: given.prompt_renewals(),
+        wire: forced_wire.unwrap_or(given.wire()),
+        gateway: given.gateway(),
+        dialects: given.dialects(),
+        ..Options::new(seed)
+    };
+    options.peers.latency = given.latency();
+    options.clients.latency = given.latency();
     // `64MB` in a scenario is binary, and so slightly more than etcd's segment size, which is
     // decimal.
-    settings.wal.segment_bytes = options.wal_segment().min(WalSettings::ETCD.segment_bytes);
-    if options.is_production() {
-        settings.engine = BoltEngine::new(BoltOptions::ETCD);
+    options.wal.segment_bytes = given.wal_segment().min(WalSettings::ETCD.segment_bytes);
+    if given.is_production() {
+        options.engine = BoltEngine::new(BoltOptions::ETCD);
     }
-    settings.page_cache.maps = if options.mmap() { Maps::All } else { Maps::Imported };
-    if options.small_steps() {
-        settings.step_keys_max = 1;
-        settings.archiving = Archiving::TINY;
+    options.page_cache.maps = if given.mmap() { Maps::All } else { Maps::Imported };
+    if given.small_steps() {
+        options.step_keys_max = 1;
+        options.archiving = Archiving::TINY;
     }
-    if let Some(hits_of_four) = options.stored_value_hits() {
-        settings.archiving = Archiving::ALL;
-        settings.page_cache.hits_of_four = hits_of_four;
+    if let Some(hits_of_four) = given.stored_value_hits() {
+        options.archiving = Archiving::ALL;
+        options.page_cache.hits_of_four = hits_of_four;
     }
-    settings.direct_follower_reads = options.direct_follower_reads();
-    settings.thrifty_reads = options.thrifty_reads();
-    settings.prompt_renewals = options.prompt_renewals();
-    match options.planted().map_or(Ok(Planted::NONE), str::parse) {
-        Ok(planted) => LoopWorld::new(Options { planted, ..settings }),
+    match given.planted().map_or(Ok(Planted::NONE), str::parse) {
+        Ok(planted) => LoopWorld::new(Options { planted, ..options }),
         // Claim the capability even without the `planted` feature, so that the user is told about
         // the misspelled name and not about the missing feature.
         Err(unknown) => {
-            let mut world = LoopWorld::new(settings);
+            let mut world = LoopWorld::new(options);
             world.shared.testbed.capabilities = Capabilities::of(CAPABILITIES);
             LoopWorld { unknown_defect: Some(unknown), ..world }
         }
@@ -293,6 +295,7 @@ impl LoopWorld {
         clients.use_gateway = options.gateway;
         clients.use_connections(options.connections);
         let mut dialects = kernel.streams().stream("dialects");
+        // With dialects, half of the runs treat client connections as secure.
         let is_secure = options.dialects && dialects.below(2) == 0;
         if options.dialects {
             clients.use_dialects(Dialect::new(dialects, is_secure));

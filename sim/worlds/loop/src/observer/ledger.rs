@@ -45,13 +45,25 @@ struct Watched {
     found: Vec<RaftEvent>,
     requested: Vec<ReadRequest>,
     /// The last recorded read index, and the cluster's commit index when it was requested.
-    read: (u64, u64),
+    last_read: (u64, u64),
     /// The previous state, kept when a process finds no log, as with a `--wal-dir` that is not
     /// mounted. It is restored if that process creates no log either.
     before_missing_log: Option<Box<Watched>>,
 }
 
-/// Records facts.
+impl Watched {
+    /// If the last process found no log and created none, returns to the state before that process,
+    /// so that the next log is compared with the one that was last seen.
+    fn skip_process_without_log(&mut self) {
+        if let Some(before) = self.before_missing_log.take()
+            && self.metadata.is_empty()
+        {
+            *self = Watched { is_damaged: self.is_damaged || before.is_damaged, ..*before };
+        }
+    }
+}
+
+/// Tracks the log of each host, and collects the facts for the checkers.
 #[derive(Debug, Default)]
 pub struct Ledger {
     facts: Vec<RaftFact>,
@@ -95,47 +107,37 @@ impl Ledger {
         consistent: u64,
         mut damage: Vec<String>,
     ) {
-        // If the last process found no log and created none, compare with the state before that
-        // process.
-        let own = self.at(member);
-        if let Some(before_missing_log) = own.before_missing_log.take()
-            && own.metadata.is_empty()
-        {
-            *own = Watched {
-                is_damaged: own.is_damaged || before_missing_log.is_damaged,
-                ..*before_missing_log
-            };
-        }
+        self.at(member).skip_process_without_log();
         let before = image.and_then(|image| self.up_to(member, &image.snapshot));
-        let old = std::mem::take(self.at(member));
         let log = WatchedLog::found(image, before);
-        let mut watched = Watched { cluster: old.cluster, ..Watched::default() };
-        if let Some(image) = image {
-            let snapshot = image.snapshot.index;
-            let last = log.staged().last();
-            // Different WAL metadata means a new member.
-            let is_same = image.metadata == old.metadata;
-            watched.is_damaged = is_same && old.is_damaged;
-            if is_same && !old.is_damaged {
-                watched.durable_consistent_index = old.durable_consistent_index;
-                watched.found.push(resumed(&old.log, &log, snapshot));
-            }
-            watched.metadata.clone_from(&image.metadata);
-            // Corruption that a fault has caused is not the member's.
-            if watched.is_damaged {
-                damage.clear();
-            }
-            watched.found.push(RaftEvent::Found {
-                snapshot,
-                last,
-                consistent,
-                promised: watched.durable_consistent_index,
-                damage,
-            });
-        } else {
+        let watched = self.at(member);
+        let old = std::mem::take(watched);
+        watched.log = log;
+        watched.cluster = old.cluster;
+        let Some(image) = image else {
             watched.before_missing_log = Some(Box::new(old));
+            return;
+        };
+        watched.metadata.clone_from(&image.metadata);
+        let snapshot = image.snapshot.index;
+        // Different WAL metadata means a new member, which has promised nothing.
+        if image.metadata == old.metadata {
+            if old.is_damaged {
+                watched.is_damaged = true;
+                // Corruption that a fault has caused is not the member's.
+                damage.clear();
+            } else {
+                watched.durable_consistent_index = old.durable_consistent_index;
+                watched.found.push(resumed(&old.log, &watched.log, snapshot));
+            }
         }
-        *self.at(member) = Watched { log, ..watched };
+        watched.found.push(RaftEvent::Found {
+            snapshot,
+            last: watched.log.staged().last(),
+            consistent,
+            promised: watched.durable_consistent_index,
+            damage,
+        });
     }
 
     /// Notes that a host's database is durable up to a consistent index.
@@ -182,7 +184,7 @@ impl Ledger {
         Some(self.members.at(member)?.log.durable_vote())
     }
 
-    /// A member applied an entry.
+    /// Notes that a member has applied the entry at this index.
     pub fn applied(&mut self, seen: Seen, index: u64) {
         self.at(seen.member).log.applied = index;
     }
@@ -196,11 +198,11 @@ impl Ledger {
         log.acknowledged = (term, index);
         // An acknowledgement from an earlier term says nothing about the log as it is now.
         let is_past = term < log.staged_term();
-        let durable = (!is_past).then(|| log.durable());
+        let durable = (!is_past).then(|| log.durable_index());
         self.record(seen, RaftEvent::Acknowledged { to: to.0, term, index, durable });
     }
 
-    /// A member asks for a read index.
+    /// Notes that a member asks for a read index.
     pub fn read_requested(&mut self, seen: Seen, context: u64) {
         let commit_floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
         let requested = &mut self.at(seen.member).requested;
@@ -210,7 +212,8 @@ impl Ledger {
         requested.push(ReadRequest { context, commit_floor });
     }
 
-    /// A member is given a read index.
+    /// Records that a member is given a read index. It is not recorded if its request is unknown,
+    /// or if the fact would repeat the previous one.
     pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
         let watched = self.at(seen.member);
         let Some(at) = watched.requested.iter().rposition(|asked| asked.context == context) else {
@@ -218,8 +221,8 @@ impl Ledger {
         };
         let commit_floor = watched.requested[at].commit_floor;
         watched.requested.drain(..=at);
-        if watched.read != (index, commit_floor) {
-            watched.read = (index, commit_floor);
+        if watched.last_read != (index, commit_floor) {
+            watched.last_read = (index, commit_floor);
             self.record(seen, RaftEvent::ReadIndex { index, floor: commit_floor });
         }
     }
@@ -267,7 +270,7 @@ impl Ledger {
             term: view.term,
             index: view.commit,
             entry_term: log.staged().term(view.commit),
-            durable: log.durable(),
+            durable: log.durable_index(),
         });
         if !was_leader {
             let (log, last) = log.staged().before_term(view.term);

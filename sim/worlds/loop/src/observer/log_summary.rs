@@ -33,28 +33,23 @@ impl LogSummary {
     /// The runs and last index of the prefix before the entries of `term`.
     pub fn before_term(&self, term: u64) -> (Vec<(u64, u64)>, u64) {
         let earlier = self.runs.iter().take_while(|(_, run_term)| *run_term < term).count();
-        let last = self.runs.get(earlier).map_or(self.last, |(first, _)| first - 1);
-        (self.runs[..earlier].to_vec(), last)
+        (self.runs[..earlier].to_vec(), self.end_of_runs(earlier))
     }
 
     /// The last index of the common prefix of two logs.
     pub fn common(&self, other: &LogSummary) -> u64 {
-        let end = |log_summary: &LogSummary, at: usize| {
-            log_summary.runs.get(at + 1).map_or(log_summary.last, |(first, _)| first - 1)
-        };
-        let mut common = 0;
-        for (at, (one, two)) in self.runs.iter().zip(&other.runs).enumerate() {
-            if one != two {
-                break;
-            }
-            let ends = end(self, at);
-            let others = end(other, at);
-            common = ends.min(others);
-            if ends != others {
-                break;
-            }
-        }
-        common
+        let shared = self.shared_runs(other);
+        if shared == 0 { 0 } else { self.end_of_runs(shared).min(other.end_of_runs(shared)) }
+    }
+
+    /// How many runs at the start of two logs begin at the same index, and have the same term.
+    fn shared_runs(&self, other: &LogSummary) -> usize {
+        self.runs.iter().zip(&other.runs).take_while(|(own, others)| own == others).count()
+    }
+
+    /// The index at which the first `count` runs end.
+    fn end_of_runs(&self, count: usize) -> u64 {
+        self.runs.get(count).map_or(self.last, |(first, _)| first - 1)
     }
 
     /// Removes the entries from the index `first` on.
@@ -79,9 +74,9 @@ impl LogSummary {
 
     /// The part up to a snapshot.
     pub fn up_to(&self, mark: &SnapshotMark) -> LogSummary {
-        let mut log_summary = self.clone();
-        log_summary.truncate(mark.index + 1);
-        log_summary
+        let mut prefix = self.clone();
+        prefix.truncate(mark.index + 1);
+        prefix
     }
 
     /// A log of which only a snapshot is known.
@@ -99,16 +94,16 @@ impl LogSummary {
             return;
         }
         self.truncate(summary.first);
-        self.begin(summary.first, summary.term);
+        self.begin_run(summary.first, summary.term);
         for &(first, term) in &summary.later {
-            self.begin(first, term);
+            self.begin_run(first, term);
         }
         self.changes.extend(&summary.changes);
         self.last = summary.last;
     }
 
     /// Starts a run at the index `first`, unless the last run already has this term.
-    fn begin(&mut self, first: u64, term: u64) {
+    fn begin_run(&mut self, first: u64, term: u64) {
         if self.runs.last().is_none_or(|(_, last_term)| *last_term != term) {
             self.runs.push((first, term));
         }
@@ -243,8 +238,7 @@ impl WatchedLog {
             self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
         }
         // Report only the runs that the old log did not have.
-        let pairs = self.staged.runs.iter().zip(&before.runs);
-        let known = pairs.take_while(|(old, new)| old == new).count();
+        let known = self.staged.shared_runs(&before);
         self.staged = before.clone();
         self.record_runs(known);
         let summary =
@@ -273,17 +267,7 @@ impl WatchedLog {
             let changes = self.staged.changes.len();
             self.staged.append(&summary);
             self.record_runs(runs);
-            for at in changes..self.staged.changes.len() {
-                let index = self.staged.changes[at];
-                let before = if at == 0 { 0 } else { self.staged.changes[at - 1] };
-                let term = self.staged.term(index);
-                self.unreported.push(Written::Change {
-                    index,
-                    term,
-                    before,
-                    applied: self.applied,
-                });
-            }
+            self.record_changes(changes);
         }
         self.pending.push_back(summary);
     }
@@ -294,6 +278,19 @@ impl WatchedLog {
             let (first, term) = self.staged.runs[at];
             let before = self.staged.runs[..at].last().map_or(0, |(_, term)| *term);
             self.unreported.push(Written::Run { first, term, before });
+        }
+    }
+
+    /// Reports the configuration changes of the staged log from the position `from` on.
+    fn record_changes(&mut self, from: usize) {
+        for at in from..self.staged.changes.len() {
+            let index = self.staged.changes[at];
+            self.unreported.push(Written::Change {
+                index,
+                term: self.staged.term(index),
+                before: if at == 0 { 0 } else { self.staged.changes[at - 1] },
+                applied: self.applied,
+            });
         }
     }
 
@@ -322,12 +319,12 @@ impl WatchedLog {
 
     /// The index and term of the last durable entry that no staged write replaces.
     pub fn last_durable(&self) -> (u64, u64) {
-        let index = self.durable();
+        let index = self.durable_index();
         (index, self.durable.term(index))
     }
 
     /// The index up to which the staged log is durable.
-    pub fn durable(&self) -> u64 {
+    pub fn durable_index(&self) -> u64 {
         if self.pending.is_empty() {
             return self.durable.last;
         }
@@ -360,11 +357,11 @@ mod tests {
         let mut log = WatchedLog::default();
         log.write(LogNumber(1), &save(&[(1, 1), (2, 1)], Some((1, 7))));
         log.write(LogNumber(2), &save(&[(3, 2)], Some((2, 8))));
-        assert_eq!((log.durable(), log.durable_vote(), log.staged_term()), (0, (0, 0), 2));
+        assert_eq!((log.durable_index(), log.durable_vote(), log.staged_term()), (0, (0, 0), 2));
         log.durable_up_to(LogNumber(1));
-        assert_eq!((log.durable(), log.durable_vote()), (2, (1, 7)));
+        assert_eq!((log.durable_index(), log.durable_vote()), (2, (1, 7)));
         log.durable_up_to(LogNumber(2));
-        assert_eq!((log.durable(), log.durable_vote()), (3, (2, 8)));
+        assert_eq!((log.durable_index(), log.durable_vote()), (3, (2, 8)));
     }
 
     #[test]
@@ -374,7 +371,7 @@ mod tests {
         log.durable_up_to(LogNumber(1));
         log.unreported.clear();
         log.write(LogNumber(2), &save(&[(3, 3), (4, 3)], None));
-        assert_eq!(log.durable(), 2);
+        assert_eq!(log.durable_index(), 2);
         assert_eq!(
             log.unreported,
             [
@@ -384,7 +381,7 @@ mod tests {
             ]
         );
         log.durable_up_to(LogNumber(2));
-        assert_eq!(log.durable(), 4);
+        assert_eq!(log.durable_index(), 4);
         assert_eq!([2, 3, 4, 5].map(|index| log.staged().term(index)), [1, 3, 3, 0]);
         assert_eq!(log.staged().before_term(3), (vec![(1, 1)], 2));
         assert_eq!(log.staged().before_term(4), (vec![(1, 1), (3, 3)], 4));

@@ -118,7 +118,10 @@ pub(super) static EXTERNAL: WorldKind = WorldKind {
             .statements()
             .any(|(_, statement)| matches!(statement, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
-        let mut world = ExternalWorld::connect(cluster, is_checked)?;
+        let mut world = ExternalWorld::connect(cluster)?;
+        if !is_checked {
+            world.skip_watch();
+        }
         world.use_options(&detsim::run::Options::of(&scenario.script, seed));
         Ok(Box::new(world))
     },

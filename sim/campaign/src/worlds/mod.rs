@@ -126,7 +126,7 @@ impl Choice {
                 return Err(why).about(&scenario.name);
             }
         }
-        let version = ExternalWorld::connect(cluster, false).about("--endpoints")?.version.clone();
+        let version = ExternalWorld::connect(cluster).about("--endpoints")?.version.clone();
         let server = ServerBinary {
             name: "etcd".to_owned(),
             version,

@@ -107,6 +107,22 @@ fn nonce() -> u64 {
     Streams::new(now.as_nanos() as u64).stream(&std::process::id().to_string()).below(u64::MAX)
 }
 
+/// The transaction with which Kubernetes deletes a key that was last changed at this revision.
+fn delete_if_unchanged(key: Blob, mod_revision: i64) -> Call {
+    let is_unchanged = Compare {
+        key: key.clone(),
+        range_end: Blob::default(),
+        operator: Operator::Equal,
+        target: Target::Mod(mod_revision),
+    };
+    let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
+    Call::Txn(Box::new(Txn {
+        compare: vec![is_unchanged],
+        success: vec![TxnOp::DeleteRange(delete)],
+        failure: vec![TxnOp::Range(Range::get(key))],
+    }))
+}
+
 impl ExternalWorld {
     /// Gives the clients the connections and the windows that a run's options ask for.
     pub fn use_options(&mut self, options: &detsim_world::options::Options) {
@@ -118,13 +134,20 @@ impl ExternalWorld {
         }
     }
 
-    /// Connects, logs in, and chooses a prefix without keys. If the history is to be `checked`, the
-    /// world watches that prefix. It writes nothing.
+    /// Spares the cluster the watch of the run's prefix, which only a checked history needs. Call
+    /// it before the run begins.
+    pub fn skip_watch(&mut self) {
+        self.observer = None;
+    }
+
+    /// Connects, logs in, and chooses a prefix without keys. The world watches that prefix once the
+    /// run begins. This function writes nothing.
     ///
     /// # Errors
     ///
-    /// If no endpoint serves, or the user may not read the prefix.
-    pub fn connect(cluster: &Cluster, checked: bool) -> Result<ExternalWorld, WorldError> {
+    /// If a host name does not resolve, no endpoint serves, the login fails, or the prefix cannot
+    /// be read or has keys.
+    pub fn connect(cluster: &Cluster) -> Result<ExternalWorld, WorldError> {
         let mut sockets = ClientHost::new(Instant::now()).map_err(polling_error)?;
         for (host, port) in &cluster.endpoints {
             let found = (&**host, *port).to_socket_addrs();
@@ -159,7 +182,7 @@ impl ExternalWorld {
             is_dirty: false,
         };
         let revision = world.greet().map_err(WorldError::Harness)?;
-        world.observer = checked.then_some(Observer {
+        world.observer = Some(Observer {
             watch: WatchState::Due(Time::ZERO),
             next: revision + 1,
             revisions: BTreeSet::new(),
@@ -239,7 +262,7 @@ impl ExternalWorld {
                 Outcome::Fail(error) | Outcome::Unknown(error) => error,
             };
             // Lost connections, timeouts and etcd's own errors may pass with time. Any other error
-            // is final.
+            // is final. An `Outcome` has only the error's text, so the text has to decide.
             let is_lost = error.starts_with("connection");
             let may_pass = is_lost || error.contains("deadline") || error.starts_with("etcdserver");
             if tried >= self.cluster.endpoints.len() && (!may_pass || self.now() >= until) {
@@ -248,14 +271,13 @@ impl ExternalWorld {
                     _ => error,
                 });
             }
-            self.turn(if patience.is_zero() { patience } else { PAUSE });
+            self.turn(patience.min(PAUSE));
         }
-        unreachable!("numbers do not end")
+        unreachable!("the loop ends only by returning")
     }
 
-    /// Waits up to `limit` for the clients, and queues what has happened to the run's operations.
-    fn turn(&mut self, limit: Duration) {
-        // Open the watch of the run's prefix, or reopen it if it has ended.
+    /// Opens the watch of the run's prefix, or reopens it after it has ended.
+    fn open_watch_if_due(&mut self) {
         if let Some(Observer { watch: WatchState::Due(at), next, is_compacted: false, .. }) =
             self.observer
             && at <= self.now()
@@ -273,6 +295,11 @@ impl ExternalWorld {
                 observer.watch = WatchState::Open(op);
             }
         }
+    }
+
+    /// Waits up to `limit` for the clients, and queues what has happened to the run's operations.
+    fn turn(&mut self, limit: Duration) {
+        self.open_watch_if_due();
         self.sockets.turn(&mut self.clients, limit);
         while let Some(event) = self.clients.events.pop_front() {
             match event {
@@ -363,27 +390,12 @@ impl ExternalWorld {
             }
             return Ok(());
         }
-        // kine deletes only as Kubernetes does: one key, if it has not changed.
+        // kine refuses that request. It deletes only as Kubernetes does: one key, if it has not
+        // changed.
         let list = Call::Range(Range { key, range_end, ..Range::default() });
         let Body::Range(found) = self.ask(&list, Duration::ZERO)?.body else { return Ok(()) };
         for kv in found.kvs {
-            let key = kv.key;
-            let target = Target::Mod(kv.mod_revision);
-            let compare = Compare {
-                key: key.clone(),
-                range_end: Blob::default(),
-                operator: Operator::Equal,
-                target,
-            };
-            let success = vec![TxnOp::DeleteRange(DeleteRange {
-                key: key.clone(),
-                ..DeleteRange::default()
-            })];
-            let failure = vec![TxnOp::Range(Range::get(key))];
-            self.ask(
-                &Call::Txn(Box::new(Txn { compare: vec![compare], success, failure })),
-                Duration::ZERO,
-            )?;
+            self.ask(&delete_if_unchanged(kv.key, kv.mod_revision), Duration::ZERO)?;
         }
         Ok(())
     }
@@ -458,6 +470,7 @@ impl Hosts for ExternalWorld {
         false
     }
 
+    /// Removes the run's keys and leases, which are all that the run holds of this cluster.
     fn free_members(&mut self) {
         if std::mem::take(&mut self.is_dirty)
             && let Err(error) = self.clean_up()

@@ -57,6 +57,7 @@ impl Namespace {
 
 /// Numbers a history's revisions as an empty cluster would have. `own` are the cluster's revisions
 /// at which the run's keys changed. Their order is kept, and so is every anomaly among them.
+/// Returns `own` as a sorted list.
 pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
     let own = Vec::from_iter(own.iter().copied());
     let visit = &mut |field: Field<'_>| match field {

@@ -40,7 +40,7 @@ impl Cores {
     }
 
     /// The reserved cores as an affinity mask.
-    pub fn set(&self) -> CpuSet {
+    pub fn mask(&self) -> CpuSet {
         let mut set = CpuSet::new();
         for core in &self.0 {
             set.set(*core);

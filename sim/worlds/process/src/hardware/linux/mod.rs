@@ -13,7 +13,7 @@ use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, DiskModel, SyncTime};
 
 use self::cores::Cores;
-use self::syncs::{Delay, SlowSyncs, own_time};
+use self::syncs::{Delay, SlowSyncs, measure_sync_time};
 use self::throttle::Throttle;
 
 /// Why this machine lacks a capability for members whose files are in this directory, if it does.
@@ -49,7 +49,7 @@ impl Hardware {
         let mut hardware = Hardware { syncs, ..Hardware::default() };
         if capabilities.has(Capability::ThrottledDisks) {
             hardware.throttle = Some(Throttle::new(directory)?);
-            hardware.real_sync_time = own_time(directory)?;
+            hardware.real_sync_time = measure_sync_time(directory)?;
         }
         Ok(hardware)
     }
@@ -103,9 +103,9 @@ impl Hardware {
         Ok(())
     }
 
-    /// Starts a process.
+    /// Starts a process under this host's limits.
     pub fn spawn(&mut self, mut command: Command) -> io::Result<Child> {
-        let cores = self.cores.as_ref().map(Cores::set);
+        let cores = self.cores.as_ref().map(Cores::mask);
         let mut spawn = move || cores::spawn_on(cores, &mut command);
         let mut child = match &mut self.syncs {
             Some(syncs) => syncs.supervise(spawn)?,

@@ -97,7 +97,7 @@ impl SlowSyncs {
 
 /// How long this machine's disk usually takes for a small append and its sync. No other run may use
 /// the directory.
-pub fn own_time(directory: &Path) -> io::Result<Duration> {
+pub fn measure_sync_time(directory: &Path) -> io::Result<Duration> {
     let path = directory.join(".sync-probe");
     let mut file = File::create_new(&path)?;
     let mut times = [Duration::ZERO; PROBES];
@@ -149,50 +149,54 @@ fn receive(listener: &OwnedFd) -> Option<u64> {
     (result == 0).then_some(call.id)
 }
 
-/// Lets a call go on to the disk, or succeed. This fails only if its thread has been killed.
-fn release(listener: &OwnedFd, id: u64, reaches_disk: bool) {
-    let flags = if reaches_disk { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 } else { 0 };
-    let answer = libc::seccomp_notif_resp { id, val: 0, error: 0, flags };
+/// A sync that the filter holds up. Syncs are ordered by the time at which they are due.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct HeldSync {
+    due: Instant,
+    /// The ID of its notification.
+    id: u64,
+    /// The call goes on to the disk when it is released. Otherwise it only reports success.
+    reaches_disk: bool,
+}
+
+/// Lets a sync go on to the disk, or succeed. This fails only if its thread has been killed.
+fn release(listener: &OwnedFd, sync: &HeldSync) {
+    let flags = if sync.reaches_disk { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE as u32 } else { 0 };
+    let answer = libc::seccomp_notif_resp { id: sync.id, val: 0, error: 0, flags };
     // SAFETY: this request reads such a structure.
     unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &answer) };
 }
 
 /// Answers each sync after its delay, until `wanted` is dropped.
 fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
+    // Any seed will do, because this world is not deterministic.
     let mut draws = Streams::new(listener.as_raw_fd() as u64).stream("disk");
-    // The delayed calls, in order: when each is due, its ID, and whether it then goes on to the
-    // disk.
-    let mut waiting = BTreeSet::<(Instant, u64, bool)>::new();
+    let mut held = BTreeSet::<HeldSync>::new();
     while wanted.strong_count() > 0 {
-        let left =
-            waiting.first().map_or(IDLE, |(due, ..)| due.saturating_duration_since(Instant::now()));
+        let left = held.first().map_or(IDLE, |it| it.due.saturating_duration_since(Instant::now()));
         let limit = Timespec::try_from(left.min(IDLE)).expect("it is short");
         if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit)) == Ok(1)
             && let Some(id) = receive(listener)
         {
-            let now = Instant::now();
-            let Shared { delay, delayed } = &mut *lock(shared);
-
-            let mut due = now;
-            let mut reaches_disk = true;
-            if let Some(delay) = delay {
+            let mut sync = HeldSync { due: Instant::now(), id, reaches_disk: true };
+            if let Shared { delay: Some(delay), delayed } = &mut *lock(shared) {
                 if delay.is_serial
-                    && let Some((previous, ..)) = waiting.last()
+                    && let Some(previous) = held.last()
                 {
-                    due = now.max(*previous);
+                    sync.due = sync.due.max(previous.due);
                 }
                 let time = Duration::from_nanos(delay.time.draw(&mut draws));
-                due += time.saturating_sub(delay.performed.unwrap_or_default());
-                reaches_disk = delay.performed.is_some();
+                sync.due += time.saturating_sub(delay.performed.unwrap_or_default());
+                sync.reaches_disk = delay.performed.is_some();
                 *delayed += 1;
             }
-            waiting.insert((due, id, reaches_disk));
+            held.insert(sync);
         }
-        while let Some(&(due, id, reaches_disk)) = waiting.first()
-            && due <= Instant::now()
+        while let Some(sync) = held.first()
+            && sync.due <= Instant::now()
         {
-            waiting.pop_first();
-            release(listener, id, reaches_disk);
+            release(listener, sync);
+            held.pop_first();
         }
     }
 }

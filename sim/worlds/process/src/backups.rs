@@ -39,9 +39,7 @@ impl Backups for ProcessWorld {
         if restore.wipe {
             host.wipe()?;
         }
-        let mut command = Command::new(self.servers[0].utility());
-        command.args(arguments);
-        self.run_tool(member, command)
+        self.run_tool(member, self.tool().args(arguments))
     }
 
     /// Defragments the database in a data directory, synchronously.
@@ -50,11 +48,9 @@ impl Backups for ProcessWorld {
         member: MemberIndex,
         data_dir: &str,
     ) -> Result<(), WorldError> {
-        let mut command = Command::new(self.servers[0].utility());
         self.refuse_links()?;
         let data_dir = self.place_for_tool(member, data_dir).display().to_string();
-        command.args(tool::defragment_arguments(&data_dir));
-        self.run_tool(member, command)
+        self.run_tool(member, self.tool().args(tool::defragment_arguments(&data_dir)))
     }
 
     /// The content of a saved snapshot; `None` if it cannot be read.
@@ -63,9 +59,7 @@ impl Backups for ProcessWorld {
     }
 
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
-        let mut command = Command::new(self.servers[0].utility());
-        command.args(tool::status_arguments(&self.backup_file(name)));
-        let output = run(&mut command)?;
+        let output = run(self.tool().args(tool::status_arguments(&self.backup_file(name))))?;
         if !output.status.success() {
             return Ok(Err(exit(&output)));
         }
@@ -104,8 +98,13 @@ impl ProcessWorld {
         self.directory.join(format!("{}.db", name.replace('%', "%25").replace('/', "%2F")))
     }
 
-    /// Runs a tool on a member's disk.
-    fn run_tool(&mut self, member: MemberIndex, mut command: Command) -> Result<(), WorldError> {
+    /// The command that runs the tool of the first server, which serves for all members.
+    fn tool(&self) -> Command {
+        Command::new(self.servers[0].utility())
+    }
+
+    /// Runs a tool on a member's disk, and queues the event that reports its result.
+    fn run_tool(&mut self, member: MemberIndex, command: &mut Command) -> Result<(), WorldError> {
         let disk = self.members[member].host.data("");
         std::fs::create_dir_all(&disk).map_err(io_error(&disk))?;
         let started = Instant::now();

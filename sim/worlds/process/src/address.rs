@@ -20,9 +20,18 @@ pub const MEMBERS_MAX: usize = 32;
 const FIRST_PORT: u16 = 10_000;
 /// The number of blocks. They end below 30,000, and so below Linux's ephemeral ports.
 const BLOCKS: u32 = 156;
-/// The size of a block. A member has a peer port and a client port, and one more behind the relay
-/// of each.
-const PORTS: u16 = MEMBERS_MAX as u16 * 4;
+/// The number of variants of `Port`.
+const PORTS_PER_MEMBER: u16 = 4;
+/// The size of a block.
+const PORTS: u16 = MEMBERS_MAX as u16 * PORTS_PER_MEMBER;
+
+/// A member's ports, in the order of their numbers.
+enum Port {
+    Peer,
+    Client,
+    BehindPeerRelay,
+    BehindClientRelay,
+}
 
 /// The number of searches so far. Blocks are used in rotation, so that stragglers of an ended
 /// world do not reach the next one.
@@ -72,22 +81,22 @@ impl Addresses {
 
     /// A member's advertised peer address.
     pub fn peer(&self, member: MemberIndex) -> String {
-        self.address(member, 0)
+        self.address(member, Port::Peer)
     }
 
     /// A member's peer listen address when it is behind a relay.
     pub fn behind_relay(&self, member: MemberIndex) -> String {
-        self.address(member, 2)
+        self.address(member, Port::BehindPeerRelay)
     }
 
     /// A member's advertised client address.
     pub fn client(&self, member: MemberIndex) -> String {
-        self.address(member, 1)
+        self.address(member, Port::Client)
     }
 
     /// A member's client listen address when it is behind a relay.
     pub fn behind_client_relay(&self, member: MemberIndex) -> String {
-        self.address(member, 3)
+        self.address(member, Port::BehindClientRelay)
     }
 
     /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
@@ -98,7 +107,7 @@ impl Addresses {
         let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
         let chunks = text.split_inclusive(is_separator).map(|chunk| {
             let address = chunk.trim_end_matches(|c: char| !c.is_ascii_digit());
-            self.local(address) + &chunk[address.len()..]
+            self.localize_address(address) + &chunk[address.len()..]
         });
         chunks.collect::<String>().replace("http://127.", &format!("{}://127.", self.scheme))
     }
@@ -139,7 +148,7 @@ impl Addresses {
 
     /// Localizes a run of digits, dots and colons. Each of its parts between colons may be an IPv4
     /// address, as in `::ffff:192.0.2.7`.
-    fn local(&self, text: &str) -> String {
+    fn localize_address(&self, text: &str) -> String {
         let (host, rest) = text.split_at(text.find(':').unwrap_or(text.len()));
         let octets = host.parse().map(|ip: Ipv4Addr| ip.octets().map(usize::from));
         let host = match (octets, rest) {
@@ -153,15 +162,15 @@ impl Addresses {
             (Ok([_, b, c, d]), _) => format!("127.{b}.{c}.{d}"),
         };
         match rest.strip_prefix(':') {
-            Some(rest) => format!("{host}:{}", self.local(rest)),
+            Some(rest) => format!("{host}:{}", self.localize_address(rest)),
             None => host,
         }
     }
 
-    /// The address with the nth of a member's four ports.
-    fn address(&self, member: MemberIndex, nth: u16) -> String {
+    /// The address with one of a member's ports.
+    fn address(&self, member: MemberIndex, port: Port) -> String {
         assert!(member.0 < MEMBERS_MAX, "the process world supports at most {MEMBERS_MAX} members");
-        format!("127.0.0.1:{}", self.base + 4 * member.0 as u16 + nth)
+        format!("127.0.0.1:{}", self.base + PORTS_PER_MEMBER * member.0 as u16 + port as u16)
     }
 }
 

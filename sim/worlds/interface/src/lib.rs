@@ -82,8 +82,9 @@ impl Program {
     pub fn with_certificates(&self, directory: &str) -> Program {
         let mut program = self.clone();
         let values = program.environment.iter_mut().map(|(_, value)| value);
-        let all = program.arguments.iter_mut().chain(values);
-        all.for_each(|text| *text = text.replace(CERTIFICATES, directory));
+        for text in program.arguments.iter_mut().chain(values) {
+            *text = text.replace(CERTIFICATES, directory);
+        }
         program
     }
 }
@@ -306,11 +307,14 @@ pub fn host_address(member: MemberIndex) -> IpAddr {
 /// A call with its peer URLs rewritten, for a world whose members have other addresses or schemes.
 pub fn with_urls(call: &Call, rewrite: impl Fn(&str) -> String) -> Cow<'_, Call> {
     let mut call = Cow::Borrowed(call);
+    // The first test keeps `to_mut` from cloning the calls that have no URLs.
     if matches!(*call, Call::MemberAdd { .. } | Call::MemberUpdate { .. })
         && let Call::MemberAdd { peer_urls, .. } | Call::MemberUpdate { peer_urls, .. } =
             call.to_mut()
     {
-        peer_urls.iter_mut().for_each(|url| *url = rewrite(url));
+        for url in peer_urls {
+            *url = rewrite(url);
+        }
     }
     call
 }
@@ -507,8 +511,8 @@ pub enum LoginScope {
 
 /// Saved snapshots, and the tools that work on a member's files while it is down.
 ///
-/// Each method fails if the harness cannot reach the files or run the tool, or if the host runs a
-/// process. A tool's own failure is a result.
+/// A method fails if the harness cannot reach the files or run the tool. A simulated world also
+/// refuses to run a tool on a host that runs a process. A tool's own failure is a result.
 pub trait Backups {
     /// Starts restoring a data directory from a saved snapshot. Completes with
     /// `WorldEvent::Restored` or `Crashed`.

@@ -65,15 +65,16 @@ impl Backups for LoopWorld {
         if is_imported {
             self.shared.disk(index).share_pages_with(file.clone());
         }
-        // The flags that the tool shares with the server have the same meaning.
-        let known = restore.flags.iter().filter(|(name, _)| {
+        // Except for these three, the tool's flags mean the same as the server's, so the server's
+        // parser reads them.
+        let mut server_flags = restore.flags.clone();
+        server_flags.retain(|(name, _)| {
             !["bump-revision", "mark-compacted", "skip-hash-check"].contains(&name.as_str())
         });
-        let known: Vec<(String, String)> = known.cloned().collect();
         let planted = self.shared.options.planted;
         let names = self.shared.testbed.kernel.names().clone();
         self.run_tool(index, |disk, lines| {
-            let config = parse(&known).map_err(|failed| failed.exit)?;
+            let config = parse(&server_flags).map_err(|failed| failed.exit)?;
             let settings = settings(&config, restore, planted);
             let copied = put_file(&**disk, &settings.snapshot.path, &file);
             copied.map_err(|error| exit(BackupError::io("write", &settings.snapshot)(error)))?;

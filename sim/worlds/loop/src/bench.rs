@@ -19,7 +19,7 @@ use crate::{LoopWorld, Options};
 /// Cluster size.
 const MEMBERS: usize = 3;
 
-/// Time limit for a cluster to become ready.
+/// How long a benchmark waits for its cluster to become ready. It then begins in any case.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
 /// Keys that clients use.
@@ -61,6 +61,10 @@ pub fn idle(seed: u64, simulated: Duration) -> Measurement {
 }
 
 /// A steady rate of puts, sent by a few clients in turn.
+///
+/// # Panics
+///
+/// If `puts_per_s` is zero.
 pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
     let mut benchmark = Benchmark::begin(&format!("{puts_per_s} puts/s"), seed);
     let pause = Duration::from_nanos(1_000_000_000 / puts_per_s);
@@ -281,8 +285,8 @@ impl Measurement {
 /// The benchmarks' names.
 pub const MEASURES: [&str; 5] = ["idle", "paced", "saturated", "crowded", "witness"];
 
-/// Runs the named benchmarks, or all if `names` is empty. `scale` is 1 for tests and 100 for
-/// comparable results.
+/// Runs the named benchmarks, or all if `names` is empty. A name that is not in [`MEASURES`] is
+/// ignored. `scale` is 1 for tests and 100 for comparable results.
 pub fn measure(names: &[String], scale: u64) -> Vec<Measurement> {
     let is_requested =
         |measure: &&str| names.is_empty() || names.iter().any(|name| name == measure);
@@ -291,7 +295,8 @@ pub fn measure(names: &[String], scale: u64) -> Vec<Measurement> {
         "paced" => paced(1, Duration::from_secs(10 * scale), 100),
         "saturated" => saturated(1, 1_000 * scale, 32),
         "crowded" => saturated(1, 1_000 * scale, 256),
-        _ => witness(1, 10_000 * scale),
+        "witness" => witness(1, 10_000 * scale),
+        _ => unreachable!("each name in `MEASURES` has an arm"),
     };
     MEASURES.into_iter().filter(is_requested).map(take).collect()
 }

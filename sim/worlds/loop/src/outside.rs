@@ -112,6 +112,7 @@ impl LoopWorld {
                 self.record(events);
                 self.outside.answers.push((socket, Some(bytes)));
             }
+            // The only other event of a dialed connection that carries bytes is its end.
             _ => {
                 self.hang_up(socket);
                 self.outside.answers.push((socket, None));

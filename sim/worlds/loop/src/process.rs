@@ -103,6 +103,7 @@ impl LoopWorld {
         for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
             if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");
+                // etcd logs every error of its start with this message.
                 let line = LogLine::fatal("discovery failed").with("error", &*reason);
                 return Err(FailedStart { exit: Exit { code: 1, reason }, lines: vec![line] });
             }

@@ -84,6 +84,7 @@ impl ProcessWorld {
         host: MemberIndex,
         program: &Program,
     ) -> Result<(), WorldError> {
+        // Only Kubernetes' programs have generated files, which need a simulated disk.
         if !program.texts.is_empty() {
             let what = "run Kubernetes".to_owned();
             return Err(WorldError::Unsupported { world: NAME, what });

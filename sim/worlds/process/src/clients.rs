@@ -48,9 +48,11 @@ pub struct ClientHost {
     /// The endpoints, indexed by the number that is passed to `Sockets::connect`.
     pub endpoints: Vec<Endpoint>,
     pub tls: Option<&'static Tls>,
-    /// The name that each endpoint's certificate must have, unless that is the loopback address.
+    /// The name that each endpoint's certificate must have. An endpoint without an entry needs a
+    /// certificate for the loopback address.
     pub hosts: Vec<String>,
-    /// Why the last connection has failed.
+    /// The last error of reading from a connection. A dial that fails at once appears here only as
+    /// `NotConnected`.
     pub failure: Option<io::Error>,
     window_bytes: u32,
     began: Instant,

@@ -83,9 +83,9 @@ fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<
             let ahead = time_of_day_ns - began_unix_ns - last.0 as i64;
             // The first line is logged right after the start, so the multiple of `ZONE_NS` nearest
             // to its offset is the time zone.
-            let zone = *zone_ns.get_or_insert(ahead - nearest(ahead, ZONE_NS));
+            let zone = *zone_ns.get_or_insert(ahead - signed_remainder(ahead, ZONE_NS));
             // Threads take the time before they write, so lines may be slightly out of order.
-            let passed = nearest(ahead - zone, DAY_NS).max(0) as u64;
+            let passed = signed_remainder(ahead - zone, DAY_NS).max(0) as u64;
             last = Time(last.0 + passed).min(ended);
             untimed_from = events.len() + 1;
         }
@@ -99,7 +99,7 @@ fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<
 }
 
 /// The number nearest to zero that differs from `value` by a multiple of `period`.
-fn nearest(value: i64, period: i64) -> i64 {
+fn signed_remainder(value: i64, period: i64) -> i64 {
     (value + period / 2).rem_euclid(period) - period / 2
 }
 

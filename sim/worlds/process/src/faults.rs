@@ -28,8 +28,8 @@ impl Faults for ProcessWorld {
             Fault::Stop(member) => self.running(member).map_or(Ok(()), Host::terminate),
             Fault::Pause(member) => self.running(member).map_or(Ok(()), Host::pause),
             Fault::Resume(member) => self.running(member).map_or(Ok(()), Host::resume),
-            Fault::Network(fault) => self.network(&fault),
-            Fault::Disk(member, fault) => self.disk(member, &fault),
+            Fault::Network(fault) => self.inject_network(&fault),
+            Fault::Disk(member, fault) => self.inject_disk(member, &fault),
             Fault::UsualDisk(member, model) => {
                 self.members[member].host.hardware.describe_disk(&model).map_err(disk_limit_error)
             }
@@ -68,8 +68,8 @@ pub fn disk_limit_error(error: std::io::Error) -> WorldError {
 }
 
 impl ProcessWorld {
-    /// A member's host, if its process is running. A process that has just exited is not an error:
-    /// its `Exited` event is queued.
+    /// Reaps the processes that have exited, which queues their `Exited` events. Then returns a
+    /// member's host, if its process is still running.
     fn running(&mut self, member: MemberIndex) -> Option<&mut Host> {
         self.reap();
         let host = &mut self.members[member].host;
@@ -87,7 +87,7 @@ impl ProcessWorld {
         })
     }
 
-    fn network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
+    fn inject_network(&mut self, fault: &NetworkFault) -> Result<(), WorldError> {
         let Some(relays) = &self.relays else {
             return match fault {
                 NetworkFault::Heal { .. } | NetworkFault::HealAll => Ok(()),
@@ -122,7 +122,7 @@ impl ProcessWorld {
         Ok(())
     }
 
-    fn disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
+    fn inject_disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.refuse_links()?;
         let log = &self.members[member].wal.clone();
         let damaged = match fault {

@@ -58,9 +58,9 @@ impl Drop for Scratch {
     }
 }
 
-/// A symbolic link below a directory, from which a running member may be removing entries.
+/// A symbolic link below a directory. Entries and directories that cannot be read are skipped,
+/// because a running member may be removing them.
 pub(crate) fn find_link(directory: &Path) -> Option<PathBuf> {
-    // An entry that cannot be read has just been removed, so it is skipped.
     fs::read_dir(directory).ok()?.flatten().find_map(|entry| match entry.file_type().ok()? {
         kind if kind.is_dir() => find_link(&entry.path()),
         kind => kind.is_symlink().then(|| entry.path()),
@@ -85,7 +85,7 @@ pub(crate) fn empty(directory: &Path) -> io::Result<()> {
 }
 
 /// Copies a directory with the directories and regular files below it, which keep their
-/// permissions. Zeros become holes.
+/// permissions. Chunks of zeros become holes. Symbolic links and special files are left out.
 ///
 /// # Errors
 ///

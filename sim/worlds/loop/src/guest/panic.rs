@@ -21,11 +21,11 @@ const SIMULATOR_SOURCES: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
 
 static HOOK: Once = Once::new();
 
-/// Runs code that may panic. Returns a panic's description as the error.
+/// Runs code that may panic. Returns a panic's description as the error. Calls must not nest.
 ///
 /// # Panics
 ///
-/// If the panic comes from the kernel or from this crate, so that it is not blamed on the member.
+/// If the panic comes from the kernel or from a world, so that it is not blamed on the member.
 pub(crate) fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     HOOK.call_once(install);
     IS_GUARDED.set(true);

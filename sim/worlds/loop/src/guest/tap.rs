@@ -30,7 +30,8 @@ pub(super) struct Tap<'a> {
     pub typed: &'a mut TypedClients,
     pub probe: &'a mut Probe,
     pub workers: &'a mut Workers,
-    /// The process has ended within the step. Nothing that the node still does has any effect.
+    /// The process has ended within the step. The member's further inputs and outputs are not
+    /// observed, and its outputs are not sent. Disk events and ticks still reach the transport.
     pub end: Option<End>,
 }
 
@@ -75,11 +76,9 @@ impl Tap<'_> {
             Wire::Messages => Some(OpId(stream_id)),
             Wire::Bytes => {
                 let socket = self.sockets.client(connection)?;
-                let all = &self.world.testbed.connections;
+                let operations = &self.world.testbed.connections.operations;
                 // An HTTP/1.1 connection has no streams, so its call is stored as stream 0.
-                [stream_id, 0]
-                    .iter()
-                    .find_map(|stream| all.operations.get(&(socket, *stream)).copied())
+                [stream_id, 0].iter().find_map(|stream| operations.get(&(socket, *stream)).copied())
             }
         }
     }

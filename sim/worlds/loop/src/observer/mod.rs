@@ -108,7 +108,7 @@ impl Observer {
         self.proposed.insert((seen.log(), entry_id), op);
     }
 
-    /// Records any other note from a member.
+    /// Records what a note of a member says about its log, its configuration or its reads.
     pub fn note(&mut self, seen: Seen, note: &Note, member: &Member) {
         let ids = |members: &[MemberId]| members.iter().map(|member| member.0).collect();
         match note {
@@ -344,7 +344,7 @@ impl Observer {
         self.internals.ready.push(Ready { at, member });
     }
 
-    /// A member's identity became known.
+    /// Records a member's identity, once it is known.
     pub fn identified(&mut self, member: MemberIndex, identity: MemberId) {
         *member.entry_in(&mut self.internals.identities) = identity.0;
     }
@@ -376,7 +376,7 @@ impl Observer {
             compact_revision: view.compact_revision(),
             keys,
             leases: member.leases(),
-            members: member.members().into_iter().map(entry).collect(),
+            members: member.members().into_iter().map(member_entry).collect(),
             alarms: convert::alarms(&member.alarms()),
         });
         count
@@ -388,7 +388,7 @@ pub fn raft_view(member: &Member) -> Option<RaftView> {
     member.raft_view().map(|view| RaftView { applied: member.applied(), ..view })
 }
 
-fn entry(member: MemberInfo) -> MemberEntry {
+fn member_entry(member: MemberInfo) -> MemberEntry {
     let MemberInfo { id, name, peer_urls, client_urls, is_learner } = member;
     MemberEntry { id: id.0, name, peer_urls, client_urls, is_learner }
 }

@@ -126,34 +126,35 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
     Stop::Impossible(format!("this statement is impossible now: {} {state}", cluster[member].name))
 }
 
-/// The first of `members` that is stopping and is able to. A member that is paused, or whose disk
-/// hangs, cannot stop until a later statement ends that fault.
-fn first_stopping(cluster: &Cluster, members: &[MemberIndex]) -> Option<MemberIndex> {
-    let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
-    let mut members = members.iter().copied();
-    members.find(|it| cluster[*it].is_stopping() && !cluster.faults.has_any(*it, is_held))
-}
-
-/// Waits until the members that [`first_stopping`] finds have exited. If one of them misses its
-/// deadline, the run fails, or is cut short if the limits of the member's disk may explain that.
+/// Waits until the stopping members among `members` have exited. A member that is paused, or whose
+/// disk hangs, is not awaited: it cannot stop until a later statement ends that fault. If a
+/// member misses its deadline, the run fails. It is only cut short if that member's disk is
+/// throttled.
 pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
-    let mut have_stopped = |it: &mut Runner<'_>| first_stopping(&it.cluster, members).is_none();
+    let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
+    let first_stopping = |runner: &Runner<'_>| {
+        let mut stopping =
+            members.iter().copied().filter(|member| runner.cluster[*member].is_stopping());
+        stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
+    };
     let mut within = deadlines::stop(runner.election());
     let until = runner.deadline(within);
-    runner.pass_until(until, &mut have_stopped)?;
+    runner.pass_until(until, &mut |runner| first_stopping(runner).is_none())?;
     // The limit is extended only if etcd has a known reason to be slow on every late member.
     let why_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
     let late = members.iter().filter(|member| runner.cluster[**member].is_stopping());
-    if let Some(slow) = first_stopping(&runner.cluster, members)
+    if let Some(slow) = first_stopping(runner)
         && late.copied().all(|member| why_slow(member).is_some())
         && let Some(work) = why_slow(slow)
     {
         let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());
         runner.omissions.leave_out(&runner.cluster[slow].name, &why);
         within += deadlines::SLOW_STOP;
-        runner.pass_until(until.after(deadlines::SLOW_STOP), &mut have_stopped)?;
+        runner.pass_until(until.after(deadlines::SLOW_STOP), &mut |runner| {
+            first_stopping(runner).is_none()
+        })?;
     }
-    let Some(stuck) = first_stopping(&runner.cluster, members) else { return Ok(()) };
+    let Some(stuck) = first_stopping(runner) else { return Ok(()) };
     let name = &runner.cluster[stuck].name;
     let within = within.as_secs();
     let what = format!("{name} did not stop within {within}s of SIGTERM");

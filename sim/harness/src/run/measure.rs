@@ -89,18 +89,20 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
         }
         None => now.since(due).as_nanos() as u64,
     };
-    let sample = |operation: &'a Operation, due, outcome: Option<&'a Outcome>| Sample {
+    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
+    let sent = sent.map(|request| (request, load.due(request), request.outcome.as_ref()));
+    let unsent =
+        load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
+    let all = sent
+        .chain(unsent)
+        .filter(|(request, ..)| RequestClass::All.contains(&request.call) && request.call != probe);
+    all.map(|(operation, due, outcome)| Sample {
         operation,
         due,
         latency: latency(operation, due, outcome),
         outcome,
-    };
-    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
-    let sent = sent.map(|request| sample(request, load.due(request), request.outcome.as_ref()));
-    let unsent = load.unsent.iter().chain(unsent);
-    let unsent = unsent.map(|(due, previous)| sample(history.operation(*previous), *due, None));
-    let is_measured = |call: &Call| RequestClass::All.contains(call) && *call != probe;
-    sent.chain(unsent).filter(|sample| is_measured(&sample.operation.call)).collect()
+    })
+    .collect()
 }
 
 impl Sample<'_> {

@@ -120,11 +120,13 @@ impl Plan {
         }
         let pins_options =
             |step: &Step<'_>| step.is_pinned && matches!(step.statement, Statement::Option(_));
-        let are_options_pinned = script.steps().iter().any(pins_options);
         lines.extend([
             Line::default(),
-            Line { statement: Some(Statement::Seed(seed)), ..Line::default() },
-            line(Statement::Option(options.settings.clone()), are_options_pinned),
+            line(Statement::Seed(seed), false),
+            line(
+                Statement::Option(options.settings.clone()),
+                script.steps().iter().any(pins_options),
+            ),
         ]);
         lines.extend(self.lines);
         let is_at_head =

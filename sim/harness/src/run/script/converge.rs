@@ -373,18 +373,6 @@ fn probe(
     cluster: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
-    if let Some(failure) = probe_write(runner, cluster, until)? {
-        return Ok(Some(failure));
-    }
-    probe_reads(runner, cluster, until)
-}
-
-/// The write of a [`probe`]. It cuts the run short if the client lacks the permission to write.
-fn probe_write(
-    runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
-    until: Time,
-) -> Result<Option<String>, Stop> {
     let mut denials = 0;
     loop {
         let Some(leader) = runner.control().leader_among(cluster) else {
@@ -407,25 +395,18 @@ fn probe_write(
         }
         // `NOSPACE` counts as recovered. The checkers decide whether the alarm is justified.
         if ended.outcome.is_ok() || is_no_space_error(&ended.outcome) {
-            return Ok(None);
+            break;
         }
         if runner.world.now() >= until {
             return Ok(Some("no write succeeds".to_owned()));
         }
         runner.pass(RETRY)?;
     }
-}
-
-/// The reads of a [`probe`]. A member that is not a voter, or ceases to be one, is skipped.
-fn probe_reads(
-    runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
-    until: Time,
-) -> Result<Option<String>, Stop> {
     for &index in cluster {
         if !runner.cluster.is_healthy(index) {
             continue;
         }
+        // A member that is not a voter, or ceases to be one, need not serve.
         while runner.cluster[index].is_voter() {
             let ended = attempt(runner, index, probe_read(), until)?;
             if ended.outcome.is_ok() {

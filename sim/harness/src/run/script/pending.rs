@@ -35,10 +35,20 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
 /// Whether an open watch on one of the `survivors` lacks an acknowledged change, or has got no
 /// response to its progress requests since `since`.
 pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    let newest = newest_changes(history);
-    let earlier = history.operations.iter().filter(|operation| operation.completed <= since);
-    // An empty store is at revision 1.
-    let acknowledged = earlier.filter_map(|it| Some(it.reply()?.header.revision)).fold(1, i64::max);
+    // The revision of the last acknowledged put and of the last deletion of each key.
+    let mut newest: BTreeMap<Change<'_>, i64> = BTreeMap::new();
+    // The newest revision in a response up to `since`. An empty store is at revision 1.
+    let mut acknowledged = 1;
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        if operation.completed <= since {
+            acknowledged = reply.header.revision.max(acknowledged);
+        }
+        for change in changes(operation, reply) {
+            let last = newest.entry(change).or_default();
+            *last = reply.header.revision.max(*last);
+        }
+    }
     let received = responses(history);
     let mut open = history
         .own_operations()
@@ -67,19 +77,6 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
             && stream_of(history, operation).all(|shared| shared.drain_bytes_per_s == 0)
             && !may_be_disconnected(history, operation)
     })
-}
-
-/// The revision of the last acknowledged put and of the last deletion of each key.
-fn newest_changes(history: &History) -> BTreeMap<Change<'_>, i64> {
-    let mut newest = BTreeMap::new();
-    for operation in &history.operations {
-        let Some(reply) = operation.reply() else { continue };
-        for change in changes(operation, reply) {
-            let last = newest.entry(change).or_default();
-            *last = reply.header.revision.max(*last);
-        }
-    }
-    newest
 }
 
 /// Whether a watch's connection may be gone without its client's knowledge.

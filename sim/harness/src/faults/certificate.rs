@@ -67,18 +67,19 @@ fn reissue(
         }
     }
     let has_any = !renewed.is_empty();
-    renewed.into_iter().try_for_each(|item| control.install(host, item))?;
+    for item in renewed {
+        control.install(host, item)?;
+    }
     Ok(has_any)
 }
 
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
     let host = End::Member(member);
     let now_ms = control.wall_clock_ms(End::Clients);
-    let issued = control.cluster.certificates.issued.iter();
-    let expired = issued
-        .filter(|((end, _), issued)| *end == host && !is_current(&issued.certificate, now_ms));
-    for path in expired.map(|((_, path), _)| path.clone()).collect::<Vec<String>>() {
-        reissue(control, member, Some(&path), None, YEAR)?;
+    for ((end, path), issued) in control.cluster.certificates.issued.clone() {
+        if end == host && !is_current(&issued.certificate, now_ms) {
+            reissue(control, member, Some(&path), None, YEAR)?;
+        }
     }
     Ok(())
 }

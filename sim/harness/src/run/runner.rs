@@ -332,11 +332,11 @@ impl<'w> Runner<'w> {
         match event {
             WorldEvent::Completed { op, outcome } => {
                 self.memory.count_response(&outcome);
-                let pending = self.detached.remove(&op).map(|pending| (pending, outcome.clone()));
+                let pending = self.detached.remove(&op).map(|request| (request, outcome.clone()));
                 let (traffic, mut context) = self.traffic();
                 traffic.completed(op, outcome, &mut context);
-                if let Some((pending, outcome)) = pending {
-                    answered(self, pending, op, outcome)?;
+                if let Some((request, outcome)) = pending {
+                    answered(self, request, op, outcome)?;
                 }
                 audit::answered(self, op);
             }

@@ -284,7 +284,7 @@ fn expect_exit(
         if !exit.reason.contains(&text) && !runner.world.log_contains(member, &text) {
             let what = format!(
                 "{name} exits, but its log does not contain \"{text}\"; the reason for the \
-                     exit is \"{}\"",
+                 exit is \"{}\"",
                 exit.reason
             );
             return Err(runner.unmet(Rule::ExpectExitLog, what));
@@ -294,23 +294,23 @@ fn expect_exit(
     Ok(())
 }
 
-/// Reads all of a member's keys with a serializable range.
-fn data(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Option<Contents>, Stop> {
-    let everything = Range { serializable: true, ..Range::with_prefix(&Blob::default()) };
-    let ended = runner.ask(member, Call::Range(everything), runner.traffic.timeout())?;
-    Ok(match ended.outcome {
-        Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
-            Some(Contents { revision: header.revision, kvs: range.kvs })
-        }
-        _ => None,
-    })
-}
-
+/// Reads all keys of each member with a serializable range. A failed read gives `None`.
 fn all_data(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
 ) -> Result<Vec<Option<Contents>>, Stop> {
-    members.iter().map(|member| data(runner, *member)).collect()
+    let mut all = Vec::new();
+    for &member in members {
+        let everything = Range { serializable: true, ..Range::with_prefix(&Blob::default()) };
+        let ended = runner.ask(member, Call::Range(everything), runner.traffic.timeout())?;
+        all.push(match ended.outcome {
+            Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
+                Some(Contents { revision: header.revision, kvs: range.kvs })
+            }
+            _ => None,
+        });
+    }
+    Ok(all)
 }
 
 fn expect_same_data(
@@ -358,7 +358,7 @@ fn show_data(runner: &Runner<'_>, members: &[MemberIndex], all: &[Option<Content
             None => format!("{name} does not answer"),
         }
     });
-    shown.collect::<Vec<String>>().join(", ")
+    Vec::from_iter(shown).join(", ")
 }
 
 fn expect_clusters(
@@ -377,7 +377,7 @@ fn expect_clusters(
                 _ => None,
             });
         }
-        let all_known = ids.iter().all(Option::is_some);
+        let all_known = !ids.contains(&None);
         let are_same = ids.iter().all(|id| *id == ids[0]);
         if all_known && are_same == (expected == Clusters::Same) {
             return Ok(());
@@ -388,8 +388,7 @@ fn expect_clusters(
                 let id = id.map_or("no answer".to_owned(), |id| format!("{id:x}"));
                 format!("{} {id}", runner.cluster[*member].name)
             });
-            let shown: Vec<String> = shown.collect();
-            let what = format!("`expect {what}`: {}", shown.join(", "));
+            let what = format!("`expect {what}`: {}", Vec::from_iter(shown).join(", "));
             return Err(runner.unmet(Rule::ExpectClusterId, what));
         }
         runner.pass(RETRY)?;
@@ -407,8 +406,8 @@ fn expect_members(
         names.iter().map(|name| runner.cluster.index_of(name)).collect::<Result<_, _>>()?;
     let until = runner.deadline(within);
     loop {
-        let timeout = runner.traffic.timeout();
-        let ended = runner.ask(via, Call::MemberList { linearizable: true }, timeout)?;
+        let ended =
+            runner.ask(via, Call::MemberList { linearizable: true }, runner.traffic.timeout())?;
         let found = match ended.outcome {
             Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) => members,
             _ => Vec::new(),

@@ -144,15 +144,15 @@ fn host(
                 .to_owned(),
         ));
     }
-    let addresses = settings.text("address").map(|all| {
-        all.split(',')
-            .map(|address| address.parse().expect("the parser has read it"))
-            .collect::<Vec<Ipv4Addr>>()
-    });
-    let host = &mut runner.cluster[member];
-    host.address = addresses.as_ref().map(|all| all[0].into()).or(host.address);
-    let name = settings.text("hostname").map(|name| Installed::Hostname(name.to_owned()));
-    Ok(addresses.map(Installed::Addresses).into_iter().chain(name).collect())
+    let mut items = Vec::new();
+    if let Some(list) = settings.text("address") {
+        let addresses: Vec<Ipv4Addr> =
+            list.split(',').map(|it| it.parse().expect("the parser has read it")).collect();
+        runner.cluster[member].address = Some(addresses[0].into());
+        items.push(Installed::Addresses(addresses));
+    }
+    items.extend(settings.text("hostname").map(|name| Installed::Hostname(name.to_owned())));
+    Ok(items)
 }
 
 /// Implements the statement `authority NAME [expires=TIME]`. An authority lasts ten years by

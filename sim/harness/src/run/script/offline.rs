@@ -23,11 +23,10 @@ const PRELOADED: &str = "preloaded";
 /// any expectation, the tool must succeed.
 pub fn first_mismatch(expected: &[Answer], result: &Result<(), Exit>) -> Option<(Answer, String)> {
     let expected = if expected.is_empty() { &[Answer::Ok] } else { expected };
-    let outcome = result.as_ref().err().map(|exit| Outcome::Fail(exit.reason.clone()));
-    let fits = |answer: &Answer| match (&outcome, answer) {
-        (None, Answer::Ok | Answer::Any) => Ok(()),
-        (None, _) => Err("success".to_owned()),
-        (Some(outcome), answer) => compare(answer, None, outcome),
+    let fits = |answer: &Answer| match (result, answer) {
+        (Ok(()), Answer::Ok | Answer::Any) => Ok(()),
+        (Ok(()), _) => Err("success".to_owned()),
+        (Err(exit), _) => compare(answer, None, &Outcome::Fail(exit.reason.clone())),
     };
     expected.iter().find_map(|answer| Some((answer.clone(), fits(answer).err()?)))
 }

@@ -26,6 +26,7 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
         ("pause n1\nstart n1", "n1 is paused"),
         ("partition n1 | rest", "there is no link between its sides"),
         ("defragment-offline n1", "n1 runs"),
+        ("kill n1\nexpect members n1 via=n1", "the member list is unknown"),
         ("resign e lease=7", "lease 7 has not won this election"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));

@@ -421,8 +421,10 @@ fn expect_members(
         if runner.world.now() >= until {
             let shown =
                 found.iter().map(|entry| format!("{}={}", entry.name, entry.peer_urls.join("+")));
-            let shown: Vec<String> = shown.collect();
-            let what = format!("`expect {what}`: the member list is {}", shown.join(","));
+            let list = Vec::from_iter(shown).join(",");
+            // A list that was read holds at least the member that has answered.
+            let list = if found.is_empty() { "unknown, because the request failed" } else { &list };
+            let what = format!("`expect {what}`: the member list is {list}");
             return Err(runner.unmet(Rule::ExpectMembers, what));
         }
         runner.pass(RETRY)?;

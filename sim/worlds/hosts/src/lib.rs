@@ -26,7 +26,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{Exit, host_address};
 
 pub use self::on_kernel::{Installation, OnKernel};
-pub use self::testbed::{Host, Testbed};
+pub use self::testbed::{CpuUsage, Host, Testbed};
 
 /// The kernel of these worlds.
 pub type Kernel = detsim_kernel::Kernel<Frame, Task>;

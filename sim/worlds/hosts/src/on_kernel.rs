@@ -10,7 +10,7 @@ use detsim_language::fault::{Fault, Stall};
 use detsim_record::{Internals, MemberIndex};
 use detsim_world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
 
-use crate::{Event, Testbed};
+use crate::{CpuUsage, Event, Testbed};
 
 /// The host name, files and tools of a member's host, apart from its disk.
 #[derive(Debug, Default)]
@@ -64,8 +64,8 @@ pub trait OnKernel: World {
     fn check_stall_sites(&self, _stall: &Stall) -> Result<(), WorldError> {
         Ok(())
     }
-    /// A host's cores and the virtual CPU time of its process in nanoseconds, if it has them.
-    fn computed(&self, _host: MemberIndex) -> Option<(u32, u64)> {
+    /// The use of a host's processor; `None` unless it runs a process whose computing is modelled.
+    fn cpu_usage(&self, _host: MemberIndex) -> Option<CpuUsage> {
         None
     }
     /// See `Simulation::guest_cpu_time`.

@@ -39,6 +39,14 @@ pub struct Host {
     pub crash_point: Option<CrashPoint>,
 }
 
+/// The use of a host's processor.
+#[derive(Debug, Default)]
+pub struct CpuUsage {
+    pub cores: u32,
+    /// The virtual CPU time of the host's current process, in nanoseconds.
+    pub cpu_ns: u64,
+}
+
 /// A world on the kernel, without the processes on its hosts.
 #[derive(Debug)]
 pub struct Testbed {
@@ -132,8 +140,8 @@ impl Testbed {
         Ok(member)
     }
 
-    /// See `Simulation::usage` and `OnKernel::computed`.
-    pub fn usage(&self, computed: impl Fn(MemberIndex) -> Option<(u32, u64)>) -> Vec<HostUsage> {
+    /// See `Simulation::usage` and `OnKernel::cpu_usage`.
+    pub fn usage(&self, cpu_usage: impl Fn(MemberIndex) -> Option<CpuUsage>) -> Vec<HostUsage> {
         // `None` stands for the clients' host, which comes last.
         let ends = || self.names.indices().map(Some).chain([None]);
         let host = |end: Option<MemberIndex>| end.map_or(CLIENTS, host_of);
@@ -145,7 +153,7 @@ impl Testbed {
             };
             let links = ends().map(link).collect();
             // A host whose computing takes no simulated time reports zero for both.
-            let (cores, cpu_ns) = from.and_then(&computed).unwrap_or_default();
+            let CpuUsage { cores, cpu_ns } = from.and_then(&cpu_usage).unwrap_or_default();
             let DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs } =
                 self.kernel.disk(host(from)).usage();
             HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, bytes, syncs, links }

@@ -67,7 +67,7 @@ macro_rules! implement_world {
             fn trace_hash(&self) -> u64 { self.testbed().kernel.hash() }
             fn hash_memory(&mut self) { self.testbed_mut().hashes_memory = true; }
             fn guest_cpu_time(&self) -> Duration { self.cpu_time() }
-            fn usage(&self) -> Vec<HostUsage> { self.testbed().usage(|host| self.computed(host)) }
+            fn usage(&self) -> Vec<HostUsage> { self.testbed().usage(|host| self.cpu_usage(host)) }
             fn keep_trace(&mut self) { self.testbed_mut().keep_trace(); }
             fn trace(&self) -> Vec<String> {
                 self.testbed().kernel.trace.lines().map(|lines| lines.all()).unwrap_or_default()

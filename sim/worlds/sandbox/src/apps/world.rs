@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_hosts::{Event, OnKernel, POWER_LOSS, Testbed, killed};
+use detsim_hosts::{CpuUsage, Event, OnKernel, POWER_LOSS, Testbed, killed};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{End, Fault, Stall};
@@ -117,8 +117,8 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         self.inner.check_stall_sites(stall)
     }
 
-    fn computed(&self, host: MemberIndex) -> Option<(u32, u64)> {
-        self.inner.computed(host)
+    fn cpu_usage(&self, host: MemberIndex) -> Option<CpuUsage> {
+        self.inner.cpu_usage(host)
     }
 
     fn cpu_time(&self) -> Duration {

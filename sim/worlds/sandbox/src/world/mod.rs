@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{
-    CLIENTS, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
+    CLIENTS, CpuUsage, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
 };
 use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
@@ -283,9 +283,12 @@ impl OnKernel for SandboxWorld {
         stalls::check(stall, &self.servers)
     }
 
-    fn computed(&self, host: MemberIndex) -> Option<(u32, u64)> {
+    fn cpu_usage(&self, host: MemberIndex) -> Option<CpuUsage> {
         let member = self.members.at(host)?;
-        Some((member.cores.unwrap_or(members::CORES), member.running.as_ref()?.process.computed_ns))
+        Some(CpuUsage {
+            cores: member.cores.unwrap_or(members::CORES),
+            cpu_ns: member.running.as_ref()?.process.computed_ns,
+        })
     }
 
     fn cpu_time(&self) -> Duration {

@@ -114,15 +114,15 @@ impl ProcessWorld {
 
     /// Reads what a host's application has written, up to its end if it no longer runs.
     pub(crate) fn read_output(&mut self, host: MemberIndex) {
-        let before = self.now();
+        let read_began = self.now();
         let member = &mut self.members[host];
         let Some(App { output, files, read_at }) = &mut member.app else { return };
         let mut events: Vec<AppEvent> = Vec::new();
-        let since = std::mem::replace(read_at, before);
-        let now = || Time::ZERO.after(self.began.elapsed());
+        let earliest = std::mem::replace(read_at, read_began);
+        let when = || app::When { earliest, now: Time::ZERO.after(self.began.elapsed()) };
         for (stream, file) in files.iter_mut() {
-            // Read only up to the current end, or a process that keeps writing would keep this loop
-            // going.
+            // The file's current end limits the number of reads, or a process that keeps writing
+            // would keep this loop going.
             let end = file.metadata().expect("an open file has a length").len();
             let unread = end.saturating_sub(file.stream_position().expect("a file is seekable"));
             for _ in 0..unread.div_ceil(READ_BYTES_MAX) {
@@ -130,20 +130,14 @@ impl ProcessWorld {
                 // After an error, `bytes` has the part that was read, and the next call reads the
                 // rest.
                 let _ = file.take(READ_BYTES_MAX).read_to_end(&mut bytes);
-                events.extend(output.write(
-                    *stream,
-                    &bytes,
-                    app::When { earliest: since, now: now() },
-                ));
+                events.extend(output.write(*stream, &bytes, when()));
             }
         }
         if !member.host.is_running() && !files.is_empty() {
             // The files are dropped, so that the end of the process is reported only once.
             files.clear();
             let has_succeeded = member.host.exit().is_some_and(|exit| exit.code == 0);
-            events.extend(
-                output.end_process(app::When { earliest: since, now: now() }, has_succeeded),
-            );
+            events.extend(output.end_process(when(), has_succeeded));
         }
         let of_host = |event| WorldEvent::App { host: Some(host), event };
         self.waiting.extend(events.into_iter().map(of_host));

@@ -208,11 +208,12 @@ impl Pages {
         0
     }
 
-    /// The bytes of a range. Bytes shared with the base image are not copied.
+    /// The bytes of a range. They are copied, unless the whole range is shared with the base image.
     pub fn share(&self, range: Range<usize>) -> Bytes {
         let offset = range.start as u64;
         let len = range.len();
-        if parts(offset, len).all(|part| matches!(self.page(part.page), Page::Base)) {
+        let is_in_base = |part: Part| matches!(self.page(part.page), Page::Base);
+        if !range.is_empty() && parts(offset, len).all(is_in_base) {
             return self.base.slice(range);
         }
         let mut bytes = Vec::with_capacity(len);
@@ -249,6 +250,13 @@ mod tests {
         assert_eq!(pages.share(PAGE..3 * PAGE), changed[PAGE..3 * PAGE]);
         pages.set_len(2 * PAGE as u64 + 1);
         assert_eq!(pages.used(), pages.len());
+    }
+
+    #[test]
+    fn an_empty_range_may_lie_beyond_the_base() {
+        let mut pages = Pages::default();
+        pages.grow(10);
+        assert!(pages.share(5..5).is_empty());
     }
 
     #[test]

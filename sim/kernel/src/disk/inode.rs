@@ -329,7 +329,7 @@ impl Inode {
     /// Reapplies the surviving changes. The journal must have been undone.
     fn keep_subset(&mut self, survival: Survival, rng: &mut Stream) {
         let persistences: Vec<_> =
-            self.journal.iter().map(|change| survival.of(change.end, rng)).collect();
+            self.journal.iter().map(|change| survival.persistence(change.end, rng)).collect();
         // The last surviving write to each sector. Earlier writes to that sector survive with it.
         let mut kept: BTreeMap<u64, usize> = BTreeMap::new();
         for (at, change) in self.journal.iter().enumerate() {
@@ -340,7 +340,7 @@ impl Inode {
             kept.extend(surviving.map(|(sector, _)| (sector, at)));
         }
         // The changes before this position in the journal keep their effect on the file's length.
-        let lengths_kept = survival.lengths(&persistences, rng);
+        let lengths_kept = survival.surviving_lengths(&persistences, rng);
         let mut journal = std::mem::take(&mut self.journal);
         // The lowest length of a truncation that was lost. Later writes from there on are lost with
         // it.

@@ -97,12 +97,12 @@ impl Names {
         self.dirs.get(&dir).into_iter().flatten().map(|(name, node)| (name.as_str(), *node))
     }
 
-    /// A new, empty, nameless directory.
+    /// Adds an empty, nameless directory.
     pub fn add_dir(&mut self, node: InodeNumber) {
         self.dirs.insert(node, BTreeMap::new());
     }
 
-    /// A new, empty directory whose name no power loss undoes.
+    /// Adds an empty directory whose name no power loss undoes.
     pub fn provide_dir(&mut self, dir: InodeNumber, name: &str, node: InodeNumber) {
         self.add_dir(node);
         self.dirs.entry(dir).or_default().insert(name.to_owned(), node);
@@ -115,25 +115,26 @@ impl Names {
 
     /// Links a name to a node, or unlinks it.
     pub fn set(&mut self, dir: InodeNumber, name: &str, after: Option<InodeNumber>, end: u64) {
-        self.change(vec![self.edit((dir, name), after)], end);
+        self.apply(vec![self.edit((dir, name), after)], end);
     }
 
     /// Moves a name.
     pub fn rename(&mut self, from: Entry<'_>, to: Entry<'_>, end: u64) {
         let removal = self.edit(from, None);
         let creation = self.edit(to, removal.before);
-        self.change(vec![removal, creation], end);
+        self.apply(vec![removal, creation], end);
     }
 
     fn edit(&self, (dir, name): Entry<'_>, after: Option<InodeNumber>) -> Edit {
         Edit { dir, name: name.to_owned(), before: self.get(dir, name), after }
     }
 
-    fn change(&mut self, edits: Vec<Edit>, end: u64) {
+    /// Applies the edits now, and records them as one change that the device completes at `end`.
+    fn apply(&mut self, edits: Vec<Edit>, end: u64) {
         for edit in &edits {
             put(&mut self.dirs, edit, edit.after);
         }
-        // The other lane may already have queued changes that end later.
+        // Another lane may already have queued changes that end later.
         let later = self.changes.iter().rev().take_while(|change| change.end > end).count();
         let index = self.changes.len() - later;
         self.changes.insert(index, Change { end, durable: NEVER, edits });
@@ -169,7 +170,7 @@ impl Names {
         }
     }
 
-    /// Makes all names durable at `end`.
+    /// Makes all changes durable at `end`. Unlike `commit`, it also covers those that end later.
     pub fn sync_all(&mut self, end: u64) {
         for change in &mut self.changes {
             change.durable = change.durable.min(end);
@@ -183,7 +184,7 @@ impl Names {
         self.changes.len() < before
     }
 
-    /// Undoes the operations that had not completed by `at`.
+    /// Undoes the operations that had not completed by `at`, and cancels the syncs that had not.
     pub fn roll_back(&mut self, at: u64) {
         while let Some(change) = self.changes.pop_if(|change| change.end > at) {
             self.undo(&change);
@@ -231,7 +232,7 @@ impl Names {
             let can_survive =
                 names().all(|name| !lost.contains(&name)) && !(is_ordered && has_lost_removal);
             // The draw is made in any case, so that the stream does not depend on earlier losses.
-            let is_written = survival.of(change.end, rng).survivors(1, rng)[0];
+            let is_written = survival.persistence(change.end, rng).survivors(1, rng)[0];
             if is_written && can_survive {
                 for edit in &change.edits {
                     put(&mut self.dirs, edit, edit.after);
@@ -245,13 +246,14 @@ impl Names {
 
     /// Every node that is reachable by name, now or after a rollback.
     pub fn reachable(&self) -> BTreeSet<InodeNumber> {
-        let mut reachable = BTreeSet::from([ROOT]);
+        let mut reachable = BTreeSet::new();
         let mut queue = vec![ROOT];
         let edits = self.changes.iter().flat_map(|change| &change.edits);
         queue.extend(edits.flat_map(|edit| [Some(edit.dir), edit.before, edit.after]).flatten());
         while let Some(node) = queue.pop() {
-            reachable.insert(node);
-            queue.extend(self.entries(node).map(|(_, node)| node));
+            if reachable.insert(node) {
+                queue.extend(self.entries(node).map(|(_, node)| node));
+            }
         }
         reachable
     }

@@ -1,4 +1,4 @@
-//! The operations of a disk, as its trace hashes and prints them.
+//! The operations of a disk, and the functions with which traces hash and print them.
 
 use super::timing::Kind;
 
@@ -31,7 +31,8 @@ impl Code {
     }
 
     /// Describes an operation for the human-readable trace. An operation on a name has no
-    /// `operands`, and its `content` is the path.
+    /// `operands`, and its `content` is the path. The `operands` of any other operation are the
+    /// inode and, except for a sync, an offset or a length.
     pub fn describe(self, operands: &[u64], content: &[u8]) -> String {
         let name = match self {
             Code::Open => "open",
@@ -58,19 +59,19 @@ impl Code {
     }
 }
 
-/// Hashes data to eight bytes, for traces. Words go round-robin to independent lanes, for speed.
-/// Like each mixing step, combining the lanes preserves a difference in any one lane.
+/// Hashes data to eight bytes, for traces. Words go round-robin to independent hashes, for speed.
+/// Like each mixing step, combining those hashes preserves a difference in any one of them.
 pub fn digest(bytes: &[u8]) -> u64 {
-    const LANES: usize = 4;
+    const WIDTH: usize = 4;
     let (words, rest) = bytes.as_chunks::<8>();
-    let (rows, words) = words.as_chunks::<LANES>();
-    let mut lanes: [u64; LANES] = [bytes.len() as u64, 1, 2, 3];
+    let (rows, words) = words.as_chunks::<WIDTH>();
+    let mut hashes: [u64; WIDTH] = [bytes.len() as u64, 1, 2, 3];
     for row in rows {
-        for (lane, word) in lanes.iter_mut().zip(row) {
-            *lane = mix(*lane, u64::from_le_bytes(*word));
+        for (hash, word) in hashes.iter_mut().zip(row) {
+            *hash = mix(*hash, u64::from_le_bytes(*word));
         }
     }
-    let hash = lanes.into_iter().reduce(mix).expect("there are lanes");
+    let hash = hashes.into_iter().reduce(mix).expect("the width is not zero");
     let hash = words.iter().fold(hash, |hash, word| mix(hash, u64::from_le_bytes(*word)));
     rest.iter().fold(hash, |hash, &byte| mix(hash, u64::from(byte)))
 }

@@ -111,14 +111,15 @@ impl Pages {
         }
     }
 
-    /// Writes bytes; the length is left to `set_len` and `grow`.
+    /// Writes bytes, but does not change the length. If they end past the end of the file, the
+    /// caller must restore the invariant with `grow` or `set_len`.
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         for Part { page, in_page, in_buffer } in parts(offset, data.len()) {
             let part = &data[in_buffer];
             if self.base_page(page).is_some_and(|base| base == part) {
                 *self.page_mut(page) = Page::Base;
-            // A slice equals itself shifted by one byte only if all its bytes are the same.
             } else if part.len() == PAGE && part[1..] == part[..PAGE - 1] {
+                // The page equals itself shifted by one byte, so all its bytes are the same.
                 *self.page_mut(page) = Page::Repeated(part[0]);
             } else {
                 self.bytes_mut(page)[in_page].copy_from_slice(part);

@@ -31,12 +31,13 @@ pub(super) enum Persistence {
     /// A random subset of the change's sectors survives.
     Torn,
     /// A prefix of the change's sectors survives.
-    Begun,
+    Prefix,
 }
 
 impl Survival {
     /// Draws a style. `ends` are the end times of the unsynced changes. The weights are chosen, not
     /// measured: the two extremes have one outcome each, so they get half the weight of the others.
+    /// The styles that need a moment become `Nothing` if there is no unsynced change.
     pub fn draw(ends: &[u64], rng: &mut Stream) -> Survival {
         let style = rng.below(10);
         let moment = rng.below(ends.len().max(1) as u64) as usize;
@@ -51,13 +52,13 @@ impl Survival {
     }
 
     /// What becomes of the change that the device completed at `end`.
-    pub fn of(self, end: u64, rng: &mut Stream) -> Persistence {
+    pub fn persistence(self, end: u64, rng: &mut Stream) -> Persistence {
         match self {
             Survival::Nothing => Persistence::Lost,
             Survival::Everything => Persistence::Kept,
             Survival::Until(moment) | Survival::Prefix(moment) if end < moment => Persistence::Kept,
             Survival::Until(moment) if end == moment => Persistence::Torn,
-            Survival::Prefix(moment) if end == moment => Persistence::Begun,
+            Survival::Prefix(moment) if end == moment => Persistence::Prefix,
             Survival::Until(_) | Survival::Prefix(_) => Persistence::Lost,
             Survival::Changes if rng.one_in(2) => Persistence::Kept,
             Survival::Changes => Persistence::Lost,
@@ -66,7 +67,8 @@ impl Survival {
     }
 
     /// How many changes of a file's length survive: they are never reordered among themselves.
-    pub fn lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
+    /// `persistences` are those of the file's unsynced changes, oldest first.
+    pub fn surviving_lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
         let ordered = persistences
             .iter()
             .take_while(|persistence| **persistence == Persistence::Kept)
@@ -91,9 +93,9 @@ impl Persistence {
             Persistence::Kept => vec![true; sectors],
             Persistence::Lost => vec![false; sectors],
             Persistence::Torn => (0..sectors).map(|_| rng.one_in(2)).collect(),
-            Persistence::Begun => {
-                let begun = rng.below(sectors as u64 + 1) as usize;
-                (0..sectors).map(|sector| sector < begun).collect()
+            Persistence::Prefix => {
+                let written = rng.below(sectors as u64 + 1) as usize;
+                (0..sectors).map(|sector| sector < written).collect()
             }
         }
     }

@@ -39,7 +39,24 @@ pub(super) struct User {
     pub changes: u64,
 }
 
-/// Faults that wait for the next operation, or last until recovery.
+impl User {
+    /// Counts an operation of this user, and keeps its times if it is the awaited one.
+    fn count(&mut self, kind: Kind, slot: Slot) {
+        self.changes += u64::from(kind != Kind::Read);
+        if let Some((kinds, left)) = &mut self.awaited
+            && kinds.contains(&kind)
+        {
+            *left -= 1;
+            if *left == 0 {
+                self.awaited = None;
+                self.seen = Some((slot.begun, slot.end));
+            }
+        }
+    }
+}
+
+/// The faults that are armed or in effect. `Fault` says what each does, and when it ends. The three
+/// `next_` fields are `SyncError`, `WriteError` and `ReadError`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Faults {
     pub next_sync: bool,
@@ -94,7 +111,8 @@ pub(super) struct State {
     last_node: InodeNumber,
     pub fault_rng: Stream,
     /// The number of the newest handle.
-    handles: u64,
+    last_handle: u64,
+    /// The number of file and directory syncs so far.
     pub syncs: u64,
     /// The hash of all operations so far.
     pub trace: u64,
@@ -120,7 +138,7 @@ impl State {
             attributes: BTreeMap::new(),
             last_node: ROOT,
             fault_rng,
-            handles: 0,
+            last_handle: 0,
             syncs: 0,
             trace: 0,
             trace_sink: None,
@@ -159,45 +177,35 @@ impl State {
 
     /// Queues and traces an operation, and returns its end time. For an open file, `operands` are
     /// the inode and the position, and `content` is the data. Otherwise `content` is the path.
-    fn operation(&mut self, code: Code, operands: &[u64], content: &[u8]) -> u64 {
+    fn issue(&mut self, code: Code, operands: &[u64], content: &[u8]) -> u64 {
         let kind = code.kind();
         // Only syncs reach the device, so only they wait for its rate limits.
-        let waits = match code {
-            Code::SyncDir => self.queue.throttle(|| Writeback::LEAST),
+        let wait_ns = match code {
+            Code::SyncDir => self.queue.charge_sync(|| Writeback::LEAST),
             Code::Sync => {
                 let node = operands[0] as InodeNumber;
-                self.queue.throttle(|| Writeback::of(self.files[&node].unsynced()))
+                self.queue.charge_sync(|| Writeback::of(self.files[&node].unsynced()))
             }
             _ => 0,
         };
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
-        let Slot { begun, end, delays } = self.queue.add(kind, content.len(), waits);
-        if let Some(shift) = delays {
+        let slot = self.queue.add(kind, content.len(), wait_ns);
+        if let Some(shift) = slot.delays {
             self.shift(shift);
         }
-        let user = &mut self.users[self.queue.user()];
-        user.changes += u64::from(kind != Kind::Read);
-        if let Some((awaited, left)) = &mut user.awaited
-            && awaited.contains(&kind)
-        {
-            *left -= 1;
-            if *left == 0 {
-                user.awaited = None;
-                user.seen = Some((begun, end));
-            }
-        }
+        self.users[self.queue.user()].count(kind, slot);
         let trace = operands.iter().copied().fold(mix(self.trace, code as u64), mix);
-        self.trace = mix(mix(trace, end), digest(content));
+        self.trace = mix(mix(trace, slot.end), digest(content));
         if let Some((index, lines)) = &self.trace_sink {
             let what = code.describe(operands, content);
             lines.push(format!(
                 "{} {index} disk {what} until {}",
-                seconds(begun),
-                seconds(end).trim_start()
+                seconds(slot.begun),
+                seconds(slot.end).trim_start()
             ));
         }
-        end
+        slot.end
     }
 
     /// Counts an injected I/O error, and returns it.
@@ -206,8 +214,8 @@ impl State {
         Err(io::Error::other("input/output error"))
     }
 
-    fn name_operation(&mut self, code: Code, path: &str) -> u64 {
-        self.operation(code, &[], path.as_bytes())
+    fn issue_on_name(&mut self, code: Code, path: &str) -> u64 {
+        self.issue(code, &[], path.as_bytes())
     }
 
     fn require_writable(&mut self) -> io::Result<()> {
@@ -245,15 +253,15 @@ impl State {
     /// Opens a file for reading and writing, which a read-only disk refuses.
     pub fn open(&mut self, path: &str) -> io::Result<InodeNumber> {
         let node = self.find_file(path)?;
-        self.name_operation(Code::Open, path);
+        self.issue_on_name(Code::Open, path);
         self.require_writable()?;
         Ok(node)
     }
 
     pub fn add_handle(&mut self, node: InodeNumber) -> u64 {
         self.file_mut(node).handles += 1;
-        self.handles += 1;
-        self.handles
+        self.last_handle += 1;
+        self.last_handle
     }
 
     /// Queues the creation of a file's name. Returns its directory, the name and the end time.
@@ -263,7 +271,7 @@ impl State {
             return Err(ErrorKind::AlreadyExists.into());
         }
         self.require_space()?;
-        Ok((dir, name, self.name_operation(Code::Create, path)))
+        Ok((dir, name, self.issue_on_name(Code::Create, path)))
     }
 
     pub fn create(&mut self, path: &str) -> io::Result<InodeNumber> {
@@ -284,7 +292,7 @@ impl State {
                 Some(_) => return Err(ErrorKind::AlreadyExists.into()),
                 None => {
                     self.require_space()?;
-                    let end = self.name_operation(Code::MakeDir, path);
+                    let end = self.issue_on_name(Code::MakeDir, path);
                     let node = self.new_node();
                     self.names.add_dir(node);
                     self.names.set(dir, name, Some(node), end);
@@ -294,6 +302,8 @@ impl State {
         Ok(())
     }
 
+    /// Creates a directory and its missing parents, durably and without a disk operation. It stops
+    /// without an error at a file that is in the way.
     pub fn provide_dir(&mut self, path: &str) {
         let mut dir = ROOT;
         for name in path.split('/') {
@@ -348,7 +358,7 @@ impl State {
             }
         }
         self.require_writable()?;
-        let end = self.name_operation(Code::Rename, from);
+        let end = self.issue_on_name(Code::Rename, from);
         self.trace = mix(self.trace, digest(to.as_bytes()));
         self.names.rename(from_parent, to_parent, end);
         Ok(())
@@ -358,7 +368,7 @@ impl State {
         self.find_file(path)?;
         self.require_writable()?;
         let (dir, name) = self.names.find_parent(path)?;
-        let end = self.name_operation(Code::Remove, path);
+        let end = self.issue_on_name(Code::Remove, path);
         self.names.set(dir, name, None, end);
         Ok(())
     }
@@ -374,15 +384,16 @@ impl State {
         let below: Vec<String> = self.names.entries(node).map(|(name, _)| name.into()).collect();
         for name in below {
             let path = if path.is_empty() { name } else { format!("{path}/{name}") };
-            match self.find_file(&path) {
-                Ok(_) => self.remove(&path)?,
-                Err(_) => self.remove_dir_all(&path)?,
+            if self.names.is_dir(self.names.find(&path)?) {
+                self.remove_dir_all(&path)?;
+            } else {
+                self.remove(&path)?;
             }
         }
         self.require_writable()?;
         if node != ROOT {
             let (dir, name) = self.names.find_parent(path)?;
-            let end = self.name_operation(Code::RemoveDir, path);
+            let end = self.issue_on_name(Code::RemoveDir, path);
             self.names.set(dir, name, None, end);
         }
         Ok(())
@@ -393,13 +404,13 @@ impl State {
         if !self.names.is_dir(node) {
             return Err(ErrorKind::NotADirectory.into());
         }
-        self.name_operation(Code::List, path);
+        self.issue_on_name(Code::List, path);
         Ok(self.names.entries(node).map(|(name, _)| name.to_owned()).collect())
     }
 
     pub fn sync_dir(&mut self, path: &str) -> io::Result<()> {
         let node = self.names.find(path)?;
-        let end = self.name_operation(Code::SyncDir, path);
+        let end = self.issue_on_name(Code::SyncDir, path);
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
             return self.fail();
@@ -414,10 +425,12 @@ impl State {
 
     pub fn read(&mut self, node: InodeNumber, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         let size = self.file(node).read(offset, buffer);
-        self.operation(Code::Read, &[node as u64, offset], &buffer[..size]);
+        self.issue(Code::Read, &[node as u64, offset], &buffer[..size]);
         self.end_read(size)
     }
 
+    /// Reads without queueing or tracing an operation. Only within `Disk::meter` does the read take
+    /// time, and can it get an injected error.
     pub fn read_beside(
         &mut self,
         node: InodeNumber,
@@ -441,7 +454,7 @@ impl State {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Code::Write, &[node as u64, offset], data);
+        let end = self.issue(Code::Write, &[node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
             return self.fail();
@@ -472,7 +485,7 @@ impl State {
         if len > LENGTH_MAX {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.operation(Code::SetLen, &[node as u64, len], &[]);
+        let end = self.issue(Code::SetLen, &[node as u64, len], &[]);
         if len > self.file(node).len() {
             self.require_space()?;
         } else {
@@ -484,7 +497,7 @@ impl State {
     }
 
     pub fn sync(&mut self, node: InodeNumber) -> io::Result<()> {
-        let end = self.operation(Code::Sync, &[node as u64], &[]);
+        let end = self.issue(Code::Sync, &[node as u64], &[]);
         self.require_writable()?;
         let now = self.queue.now();
         if std::mem::take(&mut self.faults.next_sync) {
@@ -532,7 +545,7 @@ impl State {
     }
 
     /// Clamps `at` to the start of a hang, after which the device made no progress.
-    fn effective(&self, at: u64) -> u64 {
+    fn progress_until(&self, at: u64) -> u64 {
         self.faults.hung_since.map_or(at, |since| at.min(since))
     }
 
@@ -546,7 +559,7 @@ impl State {
     }
 
     pub fn kill(&mut self, at: u64) {
-        let done = self.effective(at);
+        let done = self.progress_until(at);
         self.names.roll_back(done);
         for file in self.files.values_mut() {
             file.roll_back(done);
@@ -555,7 +568,7 @@ impl State {
     }
 
     pub fn lose_power(&mut self, at: u64) {
-        let done = self.effective(at);
+        let done = self.progress_until(at);
         self.kill(at);
         self.faults.read_only = false;
         if self.has_journal && !self.faults.names_lie {
@@ -584,7 +597,8 @@ impl State {
         }
     }
 
-    /// Ends lasting faults. Returns for how many nanoseconds the device was hung.
+    /// Ends lasting faults, and disarms pending I/O errors. A pending lost or misdirected write
+    /// stays armed, and so does `NamesOnly`. Returns for how many nanoseconds the device was hung.
     pub fn recover(&mut self, now: u64) -> u64 {
         let was_slow = self.queue.recover();
         self.faults.full = false;

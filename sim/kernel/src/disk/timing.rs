@@ -11,7 +11,7 @@ pub struct OperationTime {
     pub min_ns: u64,
     /// The upper bound, before the tail is applied.
     pub max_ns: u64,
-    /// The chance that the duration doubles; applied repeatedly, up to one second.
+    /// The chance that the duration doubles; applied repeatedly while it is below one second.
     pub tail_per_10k: u32,
     /// The additional time per KiB, rounding the size up.
     pub ns_per_kib: u64,
@@ -101,11 +101,12 @@ struct Lane {
     ends: Vec<u64>,
 }
 
-/// The device queue. It serves one operation at a time, alternating between busy lanes, unless it
-/// has a model and no fault.
+/// The device queue. It serves one operation at a time, alternating between busy lanes, unless
+/// `lanes_overlap`.
 #[derive(Clone, Debug)]
 pub(super) struct Queue {
     pub times: DiskTimes,
+    /// How long syncs take, in place of `times` and `model`.
     pub sync_fault: Option<OperationTime>,
     /// Bytes per second.
     pub bandwidth_fault: Option<u64>,
@@ -196,6 +197,7 @@ impl Queue {
         self.lanes[lane].last_end
     }
 
+    /// Makes `lane` issue the following operations, at `now`. Panics if time goes back.
     pub fn begin(&mut self, lane: usize, now: u64) {
         assert!(now >= self.now, "a disk's time does not go back");
         self.now = now;
@@ -227,7 +229,7 @@ impl Queue {
 
     /// Charges a sync that is issued now to the limits on IOPS and bandwidth, and returns how many
     /// nanoseconds it waits for them.
-    pub fn throttle(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
+    pub fn charge_sync(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
         let mut limits = self
             .model
             .as_ref()
@@ -277,20 +279,23 @@ impl Queue {
         }
     }
 
+    /// Whether the lanes are served concurrently. They are on a disk with a model or a limit on its
+    /// IOPS, unless a fault slows the whole device down.
+    fn lanes_overlap(&self) -> bool {
+        let is_slowed = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
+        (self.model.is_some() || self.iops_fault.is_some()) && !is_slowed
+    }
+
     /// Chooses an operation's duration, adds `waits_ns` to it, and queues the operation. Unless
     /// lanes may overlap, it begins after the operation that each other lane has in flight, and
     /// delays the rest of those lanes.
     pub fn add(&mut self, kind: Kind, bytes: usize, waits_ns: u64) -> Slot {
         let duration_ns = waits_ns + self.draw_duration(kind, bytes);
-        // A modelled disk serves its lanes concurrently, unless a fault slows the whole device
-        // down.
         let requested = self.lanes[self.lane].busy_until;
-        let is_faulty = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
-        let overlaps = (self.model.is_some() || self.iops_fault.is_some()) && !is_faulty;
         let mut begun = requested;
         let mut overtakes = false;
-        for (at, other) in self.lanes.iter().enumerate() {
-            if overlaps || at == self.lane {
+        for (index, other) in self.lanes.iter().enumerate() {
+            if index == self.lane || self.lanes_overlap() {
                 continue;
             }
             let pending = &other.ends[other.ends.partition_point(|end| *end <= requested)..];
@@ -320,7 +325,7 @@ impl Queue {
         }
     }
 
-    /// Empties the queue.
+    /// Empties the queue, and resets the throttle and its counters.
     pub fn clear(&mut self, now: u64) {
         self.now = self.now.max(now);
         let now = self.now;

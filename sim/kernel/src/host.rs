@@ -38,7 +38,7 @@ struct Process<M, T> {
     is_paused: bool,
     busy_until: u64,
     waiting: VecDeque<Event<M, T>>,
-    /// How many events of `waiting` the process has taken since `Kernel::next` returned.
+    /// How many events of `waiting` the process has batched since its last `Scheduled::Runnable`.
     batched: u64,
     /// When a `Scheduled::Runnable` is due.
     runnable_at: Option<u64>,
@@ -73,6 +73,10 @@ impl<M, T> Kernel<M, T> {
     /// Makes a new host a *sidecar* of `machine`: a place for one more process there, which shares
     /// its disk, addresses, links, clocks and power. Faults of those must name the machine. Kills,
     /// pauses and crash points still concern one process.
+    ///
+    /// # Panics
+    ///
+    /// If `id` has had a process, or `machine` is a sidecar.
     pub fn make_sidecar(&mut self, id: HostId, machine: HostId) {
         assert!(self.incarnation(id) == 0 && self.machine(machine) == machine, "sidecars are flat");
         self.hosts[id.0].storage.disk = self.disk(machine).share();
@@ -106,7 +110,8 @@ impl<M, T> Kernel<M, T> {
             armed_at: u64::MAX,
         });
         let machine = host.machine;
-        if !std::mem::replace(&mut self.hosts[machine.0].is_powered, true) {
+        if !self.is_powered(machine) {
+            self.hosts[machine.0].is_powered = true;
             self.retransmit(|_, to| to == machine);
         }
     }
@@ -132,10 +137,11 @@ impl<M, T> Kernel<M, T> {
         let machine = self.machine(id);
         self.hosts[machine.0].is_powered = false;
         self.disk(machine).power_loss(self.now());
-        for (id, host) in (0..).zip(&mut self.hosts).filter(|(_, host)| host.machine == machine) {
+        for (index, host) in (0..).zip(&mut self.hosts).filter(|(_, host)| host.machine == machine)
+        {
             host.process = None;
             host.storage.forget_process();
-            self.network.forget(HostId(id));
+            self.network.forget(HostId(index));
         }
     }
 
@@ -161,6 +167,11 @@ impl<M, T> Kernel<M, T> {
         for process in self.processes_with(id) {
             self.arm(process);
         }
+    }
+
+    /// Whether a process runs on a host.
+    pub fn has_process(&self, id: HostId) -> bool {
+        self.hosts[id.0].process.is_some()
     }
 
     /// Whether a host has power.
@@ -222,6 +233,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Asks for an `Event::Task` after a delay in virtual time, which no clock fault changes.
+    /// The task is dropped unless the host's current process still runs then.
     pub fn schedule(&mut self, id: HostId, delay: Duration, task: T) {
         let task = Scheduled::Task(id, self.hosts[id.0].incarnation, task);
         let Time(at) = self.now() + delay;
@@ -229,6 +241,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Takes another ready event of this process, to batch it with the event that `next` returned.
+    /// Returns `None` if no event waits, or if a slow process has filled its batch.
     pub fn next_in_batch(&mut self, id: HostId) -> Option<Event<M, T>> {
         let host = &mut self.hosts[id.0];
         let step_ns = host.step_ns;
@@ -243,13 +256,9 @@ impl<M, T> Kernel<M, T> {
 }
 
 impl<M, T> Kernel<M, T> {
+    /// Whether the process with this incarnation number still runs.
     pub(crate) fn runs(&self, id: HostId, incarnation: u32) -> bool {
         self.has_process(id) && self.hosts[id.0].incarnation == incarnation
-    }
-
-    /// Whether a process runs on a host.
-    pub fn has_process(&self, id: HostId) -> bool {
-        self.hosts[id.0].process.is_some()
     }
 
     /// The time at which data sent now leaves the host. It is later than now while the process is
@@ -268,7 +277,7 @@ impl<M, T> Kernel<M, T> {
         if process.is_paused {
             host.effects.add(FaultEffect::EventHeld);
         } else if process.busy_until <= self.now && process.waiting.is_empty() {
-            return self.hand_over(event);
+            return self.unless_closed(event);
         }
         self.post(id, event);
         None
@@ -306,7 +315,7 @@ impl<M, T> Kernel<M, T> {
     fn take_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
         loop {
             let event = self.hosts[id.0].process().waiting.pop_front()?;
-            if let Some(event) = self.hand_over(event) {
+            if let Some(event) = self.unless_closed(event) {
                 return Some(event);
             }
         }
@@ -325,7 +334,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Handles `Scheduled::Deadline`: returns the event, unless the entry is stale or too early.
-    pub(crate) fn deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
+    pub(crate) fn handle_deadline(&mut self, id: HostId) -> Option<Event<M, T>> {
         let process = self.hosts[id.0].process.as_mut()?;
         if process.armed_at != self.now {
             return None;

@@ -134,7 +134,7 @@ enum Scheduled<M, T> {
 ///
 /// Each host runs at most one process, so a `HostId` also identifies the process. For more
 /// processes on one machine, see [`Kernel::make_sidecar`]. Methods panic on a host of another
-/// kernel. Methods that act for a process panic if the host has none.
+/// kernel. Methods that act for a process require that the host has one, and may panic otherwise.
 #[derive(Debug)]
 pub struct Kernel<M, T> {
     /// The trace of all events. Simulated programs add their own entries.
@@ -204,6 +204,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Advances time to the next event that a process has to handle, but not past `until`.
+    /// If there is no such event, time advances to `until`, and the result is `None`.
     ///
     /// # Panics
     ///
@@ -237,10 +238,10 @@ impl<M, T> Kernel<M, T> {
                 return None;
             }
             Scheduled::Timeout(socket) => {
-                self.time_out(socket);
+                self.handle_timeout(socket);
                 return None;
             }
-            Scheduled::Deadline(host) => (host, self.deadline(host)?),
+            Scheduled::Deadline(host) => (host, self.handle_deadline(host)?),
             Scheduled::Task(host, incarnation, task) => {
                 if !self.runs(host, incarnation) {
                     return None;

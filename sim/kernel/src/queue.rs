@@ -2,7 +2,7 @@
 //!
 //! Simultaneous events fire in the order in which they were scheduled. Heaps hold small keys
 //! and events stay in reusable slots, so scheduling does not allocate once the queue has grown.
-//! Events cannot be canceled: one that may become stale carries a generation number.
+//! Events cannot be cancelled, so the caller must recognize a stale event when it is due.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -65,7 +65,11 @@ impl<E> Default for Queue<E> {
 }
 
 impl<E> Queue<E> {
-    /// Schedules an event. `at` must not be in the past.
+    /// Schedules an event.
+    ///
+    /// # Panics
+    ///
+    /// If `at` is in the past, or the slot or the sequence number does not fit in a `Key`.
     pub fn push(&mut self, at: u64, event: E) {
         assert!(at >= self.now, "an event at {at} is scheduled at {}", self.now);
         let slot = self.free.pop().unwrap_or_else(|| {
@@ -96,8 +100,8 @@ impl<E> Queue<E> {
         Some((self.now, self.slots[key.slot()].take().expect("a key's slot is taken")))
     }
 
-    /// Moves the events that satisfy `test` up to `by` if they are later. Ties fire in scheduling
-    /// order. Scans every event.
+    /// Makes the events that satisfy `test` happen at the time `by` at the latest, which must not
+    /// be in the past. Ties fire in scheduling order. Scans every event.
     pub fn expedite(&mut self, by: u64, test: impl Fn(&E) -> bool) {
         assert!(by >= self.now, "events are expedited to {by} at {}", self.now);
         let mut keys = Vec::from_iter(self.soon.drain().chain(self.later.drain()));
@@ -106,6 +110,7 @@ impl<E> Queue<E> {
                 *key = Key::new(by, key.order());
             }
         }
+        // Either heap may hold any key, so the split need not be restored.
         self.later = keys.into();
     }
 

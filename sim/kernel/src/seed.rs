@@ -28,7 +28,7 @@ pub enum RandomSource {
 }
 
 impl RandomSource {
-    /// All kinds, as scripts name them.
+    /// All sources, as scripts name them.
     pub const ALL: [(&'static str, RandomSource); 5] = [
         ("network", RandomSource::Network),
         ("disk", RandomSource::Disk),
@@ -37,7 +37,8 @@ impl RandomSource {
         ("faults", RandomSource::Faults),
     ];
 
-    /// The source of the named stream; `None` for streams that configure a run before it starts.
+    /// The source of the named stream; `None` for any other name. Such a stream is never reseeded,
+    /// which suits those that configure a run before it starts.
     fn of(name: &str) -> Option<RandomSource> {
         Some(match name.split('/').next()? {
             "network" => RandomSource::Network,
@@ -56,8 +57,8 @@ impl RandomSource {
 struct Branches([AtomicU64; RandomSource::ALL.len()]);
 
 impl Branches {
-    fn of(&self, kind: RandomSource) -> u64 {
-        self.0[kind as usize].load(Ordering::Relaxed)
+    fn of(&self, source: RandomSource) -> u64 {
+        self.0[source as usize].load(Ordering::Relaxed)
     }
 }
 
@@ -87,12 +88,12 @@ impl Streams {
 
     /// Reseeds all streams of these sources, including existing ones. The new sequences depend on
     /// `number` and on all earlier branch numbers.
-    pub fn branch(&self, number: u64, kinds: &[RandomSource]) {
-        for kind in kinds {
-            let path = [self.branches.of(*kind).to_le_bytes(), number.to_le_bytes()].concat();
+    pub fn branch(&self, number: u64, sources: &[RandomSource]) {
+        for source in sources {
+            let path = [self.branches.of(*source).to_le_bytes(), number.to_le_bytes()].concat();
             // Zero means that the source has never branched.
             let next = (fnv_128(&path) as u64).max(1);
-            self.branches.0[*kind as usize].store(next, Ordering::Relaxed);
+            self.branches.0[*source as usize].store(next, Ordering::Relaxed);
         }
     }
 }
@@ -175,6 +176,9 @@ fn fnv_128(bytes: &[u8]) -> u128 {
 
 /// Integer sampling from any stream. Every method except `shuffle`, `with_tail` and `by_rank` takes
 /// exactly one `u64` from the stream, so that draws can be counted.
+///
+/// A method panics if it has nothing to choose from: `n` is 0, a range or a slice is empty, or all
+/// weights are 0. Only `shuffle` accepts an empty slice.
 pub trait Draw: RngCore {
     /// Uniform in `0..n`.
     fn below(&mut self, n: u64) -> u64 {
@@ -208,8 +212,8 @@ pub trait Draw: RngCore {
     }
 
     /// Doubles `ns` repeatedly, each time with probability `per_10k` / 10,000: a heavy tail.
-    /// Doubling stops at one second, because work in flight at a heal must finish in time for
-    /// recovery.
+    /// A duration of a second or more is not doubled, because work in flight at a heal must finish
+    /// in time for recovery.
     fn with_tail(&mut self, mut ns: u64, per_10k: u32) -> u64 {
         const DOUBLES_BELOW_NS: u64 = 1_000_000_000;
         while per_10k > 0 && (1..DOUBLES_BELOW_NS).contains(&ns) && self.chance_per_10k(per_10k) {
@@ -307,7 +311,7 @@ mod tests {
         assert_eq!(same(), [true, true, true]);
         streams.branch(1, &[RandomSource::Network]);
         assert_eq!(same(), [false, true, true]);
-        streams.branch(1, &RandomSource::ALL.map(|(_, kind)| kind));
+        streams.branch(1, &RandomSource::ALL.map(|(_, source)| source));
         assert_eq!(same(), [false, false, true]);
     }
 

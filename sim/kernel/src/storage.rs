@@ -27,13 +27,14 @@ pub enum Side {
 pub struct CrashPoint {
     /// The kinds of operations that count.
     pub kinds: &'static [OperationKind],
-    /// Which matching operation triggers the crash: 1 is the next one.
+    /// Which matching operation triggers the crash: 1 is the next one. With 0, none does.
     pub count: u32,
     /// Whether the crash happens before, within or after that operation.
     pub side: Side,
     /// The machine also loses power. Its other processes end without an event.
     pub cuts_power: bool,
-    /// The power loss keeps all names and no unsynced data, as after `Fault::NamesOnly`.
+    /// The power loss keeps all names and no unsynced data, as after `Fault::NamesOnly`. This has
+    /// no effect without `cuts_power`.
     pub names_only: bool,
 }
 
@@ -62,6 +63,8 @@ impl Storage {
         }
     }
 
+    /// Forgets the busy lanes. A crash point stays for the next process, unless its operation has
+    /// been issued.
     pub fn forget_process(&mut self) {
         self.due = [None; LANES];
         if std::mem::take(&mut self.is_crashing) {
@@ -69,7 +72,7 @@ impl Storage {
         }
     }
 
-    /// When the process is to crash, once its operation is issued. The other lane may delay it.
+    /// When the process is to crash, once its operation is issued. Another lane may delay it.
     fn crash_time(&self) -> Option<u64> {
         let side = self.crash_point?.side;
         let (Time(begins), Time(ends)) = self.disk.awaited()?;
@@ -105,6 +108,10 @@ impl<M, T> Kernel<M, T> {
 
     /// Starts a batch of disk operations in an idle lane, one of `LANES` per-thread I/O queues.
     /// Returns false if the disk hangs: the process then waits for `Event::DiskRecovered`.
+    ///
+    /// # Panics
+    ///
+    /// If the lane is busy, or is not below `LANES`.
     #[must_use]
     pub fn begin_io(&mut self, id: HostId, lane: usize) -> bool {
         let Storage { disk, due, .. } = &self.hosts[id.0].storage;
@@ -221,7 +228,8 @@ impl<M, T> Kernel<M, T> {
         storage.remembered = Some(storage.disk.fork(storage.stream.next_u64()));
     }
 
-    /// Restores the remembered content, if there is any, on a host without a process.
+    /// Restores the remembered content, if there is any, on a host without a process. The content
+    /// is then forgotten, so a second call does nothing.
     pub fn roll_back_disk(&mut self, id: HostId) {
         assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let host = &mut self.hosts[id.0];

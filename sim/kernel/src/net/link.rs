@@ -24,7 +24,7 @@ const LOSSES_MAX: u32 = 6;
 /// The quality of one directed link. Rates are per 10,000.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LinkQuality {
-    /// Uniform latency bounds.
+    /// The bounds of the uniform latency. An upper bound below the lower one is raised to it.
     pub latency: (Duration, Duration),
     /// Chance that a segment is lost, and so delayed by a retransmission timeout.
     pub loss_per_10k: u32,
@@ -32,7 +32,7 @@ pub struct LinkQuality {
     pub duplicate_per_10k: u32,
     /// Chance that such a message may be overtaken. Harsher than TCP.
     pub reorder_per_10k: u32,
-    /// Chance that a latency doubles, applied repeatedly up to one second: a heavy tail.
+    /// Chance that a latency doubles, applied repeatedly while it is below one second.
     pub tail_per_10k: u32,
     /// Bytes per second; 0 for no limit.
     pub bandwidth: u64,
@@ -93,7 +93,7 @@ impl Link {
 
     /// Sets the quality; `None` restores the healthy one. If this lifts a bandwidth limit, returns
     /// the time within which the queued segments must arrive.
-    pub fn set(&mut self, quality: Option<&LinkQuality>) -> Option<u64> {
+    pub fn set_quality(&mut self, quality: Option<&LinkQuality>) -> Option<u64> {
         let was_narrow = self.quality.bandwidth > 0;
         self.quality = quality.unwrap_or(&self.healthy).clone();
         self.latency_ns = self.quality.latency_ns();
@@ -114,13 +114,14 @@ impl Link {
     }
 
     /// Draws a latency.
-    pub fn latency(&mut self) -> u64 {
+    pub fn draw_latency(&mut self) -> u64 {
         let latency = self.draws.within(self.latency_ns.clone());
         self.draws.with_tail(latency, self.quality.tail_per_10k)
     }
 
-    /// When a segment that is sent `now` arrives; `None` if it is lost too often.
-    pub fn arrival(&mut self, now: u64, bytes: u64) -> Option<u64> {
+    /// Puts a segment on the wire `now`, which uses up bandwidth, and draws when it arrives.
+    /// Returns `None` if it is lost too often.
+    pub fn draw_arrival(&mut self, now: u64, bytes: u64) -> Option<u64> {
         let mut at = now;
         if self.quality.bandwidth > 0 {
             let nanos = u128::from(bytes) * 1_000_000_000 / u128::from(self.quality.bandwidth);
@@ -128,7 +129,7 @@ impl Link {
             self.sending_ns += nanos as u64;
             at = self.busy_until;
         }
-        at += self.latency();
+        at += self.draw_latency();
         let mut losses = 0;
         while self.draw_effect(self.quality.loss_per_10k, FaultEffect::MessageRepeated) {
             at += RETRANSMISSION_NS << losses;
@@ -145,30 +146,30 @@ impl Link {
 
     /// The delays after which copies of a datagram arrive: none if it is lost, and two if it is
     /// duplicated. A loss counts as `MessageRepeated`, like every other loss on a lossy link.
-    pub fn datagram(&mut self) -> Vec<u64> {
+    pub fn draw_datagram(&mut self) -> Vec<u64> {
         if self.is_cut || self.draw_effect(self.quality.loss_per_10k, FaultEffect::MessageRepeated)
         {
             return Vec::new();
         }
-        let delay = self.latency() + self.detour().unwrap_or(0);
-        match self.duplicate() {
+        let delay = self.draw_latency() + self.draw_detour().unwrap_or(0);
+        match self.draw_duplicate() {
             Some(gap) => vec![delay, delay + gap],
             None => vec![delay],
         }
     }
 
     /// Draws whether a message is reordered, and if so returns its extra delay.
-    pub fn detour(&mut self) -> Option<u64> {
+    pub fn draw_detour(&mut self) -> Option<u64> {
         let is_overtaken =
             self.draw_effect(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);
-        is_overtaken.then(|| self.latency() + self.latency())
+        is_overtaken.then(|| self.draw_latency() + self.draw_latency())
     }
 
     /// How long after a message its duplicate arrives, if it has one.
-    pub fn duplicate(&mut self) -> Option<u64> {
+    pub fn draw_duplicate(&mut self) -> Option<u64> {
         let is_doubled =
             self.draw_effect(self.quality.duplicate_per_10k, FaultEffect::MessageDoubled);
-        is_doubled.then(|| self.latency())
+        is_doubled.then(|| self.draw_latency())
     }
 
     /// Decides at random whether an effect with this rate occurs, and counts it if so. A rate of 0

@@ -12,7 +12,7 @@ use self::link::Links;
 pub use self::link::{LinkQuality, LinkUsage};
 use self::tcp::Connections;
 pub(crate) use self::tcp::Segment;
-pub use self::tcp::{CloseReason, KeepAlive, SocketId, Timeouts};
+pub use self::tcp::{CloseReason, KeepAlive, SocketId, TimedOut, Timeouts};
 use crate::effects::{EffectCounts, FaultEffect};
 use crate::seed::{Stream, Streams};
 use crate::{HostId, Kernel, Scheduled};
@@ -37,14 +37,14 @@ pub(crate) struct Network<M> {
     bindings: BTreeMap<String, Binding>,
     /// The DNS table.
     names: BTreeMap<String, IpAddr>,
-    /// The addresses that hosts were given.
+    /// The addresses that hosts were given, by the number of the host.
     addresses: BTreeMap<usize, Vec<Ipv4Addr>>,
     /// Decides where writes are split into segments.
     splits: Stream,
     /// The segments that wait for the carrier; `None` without a carrier.
     parcels: Option<Vec<Parcel>>,
     /// See `Kernel::timed_out`.
-    timed_out: Vec<(u64, HostId, HostId)>,
+    timed_out: Vec<TimedOut>,
 }
 
 impl<M> Network<M> {
@@ -108,7 +108,7 @@ impl<M, T> Kernel<M, T> {
         };
         let from = self.machine(from);
         let to = self.machine(host);
-        for delay in self.network.links.get_mut(from, to).datagram() {
+        for delay in self.network.links.get_mut(from, to).draw_datagram() {
             self.schedule(host, std::time::Duration::from_nanos(delay), task());
         }
     }
@@ -129,7 +129,11 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Replaces a host's addresses.
+    /// Replaces the addresses of a machine, which its sidecars share.
+    ///
+    /// # Panics
+    ///
+    /// If `addresses` is empty.
     pub fn set_addresses(&mut self, host: HostId, addresses: Vec<Ipv4Addr>) {
         assert!(!addresses.is_empty(), "a host has an address");
         self.network.addresses.insert(host.0, addresses);
@@ -151,14 +155,17 @@ impl<M, T> Kernel<M, T> {
 
     /// Heals a link. Waiting segments are sent at their connection's next retransmission.
     pub fn heal(&mut self, from: HostId, to: HostId) {
-        if std::mem::take(&mut self.network.links.get_mut(from, to).is_cut) {
+        let was_cut = std::mem::take(&mut self.network.links.get_mut(from, to).is_cut);
+        if was_cut {
             self.retransmit(|sender, receiver| (sender, receiver) == (from, to));
         }
     }
 
     /// Sets a link's quality; `None` restores that of the healthy link.
     pub fn set_quality(&mut self, from: HostId, to: HostId, quality: Option<&LinkQuality>) {
-        let Some(latency_ns) = self.network.links.get_mut(from, to).set(quality) else { return };
+        let Some(latency_ns) = self.network.links.get_mut(from, to).set_quality(quality) else {
+            return;
+        };
         // The bandwidth limit has ended, so the segments that queued behind it arrive at normal
         // speed.
         let by = self.now + latency_ns;
@@ -167,7 +174,7 @@ impl<M, T> Kernel<M, T> {
             Scheduled::Segment(socket, _) => connections.link_to(*socket) == Some((from, to)),
             _ => false,
         });
-        self.expedite((from, to), by);
+        self.expedite_sockets((from, to), by);
     }
 
     /// How much a link was used so far.

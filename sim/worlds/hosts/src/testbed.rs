@@ -106,9 +106,9 @@ impl Testbed {
 
     /// See `History::tcp_timeouts`.
     pub fn tcp_timeouts(&self) -> Vec<(Time, MemberIndex)> {
-        let of_clients = self.kernel.timed_out().iter().filter(|(.., peer)| *peer == CLIENTS);
+        let of_clients = self.kernel.timed_out().iter().filter(|it| it.peer == CLIENTS);
         let member = |host| self.names.indices().find(|member| host_of(*member) == host);
-        of_clients.filter_map(|(at, host, _)| Some((Time(*at), member(*host)?))).collect()
+        of_clients.filter_map(|it| Some((it.at, member(it.host)?))).collect()
     }
 
     /// The virtual time.

@@ -22,12 +22,12 @@ fn links(hosts: usize) -> Links {
 
 fn with(quality: &LinkQuality) -> Link {
     let mut link = links(1).0.remove(0).remove(0);
-    link.set(Some(quality));
+    link.set_quality(Some(quality));
     link
 }
 
 fn arrivals(link: &mut Link, count: usize) -> Vec<u64> {
-    (0..count).filter_map(|_| link.arrival(0, 0)).collect()
+    (0..count).filter_map(|_| link.draw_arrival(0, 0)).collect()
 }
 
 #[test]
@@ -45,9 +45,9 @@ fn loss_causes_delay_and_eventually_a_reset() {
     let drawn = arrivals(&mut with(&lossy), 200);
     assert!([MS, 201 * MS, 601 * MS].iter().all(|at| drawn.contains(at)));
     let mut dead = with(&LinkQuality { loss_per_10k: 10_000, ..lossy });
-    assert_eq!(dead.arrival(0, 0), None);
-    assert_eq!(dead.set(None), None);
-    assert!(dead.arrival(0, 0).unwrap() <= 3 * MS);
+    assert_eq!(dead.draw_arrival(0, 0), None);
+    assert_eq!(dead.set_quality(None), None);
+    assert!(dead.draw_arrival(0, 0).unwrap() <= 3 * MS);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn a_heavy_tail_leaves_most_segments_quick_and_some_far_behind() {
 #[test]
 fn bandwidth_makes_a_queue_until_the_limit_is_lifted() {
     let mut link = with(&LinkQuality { bandwidth: 1_000_000, ..quality(1, 1) });
-    assert_eq!(link.arrival(0, 2_000), Some(3 * MS));
-    assert_eq!(link.arrival(0, 1_000), Some(4 * MS));
-    assert_eq!(link.set(None), Some(3 * MS));
+    assert_eq!(link.draw_arrival(0, 2_000), Some(3 * MS));
+    assert_eq!(link.draw_arrival(0, 1_000), Some(4 * MS));
+    assert_eq!(link.set_quality(None), Some(3 * MS));
 }

@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use self::timeouts::Silence;
-pub use self::timeouts::{KeepAlive, Timeouts};
+pub use self::timeouts::{KeepAlive, TimedOut, Timeouts};
 use self::window::Window;
 use super::Binding;
 use crate::effects::FaultEffect;
@@ -201,12 +201,12 @@ impl<M> Connections<M> {
     }
 
     /// Like `still_open`, for a socket that must be open.
-    fn owned(&mut self, id: SocketId) -> [&mut Socket<M>; 2] {
+    fn expect_open(&mut self, id: SocketId) -> [&mut Socket<M>; 2] {
         self.still_open(id).expect("a socket is not used after it is closed")
     }
 
     fn close(&mut self, id: SocketId) {
-        let [socket, peer] = self.owned(id);
+        let [socket, peer] = self.expect_open(id);
         socket.state = TcpState::Closed;
         if peer.state == TcpState::Closed {
             for socket in [socket, peer] {
@@ -220,7 +220,7 @@ impl<M> Connections<M> {
     /// Drops a socket's connection. Returns the event for its process, unless the process does not
     /// know the socket yet.
     fn reset<T>(&mut self, id: SocketId, reason: CloseReason) -> Option<Event<M, T>> {
-        let [socket, _] = self.owned(id);
+        let [socket, _] = self.expect_open(id);
         socket.state = TcpState::Reset;
         socket.discard();
         if socket.is_known {
@@ -242,6 +242,7 @@ impl<M> Connections<M> {
         self.select(|socket, _| socket.process == host && socket.state != TcpState::Closed)
     }
 
+    /// Closes a process's sockets and drops their unsent segments, without telling their peers.
     pub fn forget(&mut self, host: HostId) {
         for id in self.open_sockets(host) {
             self.close(id);
@@ -267,13 +268,13 @@ impl<M> Connections<M> {
 }
 
 /// The calls of a process on its sockets. They panic on a socket that it has closed. Data sent on a
-/// connection that was reset is dropped.
+/// connection that was reset is dropped, and sending before it is established panics.
 impl<M, T> Kernel<M, T> {
     /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows.
     pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
         assert!(self.has_process(host), "only processes connect");
         let id = self.network.connections.open(self.machine(host));
-        let [socket, _] = self.network.connections.owned(id);
+        let [socket, _] = self.network.connections.expect_open(id);
         socket.process = host;
         socket.address = address;
         socket.token = token;
@@ -284,18 +285,19 @@ impl<M, T> Kernel<M, T> {
 
     /// Keeps a newly dialed connection off the external network (see `use_carrier`).
     pub fn bypass_carrier(&mut self, id: SocketId) {
-        self.network.connections.owned(id)[0].bypasses_carrier = true;
+        self.network.connections.expect_open(id)[0].bypasses_carrier = true;
     }
 
     /// The process's own number for a socket, like epoll's user data.
     pub fn token(&mut self, id: SocketId) -> &mut u32 {
-        &mut self.network.connections.owned(id)[0].token
+        &mut self.network.connections.expect_open(id)[0].token
     }
 
     /// Whether a connection is established and has room in its buffers. If not, `Event::Writable`
-    /// follows once it does. Sending anyway is allowed: the send buffer is unlimited.
+    /// follows once it does. Sending anyway is allowed: the send buffer is unlimited. Like a
+    /// write that gets `EAGAIN`, this call is what asks for that event when the buffers are full.
     pub fn is_writable(&mut self, id: SocketId) -> bool {
-        let [socket, _] = self.network.connections.owned(id);
+        let [socket, _] = self.network.connections.expect_open(id);
         socket.is_blocked = socket.is_full(&self.settings);
         socket.state == TcpState::Established && !socket.is_blocked
     }
@@ -303,7 +305,7 @@ impl<M, T> Kernel<M, T> {
     /// Whether a connection is on its first SYN, or is established at both ends with no segment
     /// awaiting retransmission. A real process could not know this immediately.
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
         let flows = |socket: &Socket<M>| {
             socket.state == TcpState::Established
@@ -338,13 +340,13 @@ impl<M, T> Kernel<M, T> {
         bytes: u32,
         wrap: impl Fn(C) -> M,
     ) {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         let link = self.network.links.get_mut(socket.host, peer.host);
         if socket.state != TcpState::Established || link.is_cut || !socket.unsent.is_empty() {
             return self.send(id, wrap(content), bytes);
         }
-        let detour = link.detour();
-        let duplicate = link.duplicate();
+        let detour = link.draw_detour();
+        let duplicate = link.draw_duplicate();
         // Only the messages that keep their place take up the window.
         if let Some(delay) = duplicate {
             self.send_aside(id, wrap(content.clone()), delay);
@@ -357,7 +359,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Notes that the process has read received bytes, which opens the sender's window.
     pub fn consume(&mut self, id: SocketId, bytes: u64) {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         peer.unconsumed = peer.unconsumed.checked_sub(bytes).expect("only sent bytes are read");
         peer.window.grow_buffers();
         if peer.is_blocked && !peer.is_full(&self.settings) && socket.state == TcpState::Established
@@ -370,15 +372,15 @@ impl<M, T> Kernel<M, T> {
     /// Half-closes a connection, as `shutdown` does. The remote end may get a second EOF when the
     /// socket is closed.
     pub fn shutdown(&mut self, id: SocketId) {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         if socket.state == TcpState::Established && peer.state == TcpState::Established {
             self.transmit(id, Segment::Fin);
         }
     }
 
-    /// The host at the other end of an accepted connection.
+    /// The host or the sidecar whose process is at the other end of an accepted connection.
     pub fn peer_host(&mut self, id: SocketId) -> HostId {
-        self.network.connections.owned(id)[1].process
+        self.network.connections.expect_open(id)[1].process
     }
 
     /// Closes a socket. Data already sent still arrives. The socket's pending events are dropped.
@@ -404,6 +406,7 @@ impl<M, T> Kernel<M, T> {
         link.effects.add_many(FaultEffect::ConnectionBroken, broken as i64);
     }
 
+    /// Aborts the established connections to `other` at `host`, and returns their number.
     fn drop_connections(&mut self, host: HostId, other: HostId) -> usize {
         let all = self.network.connections.select(|socket, peer| {
             (socket.host, peer.host, socket.state) == (host, other, TcpState::Established)
@@ -436,7 +439,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     fn send_data(&mut self, id: SocketId, segment: Segment<M>) {
-        let [socket, _] = self.network.connections.owned(id);
+        let [socket, _] = self.network.connections.expect_open(id);
         if socket.state != TcpState::Reset {
             assert!(socket.state == TcpState::Established, "data follows the handshake");
             socket.unconsumed += segment.bytes();
@@ -444,13 +447,14 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Sends a message outside the order of its connection.
+    /// Sends a message outside the order of its connection. It leaves when the machine's own
+    /// process is free, even if the sender is a sidecar.
     fn send_aside(&mut self, id: SocketId, message: M, delay: u64) {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         let from = socket.host;
         let to = peer.host;
         let earliest = socket.last_arrival;
-        let at = self.departure(from) + self.network.links.get_mut(from, to).latency();
+        let at = self.departure(from) + self.network.links.get_mut(from, to).draw_latency();
         let segment = Scheduled::Segment(id.peer(), Segment::Message(message, 0));
         self.queue.push(at.max(earliest) + delay, segment);
     }
@@ -467,7 +471,7 @@ impl<M, T> Kernel<M, T> {
         let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
         let there = binding.map_or(here, |binding| self.hosts[binding.host.0].machine);
-        let [socket, peer] = network.connections.owned(id);
+        let [socket, peer] = network.connections.expect_open(id);
         let Some(next_syn) = socket.timeouts.next_syn(self.now - since) else {
             socket.state = TcpState::Reset;
             return Some((dialer, Event::Closed(id, CloseReason::TimedOut)));
@@ -485,7 +489,7 @@ impl<M, T> Kernel<M, T> {
             self.queue.push(since + next_syn, Scheduled::Syn(id, since));
             return None;
         }
-        let mut latency = |from, to| network.links.get_mut(from, to).latency();
+        let mut latency = |from, to| network.links.get_mut(from, to).draw_latency();
         let answered = self.now + latency(here, there) + latency(there, here);
         let Some(Binding { host: listener, listener: Some(token) }) = binding else {
             // The connection will be refused, so leave `SynSent`, which `is_healthy` counts as
@@ -533,10 +537,9 @@ impl<M, T> Kernel<M, T> {
             (TcpState::Established, Segment::WindowUpdate) => Event::Writable(id),
             (TcpState::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
             (TcpState::Established, Segment::Rst) => {
-                return Some((
-                    socket.process,
-                    self.network.connections.reset(id, CloseReason::Reset)?,
-                ));
+                let host = socket.process;
+                let event = self.network.connections.reset(id, CloseReason::Reset)?;
+                return Some((host, event));
             }
             (TcpState::SynRepeated, Segment::Rst) => {
                 socket.state = TcpState::Reset;
@@ -547,7 +550,7 @@ impl<M, T> Kernel<M, T> {
                 if peer.state == TcpState::Established =>
             {
                 if self.hosts[socket.host.0].is_powered {
-                    self.refuse(id);
+                    self.send_reset(id);
                 } else {
                     let bytes = data.bytes();
                     peer.unsent.push_back((data, bytes));
@@ -561,7 +564,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Returns an event, unless it is for a socket that the process has closed meanwhile.
-    pub(crate) fn hand_over(&mut self, event: Event<M, T>) -> Option<Event<M, T>> {
+    pub(crate) fn unless_closed(&mut self, event: Event<M, T>) -> Option<Event<M, T>> {
         match &event {
             Event::Accepted(id)
             | Event::Writable(id)

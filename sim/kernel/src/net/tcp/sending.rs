@@ -1,13 +1,13 @@
 //! Moves segments from a socket onto its link, as its window allows and unless the link is
 //! partitioned.
 
-use super::timeouts::retransmission;
+use super::timeouts::next_retransmission;
 use super::{Segment, SocketId};
 use crate::effects::FaultEffect;
 use crate::{HostId, Kernel, Scheduled};
 
 impl<M, T> Kernel<M, T> {
-    /// Sends a segment from a socket, in order.
+    /// Sends a segment from a socket. Only a window update overtakes the segments that wait.
     pub(super) fn transmit(&mut self, id: SocketId, segment: Segment<M>) {
         let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
         let link = self.network.links.get_mut(socket.host, peer.host);
@@ -36,13 +36,14 @@ impl<M, T> Kernel<M, T> {
             return self.stall(id, departure);
         }
         let departure = departure.max(socket.resumes_at);
-        let room = socket.window.room(departure, path.timeout_ns, path.bytes);
+        socket.window.advance(departure, path.timeout_ns, path.bytes);
         // A fixed window replaces the congestion window. `Socket::is_full` enforces it.
-        let mut room = if self.settings.window_bytes.is_some() { u64::MAX } else { room };
+        let mut room =
+            if self.settings.window_bytes.is_some() { u64::MAX } else { socket.window.room() };
         while let Some((segment, left)) = socket.unsent.front_mut() {
             let bytes = room.min(*left);
             if bytes == 0 && *left > 0 {
-                let opens = socket.window.opens().expect("a full window has segments in flight");
+                let opens = socket.window.opens_at().expect("a full window has segments in flight");
                 // The window is full. Flush again at the next acknowledgement, unless that is
                 // already scheduled.
                 if socket.flush_at != opens {
@@ -55,7 +56,7 @@ impl<M, T> Kernel<M, T> {
                 }
                 return;
             }
-            let Some(at) = link.arrival(departure, bytes) else {
+            let Some(at) = link.draw_arrival(departure, bytes) else {
                 // The segment was lost too often. Stall the socket so that nothing overtakes it.
                 // The resets go through the queue, because the sender may be in the middle of a
                 // call.
@@ -66,14 +67,16 @@ impl<M, T> Kernel<M, T> {
                 return;
             };
             socket.last_arrival = socket.last_arrival.max(at);
-            socket.window.sent(bytes, socket.last_arrival + path.back_ns);
+            socket.window.note_sent(bytes, socket.last_arrival + path.back_ns);
             room -= bytes;
             *left -= bytes;
-            let sent = match segment {
-                _ if *left == 0 => socket.unsent.pop_front().expect("it is the first").0,
-                Segment::Bytes(all) => Segment::Bytes(all.split_to(bytes as usize)),
+            let sent = if *left == 0 {
+                socket.unsent.pop_front().expect("it is the first").0
+            } else if let Segment::Bytes(all) = segment {
+                Segment::Bytes(all.split_to(bytes as usize))
+            } else {
                 // A message arrives with its last byte.
-                _ => continue,
+                continue;
             };
             self.queue.push(socket.last_arrival, Scheduled::Segment(id.peer(), sent));
         }
@@ -93,8 +96,8 @@ impl<M, T> Kernel<M, T> {
             let [socket, peer] = self.network.connections.pair(id).expect("it was just found");
             let Some(since) = socket.stalled_since else { continue };
             let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
-            let again = retransmission(since, self.now, timeout_ns);
-            if again < socket.timeouts.gives_up(since, timeout_ns)
+            let again = next_retransmission(since, self.now, timeout_ns);
+            if again < socket.timeouts.gives_up_at(since, timeout_ns)
                 && !self.network.links.get(socket.host, peer.host).is_cut
             {
                 socket.stalled_since = None;
@@ -108,7 +111,7 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Notes that all segments in flight on a link arrive at the time `by` at the latest.
-    pub(in crate::net) fn expedite(&mut self, link: (HostId, HostId), by: u64) {
+    pub(in crate::net) fn expedite_sockets(&mut self, link: (HostId, HostId), by: u64) {
         for id in self.network.connections.select(|socket, peer| (socket.host, peer.host) == link) {
             let socket = &mut self.network.connections.sockets[id.index as usize];
             socket.last_arrival = socket.last_arrival.min(by);

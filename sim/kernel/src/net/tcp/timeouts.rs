@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::{CloseReason, Segment, SocketId, TcpState};
-use crate::{HostId, Kernel, Scheduled};
+use crate::{HostId, Kernel, Scheduled, Time};
 
 const SECOND: u64 = 1_000_000_000;
 const RETRANSMISSION_MAX_NS: u64 = 120 * SECOND;
@@ -47,12 +47,12 @@ impl Timeouts {
 
     /// When a connection times out if the segment that it sent at the time `sent` is never
     /// acknowledged.
-    pub(super) fn gives_up(&self, sent: u64, timeout_ns: u64) -> u64 {
+    pub(super) fn gives_up_at(&self, sent: u64, timeout_ns: u64) -> u64 {
         // Linux counts from the first retransmission after the tail loss probe.
         let first = sent + 2 * timeout_ns;
         match self.user_ns() {
             Some(user_ns) => first + user_ns,
-            None => retransmission(sent, first + RETRIES_NS, timeout_ns),
+            None => next_retransmission(sent, first + RETRIES_NS, timeout_ns),
         }
     }
 
@@ -66,12 +66,23 @@ impl Timeouts {
 
 /// The time of the first retransmission, at or after `now`, of a segment that was sent at the time
 /// `sent`. A tail loss probe comes first (RFC 8985), and then the timeout doubles (RFC 6298).
-pub(super) fn retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
+pub(super) fn next_retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
     let mut at = sent;
     while at < now {
         at += (at - sent).max(timeout_ns).min(RETRANSMISSION_MAX_NS);
     }
     at
+}
+
+/// A connection that one end has given up.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedOut {
+    /// The time at which it was given up.
+    pub at: Time,
+    /// The host that gave up.
+    pub host: HostId,
+    /// The other host, which is not told.
+    pub peer: HostId,
 }
 
 /// For how long a socket has not heard from its peer.
@@ -108,25 +119,24 @@ impl Silence {
 impl<M, T> Kernel<M, T> {
     /// Replaces a socket's timeouts. When one expires, its process gets `CloseReason::TimedOut`.
     pub fn set_timeouts(&mut self, id: SocketId, timeouts: Timeouts) {
-        self.network.connections.owned(id)[0].timeouts = timeouts;
+        self.network.connections.expect_open(id)[0].timeouts = timeouts;
         self.arm_timeout(id);
     }
 
-    /// The connections that have timed out: the time in nanoseconds, the host that gave up, and its
-    /// peer, which is not told.
-    pub fn timed_out(&self) -> &[(u64, HostId, HostId)] {
+    /// The established connections that have timed out, oldest first.
+    pub fn timed_out(&self) -> &[TimedOut] {
         &self.network.timed_out
     }
 
     /// When a connection is next probed or given up.
-    fn timeout(&mut self, id: SocketId) -> Option<u64> {
+    fn next_timeout(&mut self, id: SocketId) -> Option<u64> {
         let [socket, peer] = self.network.connections.pair(id)?;
         if socket.state != TcpState::Established {
             return None;
         }
         let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
         Some(match socket.stalled_since {
-            Some(since) => socket.timeouts.gives_up(since, timeout_ns),
+            Some(since) => socket.timeouts.gives_up_at(since, timeout_ns),
             None => socket.silence.next_probe(socket.timeouts.keep_alive?),
         })
     }
@@ -134,8 +144,8 @@ impl<M, T> Kernel<M, T> {
     /// Queues an entry for the socket's next timeout, unless an earlier entry exists. Entries
     /// cannot be cancelled, so one that fires too early calls this again.
     pub(super) fn arm_timeout(&mut self, id: SocketId) {
-        let Some(at) = self.timeout(id).map(|at| at.max(self.now)) else { return };
-        let [socket, _] = self.network.connections.owned(id);
+        let Some(at) = self.next_timeout(id).map(|at| at.max(self.now)) else { return };
+        let [socket, _] = self.network.connections.expect_open(id);
         if at < socket.armed_at {
             socket.armed_at = at;
             self.queue.push(at, Scheduled::Timeout(id));
@@ -144,17 +154,18 @@ impl<M, T> Kernel<M, T> {
 
     /// Handles `Scheduled::Timeout`: probes the connection or gives it up, unless the entry is
     /// stale.
-    pub(crate) fn time_out(&mut self, id: SocketId) {
+    pub(crate) fn handle_timeout(&mut self, id: SocketId) {
         match self.network.connections.pair(id) {
             Some([socket, _]) if socket.armed_at == self.now => socket.armed_at = u64::MAX,
             _ => return,
         }
-        if self.timeout(id).is_some_and(|at| at <= self.now) {
-            let [socket, peer] = self.network.connections.owned(id);
+        if self.next_timeout(id).is_some_and(|at| at <= self.now) {
+            let [socket, peer] = self.network.connections.expect_open(id);
             if socket.stalled_since.is_some()
                 || socket.silence.is_too_long(&socket.timeouts, self.now)
             {
-                self.network.timed_out.push((self.now, socket.host, peer.host));
+                let timed_out = TimedOut { at: Time(self.now), host: socket.host, peer: peer.host };
+                self.network.timed_out.push(timed_out);
                 return self.abort(id, CloseReason::TimedOut);
             }
             self.probe(id);
@@ -164,7 +175,7 @@ impl<M, T> Kernel<M, T> {
 
     /// Sends a keepalive probe. A successful probe is acknowledged at once.
     fn probe(&mut self, id: SocketId) {
-        let [socket, peer] = self.network.connections.owned(id);
+        let [socket, peer] = self.network.connections.expect_open(id);
         let is_cut = |from, to| self.network.links.get(from, to).is_cut;
         if is_cut(socket.host, peer.host)
             || is_cut(peer.host, socket.host)
@@ -176,13 +187,13 @@ impl<M, T> Kernel<M, T> {
         }
         socket.silence.begin(self.now);
         if peer.state != TcpState::Established {
-            self.refuse(id.peer());
+            self.send_reset(id.peer());
         }
     }
 
     /// Sends RST on behalf of a socket that is gone. Its stalled segments are dropped, unless the
     /// link is still partitioned.
-    pub(super) fn refuse(&mut self, id: SocketId) {
+    pub(super) fn send_reset(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.pair(id).expect("one end is open");
         if socket.stalled_since.is_some() && !self.network.links.get(socket.host, peer.host).is_cut
         {

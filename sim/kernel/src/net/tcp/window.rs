@@ -27,7 +27,8 @@ pub(super) struct Window {
     /// The limit on the congestion window's growth: a multiple of the most bytes that were in
     /// flight.
     ceiling: u64,
-    last_sent: u64,
+    /// The time of the last `advance`.
+    last_active: u64,
 }
 
 impl Window {
@@ -38,13 +39,13 @@ impl Window {
             flight: VecDeque::new(),
             flight_bytes: 0,
             ceiling: 0,
-            last_sent: 0,
+            last_active: 0,
         }
     }
 
-    /// Processes the acknowledgements up to `now`, and adjusts the congestion window. Returns how
-    /// many bytes may be sent over a path that holds `path_bytes`.
-    pub fn room(&mut self, now: u64, timeout_ns: u64, path_bytes: u64) -> u64 {
+    /// Processes the acknowledgements up to `now`, and adjusts the congestion window to them and to a
+    /// path that holds `path_bytes`. The caller has data to send, so this also ends an idle period.
+    pub fn advance(&mut self, now: u64, timeout_ns: u64, path_bytes: u64) {
         // In slow start, each acknowledged byte widens the window by one byte.
         while let Some((_, bytes)) = self.flight.pop_front_if(|(at, _)| *at <= now) {
             self.flight_bytes -= bytes;
@@ -52,27 +53,33 @@ impl Window {
                 self.congestion = self.ceiling.min(self.congestion + bytes);
             }
         }
-        let idle_ns = now.saturating_sub(std::mem::replace(&mut self.last_sent, now));
+        let idle_ns = now.saturating_sub(self.last_active);
+        self.last_active = now;
         if idle_ns > timeout_ns && self.flight.is_empty() {
             // Halve the window once per timeout. The limit of 32 keeps the shift from overflowing.
             self.congestion >>= (idle_ns / timeout_ns).min(32);
             self.ceiling = 0;
         }
         self.congestion = self.congestion.min(path_bytes).clamp(INITIAL_BYTES, FLIGHT_BYTES_MAX);
+    }
+
+    /// How many more bytes may be in flight.
+    pub fn room(&self) -> u64 {
         self.congestion.saturating_sub(self.flight_bytes)
     }
 
     /// Notes that a segment is in flight until the time `acknowledged`.
-    pub fn sent(&mut self, bytes: u64, acknowledged: u64) {
+    pub fn note_sent(&mut self, bytes: u64, acknowledged: u64) {
         self.flight.push_back((acknowledged, bytes));
         self.flight_bytes += bytes;
-        // Linux remembers for another round trip that the window was full.
+        // The window may grow to twice what is in flight. Linux remembers for another round trip
+        // that the window was full, so a full window may double twice.
         let factor = if self.flight_bytes < self.congestion { 2 } else { 4 };
         self.ceiling = self.ceiling.max(factor * self.flight_bytes);
     }
 
     /// When the next acknowledgement arrives, if anything is in flight.
-    pub fn opens(&self) -> Option<u64> {
+    pub fn opens_at(&self) -> Option<u64> {
         self.flight.front().map(|(at, _)| *at)
     }
 

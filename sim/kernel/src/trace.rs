@@ -127,15 +127,21 @@ impl Trace {
     }
 }
 
-/// The first difference between two traces: its 1-based line number, and the line from each trace
-/// that has one.
-pub fn first_difference<'a>(
-    one: &'a [String],
-    other: &'a [String],
-) -> Option<(usize, Option<&'a str>, Option<&'a str>)> {
+/// A line in which two traces differ.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Difference<'a> {
+    /// The number of the line, from 1.
+    pub number: usize,
+    /// The line of each trace; `None` if that trace has ended.
+    pub lines: [Option<&'a str>; 2],
+}
+
+/// The first difference between two traces; `None` if they are equal.
+pub fn first_difference<'a>(one: &'a [String], other: &'a [String]) -> Option<Difference<'a>> {
     let longest = one.len().max(other.len());
     let at = (0..longest).find(|&at| one.get(at) != other.get(at))?;
-    Some((at + 1, one.get(at).map(String::as_str), other.get(at).map(String::as_str)))
+    let lines = [one, other].map(|trace| trace.get(at).map(String::as_str));
+    Some(Difference { number: at + 1, lines })
 }
 
 #[cfg(test)]
@@ -161,8 +167,14 @@ mod tests {
         let lines = |text: &str| text.split(' ').map(str::to_owned).collect::<Vec<_>>();
         let one = lines("a b c");
         let other = lines("a x c d");
-        assert_eq!(first_difference(&one, &other), Some((2, Some("b"), Some("x"))));
-        assert_eq!(first_difference(&one, &lines("a b")), Some((3, Some("c"), None)));
+        assert_eq!(
+            first_difference(&one, &other),
+            Some(Difference { number: 2, lines: [Some("b"), Some("x")] })
+        );
+        assert_eq!(
+            first_difference(&one, &lines("a b")),
+            Some(Difference { number: 3, lines: [Some("c"), None] })
+        );
         assert_eq!(first_difference(&one, &one), None);
     }
 }

@@ -57,12 +57,13 @@ pub fn diff(
     let other = load_or_run(context, &Source { name, ..source.clone() }, without)?;
     let have_traces = !one.trace.is_empty() && !other.trace.is_empty();
     let difference = if have_traces { first_difference(&one.trace, &other.trace) } else { None };
-    let first_event = difference.map(|(number, left, right)| {
+    let first_event = difference.map(|difference| {
+        let [left, right] = difference.lines;
         let events = [(left, &one), (right, &other)].map(|(line, run)| {
             let Some(line) = line else { return "nothing: the run had ended".to_owned() };
             trace_event(line, &run.record).unwrap_or_else(|| line.to_owned())
         });
-        (number as u64, events)
+        (difference.number as u64, events)
     });
     Ok(Difference {
         names: [one.name, other.name],

@@ -1,7 +1,7 @@
 //! Does every run twice and compares the trace hashes. If they differ, both runs are repeated with
 //! full traces, to show the first event that differs.
 
-use detsim::trace::first_difference;
+use detsim::trace::{Difference, first_difference};
 use detsim_campaign::{
     About, Campaign, Choice, Context, Job, Keep, Loaded, OutputDirectory, Usage,
 };
@@ -105,10 +105,10 @@ fn compare(
 }
 
 fn describe_difference(one: &[String], other: &[String]) -> String {
-    let Some((number, one, other)) = first_difference(one, other) else {
+    let Some(Difference { number, lines }) = first_difference(one, other) else {
         return "detsim repeated both runs to find the difference, but this time their events were \
              the same".to_owned();
     };
-    let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
+    let [one, other] = lines.map(|line| line.unwrap_or("nothing: the run had ended"));
     format!("the first event that differs is number {number}\n  {one}\n  {other}")
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use detsim::language::{Script, refuse_idle};
 use detsim::record::{Deviation, Observed, RunRecord, Verdict};
 use detsim::run::{self, Registry, Setup};
-use detsim::trace::first_difference;
+use detsim::trace::{Difference, first_difference};
 use detsim::world::{Hosts, World};
 use detsim_reports::{run_report, story};
 
@@ -224,8 +224,8 @@ fn difference(one: &Run, other: &Run) -> Option<String> {
     }
     let mut text =
         story::compare::render([&one.record, &other.record], ["first run", "second run"]);
-    if let Some((number, one, other)) = first_difference(&one.trace, &other.trace) {
-        let [one, other] = [one, other].map(|line| line.unwrap_or("nothing: the run had ended"));
+    if let Some(Difference { number, lines }) = first_difference(&one.trace, &other.trace) {
+        let [one, other] = lines.map(|line| line.unwrap_or("nothing: the run had ended"));
         text.push_str(&format!("\nthe traces first differ at event {number}\n  {one}\n  {other}"));
     }
     Some(text)

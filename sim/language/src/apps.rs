@@ -55,12 +55,18 @@ pub fn replace(text: &str, placeholders: &[(String, String)]) -> String {
     placeholders.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
 }
 
-/// A command's environment, and its program with the arguments.
-pub type Words = (Vec<(String, String)>, Vec<String>);
+/// A command line, split into its parts.
+#[derive(Debug)]
+pub struct Command {
+    /// The names and values of the variables that precede the program.
+    pub environment: Vec<(String, String)>,
+    /// The program, and then its arguments. It is never empty.
+    pub words: Vec<String>,
+}
 
 /// Splits a command as a POSIX shell does, without any expansion. `None` if a quote is not closed,
 /// or there is no program.
-pub fn split(command: &str) -> Option<Words> {
+pub fn split(command: &str) -> Option<Command> {
     let assignment = |word: &String| {
         let (name, value) = word.split_once('=')?;
         let is_name = name.chars().all(|letter| letter.is_ascii_alphanumeric() || letter == '_');
@@ -69,11 +75,12 @@ pub fn split(command: &str) -> Option<Words> {
     let mut words = shlex::split(command)?;
     let environment: Vec<_> = words.iter().map_while(assignment).collect();
     words.drain(..environment.len());
-    (!words.is_empty()).then_some((environment, words))
+    (!words.is_empty()).then_some(Command { environment, words })
 }
 
-/// The targets of an action that affects a whole host: its links, clocks, power or disk. An
-/// application that runs on a member's host cannot be such a target.
+/// The targets of an action that affects a whole host: its links, clocks or power, or a wipe of
+/// its disk. An application that runs on a member's host cannot be such a target. The `disk`
+/// statements are not listed, because they accept no application at all.
 pub fn hosts_of(action: &Action) -> Vec<&Target> {
     match action {
         Action::Clock(targets, _) | Action::PowerLoss(targets) => targets.iter().collect(),

@@ -19,8 +19,8 @@ impl Choice {
         for (line, statement) in scenario.script.statements() {
             let Statement::App { settings, .. } = statement else { continue };
             // `split` returns at least one word.
-            let Some((_, mut words)) = settings.text("cmd").and_then(split) else { continue };
-            let name = words.remove(0);
+            let Some(mut command) = settings.text("cmd").and_then(split) else { continue };
+            let name = command.words.remove(0);
             // A variable in the name gets its value only during the run.
             if settings.has("on") || name.contains("${") {
                 continue;

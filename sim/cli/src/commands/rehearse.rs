@@ -121,9 +121,9 @@ struct RunbookArgs {
 /// Checks the command of a script. A file in the current directory gets `./`, because a shell would
 /// look for it only on the `PATH`.
 fn script(text: &str) -> Result<String, String> {
-    let (_, words) =
+    let command =
         apps::split(text).ok_or("the command is empty, or has a quote that is not closed")?;
-    let program = &words[0];
+    let program = &command.words[0];
     let is_here = Path::new(program).is_file();
     match program.contains('/') {
         true if !is_here => Err(format!("there is no file {program}")),

@@ -120,7 +120,7 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     let placeholders = Vec::from_iter(own.into_iter().chain(placeholders(world, members)));
     let command =
         apps::replace(settings.text("cmd").expect("the parser requires `cmd=`"), &placeholders);
-    let (environment, mut arguments) =
+    let apps::Command { environment, words: mut arguments } =
         apps::split(&command).expect("the parser has checked the command line");
     let files = settings.text("files").unwrap_or_default().split_terminator(',');
     let files = files.map(str::to_owned).collect();

@@ -70,9 +70,9 @@ impl Runbook {
         if !self.answer.is_empty() {
             return None;
         }
-        let (_, words) = apps::split(self.restore_script.as_ref()?)?;
+        let command = apps::split(self.restore_script.as_ref()?)?;
         // A program that is not a readable text file is assumed to ask nothing.
-        let text = std::fs::read_to_string(&words[0]).ok()?;
+        let text = std::fs::read_to_string(&command.words[0]).ok()?;
         let question = text.find("read ")?;
         ["yes", "YES"].into_iter().find(|answer| text[question..].contains(answer)).or(Some("y"))
     }

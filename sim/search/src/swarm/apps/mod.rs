@@ -346,7 +346,7 @@ fn app_names(given: &ProfileLines) -> impl Iterator<Item = &str> {
 /// Whether a command runs Go or pytest tests. A test has no result until it exits, so it must never
 /// be treated as a service.
 fn is_test(command: &str) -> bool {
-    let (_, words) = split(command).expect("the parser has checked the command line");
+    let words = split(command).expect("the parser has checked the command line").words;
     words.first().is_some_and(|program| program.ends_with(".test") || program.ends_with("pytest"))
         || words.iter().any(|word| word == "pytest" || word.starts_with("-test."))
 }

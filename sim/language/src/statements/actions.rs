@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::disks::{USUAL_DISK, needs_of_model};
+use super::disks::{DISK_FAULT, USUAL_DISK, needs_of_model};
 use super::flags::{FLAGS, needs_of};
 use super::hosts::{EXPIRE, RENEW};
 use super::names::{ONE, TARGET, TARGETS};
@@ -12,7 +12,7 @@ use crate::capability::Capability::*;
 use crate::fault::*;
 use crate::flags::host_name;
 use crate::syntax::*;
-use crate::value::{self, Parameter, Value, ValueType, parameter, switch, words};
+use crate::value::{self, Parameter, ValueType, parameter, switch, words};
 
 syntax! {
     pub const ACTION: Action;
@@ -181,54 +181,8 @@ const QUALITY: &[Parameter] = &[
     switch(USUAL, "the link's baseline, which `heal` keeps"),
 ];
 
-/// Marks a link quality as the link's baseline rather than a fault.
+/// Marks the quality of a link, or the speed of a disk, as its baseline rather than a fault.
 pub const USUAL: &str = "usual";
-
-// The faults without `needs` only change files at rest, which every world can do.
-syntax! {
-    pub const DISK_FAULT: DiskFault;
-    DiskFault::SyncLatency(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib }) = [
-        {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
-        {ns_per_kib: unwritten::<u64>()}], needs [SlowDisks];
-    DiskFault::Bandwidth(bytes) = [{bytes: Check(Set("bandwidth", SIZE), |bytes| *bytes > 0,
-        "`bandwidth=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
-    DiskFault::Iops(requests) = [{requests: Check(Set("iops", NUMBER), |requests| *requests > 0,
-        "`iops=` must be more than 0; to block a disk, use `hang`")}], needs [ThrottledDisks];
-    DiskFault::Hang = ["hang"], needs [DiskFaults];
-    DiskFault::SyncError = ["sync-error"], needs [DiskFaults];
-    DiskFault::WriteError = ["write-error"], needs [DiskFaults];
-    DiskFault::Full = ["full"], needs [FullDisks];
-    DiskFault::ReadOnly = ["read-only"], needs [DiskFaults];
-    DiskFault::TearLogTail = ["tear-tail"];
-    DiskFault::CorruptLogMiddle = ["corrupt-middle"];
-    DiskFault::ReadError = ["read-error"], needs [DiskFaults];
-    DiskFault::Rot = ["rot"];
-    DiskFault::LostWrite = ["lost-write"], needs [DiskFaults];
-    DiskFault::MisdirectedWrite = ["misdirected-write"], needs [DiskFaults];
-    DiskFault::SyncsLie = ["syncs-lie"], needs [DiskFaults];
-    DiskFault::NamesLie = ["names-lie"], needs [DiskFaults];
-    DiskFault::Remember = ["remember"];
-    DiskFault::RollBack = ["roll-back"];
-    DiskFault::Lose(Missing::FirstSegment) = ["lose-first-segment"];
-    DiskFault::Lose(Missing::LastSegment) = ["lose-last-segment"];
-    DiskFault::Lose(Missing::Log) = ["lose-log"];
-    DiskFault::FileDamage(FileDamage::RotValue) = ["rot-value"];
-    DiskFault::FileDamage(FileDamage::RotMeta) = ["rot-meta"];
-    DiskFault::FileDamage(FileDamage::RotSnapshot) = ["rot-snapshot"];
-    DiskFault::FileDamage(FileDamage::ZeroDatabase) = ["zero-database"];
-    DiskFault::FileDamage(FileDamage::LoseDatabase) = ["lose-database"];
-    DiskFault::FileDamage(FileDamage::LoseSnapshot) = ["lose-snapshot"];
-    DiskFault::Recover = ["recover"];
-}
-
-pub const SPAN_NS: Word<(u64, u64)> = Word(
-    "a duration or a range like `1ms..8ms`",
-    |text| match ValueType::Span.read(text)? {
-        Value::Span(low, high) => Some((low.as_nanos() as u64, high.as_nanos() as u64)),
-        _ => None,
-    },
-    |(low, high)| Value::Span(Duration::from_nanos(*low), Duration::from_nanos(*high)).to_string(),
-);
 
 /// The crash triggers by keyword.
 pub const CRASH_TRIGGERS: [(&str, CrashTrigger); 11] = [
@@ -260,7 +214,7 @@ const BACK: Opt<Set<Word<Duration>>> = Opt(Set("back", DURATION));
 
 const CRASH_POINT: Check<Table<CrashPoint>> = Check(
     ANY_CRASH_POINT,
-    |point| point.power && point.occasion.is_on_disk() || !point.names_only,
+    |point| !point.names_only || (point.power && point.occasion.is_on_disk()),
     "`names-only` needs `power`, and an event that is a disk operation, such as `after=sync`",
 );
 

@@ -1,11 +1,76 @@
-//! The description of a disk without faults: `sync-latency=2ms iops=500 usual`.
+//! What can follow the targets of `disk`: a fault such as `full`, or the speed of a disk without
+//! faults, as in `sync-latency=2ms iops=500 usual`.
 
-use super::actions::{SPAN_NS, USUAL};
-use crate::capability::Capability;
-use crate::fault::{DiskModel, OperationTime, SyncTime, Throttling};
+use std::time::Duration;
+
+use detsim_kernel::disk::WHOLE;
+
+use super::actions::USUAL;
+use crate::capability::Capability::{self, *};
+use crate::fault::*;
 use crate::lexer::TokenKind;
 use crate::syntax::*;
-use crate::value::{decimal, duration, show_decimal, show_duration};
+use crate::value::{Value, ValueType, decimal, duration, show_decimal, show_duration};
+
+// The faults without `needs` only change files at rest, which every world can do.
+syntax! {
+    pub const DISK_FAULT: DiskFault;
+    DiskFault::SyncLatency(time) = [{time: SYNC_LATENCY}], needs [SlowDisks];
+    DiskFault::Bandwidth(bytes) = [{bytes: BANDWIDTH}], needs [ThrottledDisks];
+    DiskFault::Iops(requests) = [{requests: IOPS}], needs [ThrottledDisks];
+    DiskFault::Hang = ["hang"], needs [DiskFaults];
+    DiskFault::SyncError = ["sync-error"], needs [DiskFaults];
+    DiskFault::WriteError = ["write-error"], needs [DiskFaults];
+    DiskFault::Full = ["full"], needs [FullDisks];
+    DiskFault::ReadOnly = ["read-only"], needs [DiskFaults];
+    DiskFault::TearLogTail = ["tear-tail"];
+    DiskFault::CorruptLogMiddle = ["corrupt-middle"];
+    DiskFault::ReadError = ["read-error"], needs [DiskFaults];
+    DiskFault::Rot = ["rot"];
+    DiskFault::LostWrite = ["lost-write"], needs [DiskFaults];
+    DiskFault::MisdirectedWrite = ["misdirected-write"], needs [DiskFaults];
+    DiskFault::SyncsLie = ["syncs-lie"], needs [DiskFaults];
+    DiskFault::NamesLie = ["names-lie"], needs [DiskFaults];
+    DiskFault::Remember = ["remember"];
+    DiskFault::RollBack = ["roll-back"];
+    DiskFault::Lose(Missing::FirstSegment) = ["lose-first-segment"];
+    DiskFault::Lose(Missing::LastSegment) = ["lose-last-segment"];
+    DiskFault::Lose(Missing::Log) = ["lose-log"];
+    DiskFault::FileDamage(FileDamage::RotValue) = ["rot-value"];
+    DiskFault::FileDamage(FileDamage::RotMeta) = ["rot-meta"];
+    DiskFault::FileDamage(FileDamage::RotSnapshot) = ["rot-snapshot"];
+    DiskFault::FileDamage(FileDamage::ZeroDatabase) = ["zero-database"];
+    DiskFault::FileDamage(FileDamage::LoseDatabase) = ["lose-database"];
+    DiskFault::FileDamage(FileDamage::LoseSnapshot) = ["lose-snapshot"];
+    DiskFault::Recover = ["recover"];
+}
+
+const SPAN_NS: Word<(u64, u64)> = Word(
+    "a duration or a range like `1ms..8ms`",
+    |text| match ValueType::Span.read(text)? {
+        Value::Span(low, high) => Some((low.as_nanos() as u64, high.as_nanos() as u64)),
+        _ => None,
+    },
+    |(low, high)| Value::Span(Duration::from_nanos(*low), Duration::from_nanos(*high)).to_string(),
+);
+
+syntax! {
+    const SYNC_LATENCY: OperationTime;
+    OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib } = [
+        {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
+        {ns_per_kib: unwritten::<u64>()}];
+}
+
+const BANDWIDTH: Check<Set<Word<u64>>> = Check(
+    Set("bandwidth", SIZE),
+    |bytes| *bytes > 0,
+    "`bandwidth=` must be more than 0; to block a disk, use `hang`",
+);
+const IOPS: Check<Set<Word<u64>>> = Check(
+    Set("iops", NUMBER),
+    |requests| *requests > 0,
+    "`iops=` must be more than 0; to block a disk, use `hang`",
+);
 
 /// Matches only a line that has the word `usual`. Without it, the same settings are faults.
 pub const USUAL_DISK: Custom<DiskModel> = Custom {
@@ -28,13 +93,11 @@ pub const USUAL_DISK: Custom<DiskModel> = Custom {
 
 const NOTHING: &str =
     "`usual` needs `sync-latency=`, `sync-percentiles=`, `bandwidth=` or `iops=` in its line";
-const NOT_ZERO: &str = "a limit must be more than 0; to block a disk, use `hang`";
 
 syntax! {
     const MODEL: DiskModel;
     DiskModel { sync, bandwidth, iops, throttle, requests_per_sync } = [{sync: Opt(SYNC_TIME)}
-        {bandwidth: Opt(Check(Set("bandwidth", SIZE), |bytes| *bytes > 0, NOT_ZERO))}
-        {iops: Opt(Check(Set("iops", NUMBER), |requests| *requests > 0, NOT_ZERO))}
+        {bandwidth: Opt(BANDWIDTH)} {iops: Opt(IOPS)}
         {throttle: Opt(Set("throttle", OneOf("a kind of throttle", &Throttling::WORDS)))}
         {requests_per_sync: Opt(Check(Set("requests-per-sync", NUMBER),
             |count| (1..=100).contains(count), "`requests-per-sync=` must be from 1 to 100"))}];
@@ -42,9 +105,7 @@ syntax! {
 
 syntax! {
     const SYNC_TIME: SyncTime;
-    SyncTime::Between(OperationTime { min_ns, max_ns, tail_per_10k, ns_per_kib }) = [
-        {(min_ns, max_ns): Set("sync-latency", SPAN_NS)} {tail_per_10k: Or(Set("tail", PERCENT), 0)}
-        {ns_per_kib: unwritten::<u64>()}];
+    SyncTime::Between(time) = [{time: SYNC_LATENCY}];
     SyncTime::Percentiles(points) = [{points: Set("sync-percentiles", PERCENTILES)}];
 }
 
@@ -56,7 +117,7 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     |text| {
         let point = |point: &str| {
             let (share, time) = point.split_once(':')?;
-            let share = decimal(share, DECIMALS).filter(|share| *share <= 1_000_000)?;
+            let share = decimal(share, DECIMALS).filter(|share| *share <= u64::from(WHOLE))?;
             Some((share as u32, duration(time)?.as_nanos() as u64))
         };
         let points: Vec<(u32, u64)> = text.split(',').map(point).collect::<Option<_>>()?;
@@ -64,7 +125,7 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     },
     |points| {
         let point = |&(share, time): &(u32, u64)| {
-            let time = show_duration(std::time::Duration::from_nanos(time));
+            let time = show_duration(Duration::from_nanos(time));
             format!("{}:{time}", show_decimal(share.into(), DECIMALS))
         };
         points.iter().map(point).collect::<Vec<String>>().join(",")
@@ -78,9 +139,9 @@ pub fn needs_of_model(model: &DiskModel) -> impl Iterator<Item = Capability> + u
     let is_simulated =
         model.throttle == Some(Throttling::Smooth) || model.requests_per_sync.is_some();
     let needs = [
-        model.sync.is_some().then_some(Capability::SlowDisks),
-        is_limited.then_some(Capability::ThrottledDisks),
-        is_simulated.then_some(Capability::VirtualTime),
+        model.sync.is_some().then_some(SlowDisks),
+        is_limited.then_some(ThrottledDisks),
+        is_simulated.then_some(VirtualTime),
     ];
     needs.into_iter().flatten()
 }

@@ -1,6 +1,6 @@
 //! The syntax of names and targets: how a script declares a name, and how it selects members.
 
-use super::actions::DISK_FAULT;
+use super::disks::DISK_FAULT;
 use crate::ast::{Revision, Target};
 use crate::lexer::is_identifier;
 use crate::syntax::*;

@@ -42,8 +42,18 @@ pub struct Lexed {
     pub end: u32,
 }
 
+/// The reason why a line cannot be split into tokens.
+#[derive(Debug)]
+pub struct LexError {
+    /// The 1-based column, in characters.
+    pub column: u32,
+    /// The message for the user.
+    pub what: &'static str,
+}
+
 struct Scanner<'a> {
     letters: std::iter::Peekable<std::str::Chars<'a>>,
+    /// The column of the next character.
     column: u32,
 }
 
@@ -58,7 +68,7 @@ impl Scanner<'_> {
     }
 
     /// Consumes a string with both of its quotes.
-    fn quoted(&mut self) -> Result<String, (u32, String)> {
+    fn quoted(&mut self) -> Result<String, LexError> {
         let opened = self.column;
         self.next();
         let mut text = String::new();
@@ -73,15 +83,13 @@ impl Scanner<'_> {
                     Some(plain @ ('"' | '\\')) => text.push(plain),
                     _ => {
                         let what = "expected one of \\\" \\\\ \\n \\t \\r \\0 after a backslash";
-                        return Err((self.column - 1, what.to_owned()));
+                        return Err(LexError { column: self.column - 1, what });
                     }
                 },
                 Some(letter) => text.push(letter),
                 None => {
-                    return Err((
-                        opened,
-                        "expected a closing `\"`: this quote is never closed".to_owned(),
-                    ));
+                    let what = "expected a closing `\"`: this quote is never closed";
+                    return Err(LexError { column: opened, what });
                 }
             }
         }
@@ -99,45 +107,45 @@ pub(crate) fn is_identifier(text: &str, punctuation: &str) -> bool {
         && text.chars().all(|letter| letter.is_ascii_alphanumeric() || punctuation.contains(letter))
 }
 
-/// Tokenizes a line. An error has the column and the reason.
-pub(crate) fn lex(line: &str) -> Result<Lexed, (u32, String)> {
-    let mut letters = Scanner { letters: line.chars().peekable(), column: 1 };
+/// Tokenizes a line. Fails on a quote that is not closed, and on an unknown escape.
+pub(crate) fn lex(line: &str) -> Result<Lexed, LexError> {
+    let mut scanner = Scanner { letters: line.chars().peekable(), column: 1 };
     let mut tokens = Vec::new();
     let mut end = 1;
-    while let Some(letter) = letters.peek() {
-        let column = letters.column;
+    while let Some(letter) = scanner.peek() {
+        let column = scanner.column;
         match letter {
             letter if letter.is_whitespace() => {
-                letters.next();
+                scanner.next();
                 continue;
             }
             '#' => {
-                let comment: String = letters.letters.skip(1).collect();
+                let comment: String = scanner.letters.skip(1).collect();
                 return Ok(Lexed { tokens, comment: Some(comment.trim_end().to_owned()), end });
             }
             ';' => {
-                letters.next();
+                scanner.next();
                 tokens.push(Token { column, kind: TokenKind::Semicolon });
             }
-            '"' => tokens.push(Token { column, kind: TokenKind::Quoted(letters.quoted()?) }),
-            _ => tokens.push(Token { column, kind: word(&mut letters)? }),
+            '"' => tokens.push(Token { column, kind: TokenKind::Quoted(scanner.quoted()?) }),
+            _ => tokens.push(Token { column, kind: word(&mut scanner)? }),
         }
-        end = letters.column;
+        end = scanner.column;
     }
     Ok(Lexed { tokens, comment: None, end })
 }
 
 /// Reads a word, or a setting if the word begins with `name=`.
-fn word(letters: &mut Scanner<'_>) -> Result<TokenKind, (u32, String)> {
+fn word(scanner: &mut Scanner<'_>) -> Result<TokenKind, LexError> {
     let mut text = String::new();
-    while letters.peek().is_some_and(|next| !next.is_whitespace() && !matches!(next, ';' | '"')) {
-        text.extend(letters.next());
+    while scanner.peek().is_some_and(|next| !next.is_whitespace() && !matches!(next, ';' | '"')) {
+        text.extend(scanner.next());
     }
     let Some((name, value)) = text.split_once('=').filter(|(name, _)| is_setting_name(name)) else {
         return Ok(TokenKind::Word(text));
     };
-    let quoted = value.is_empty() && letters.peek() == Some('"');
-    let value = if quoted { letters.quoted()? } else { value.to_owned() };
+    let quoted = value.is_empty() && scanner.peek() == Some('"');
+    let value = if quoted { scanner.quoted()? } else { value.to_owned() };
     Ok(TokenKind::Setting { name: name.to_owned(), value, quoted })
 }
 
@@ -159,7 +167,7 @@ mod tests {
 
     #[test]
     fn unclosed_quotes_and_unknown_escapes_are_reported_with_their_column() {
-        assert_eq!(lex("put \"a").err().map(|(column, _)| column), Some(5));
-        assert_eq!(lex("put \"a\\q\"").err().map(|(column, _)| column), Some(8));
+        assert_eq!(lex("put \"a").err().map(|error| error.column), Some(5));
+        assert_eq!(lex("put \"a\\q\"").err().map(|error| error.column), Some(8));
     }
 }

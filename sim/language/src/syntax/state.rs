@@ -71,7 +71,7 @@ impl Parser {
     /// Moves the cursor to the start of a new line. Returns the line's comment. Fails if the line
     /// cannot be split into tokens.
     pub fn begin(&mut self, text: &str) -> Parsed<Option<String>> {
-        let lexed = lexer::lex(text).or_else(|(column, what)| invalid(column, what))?;
+        let lexed = lexer::lex(text).or_else(|error| invalid(error.column, error.what))?;
         self.cursor = Cursor::new(lexed.tokens, lexed.end);
         Ok(lexed.comment)
     }

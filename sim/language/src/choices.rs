@@ -21,6 +21,7 @@ use detsim_kernel::seed::{Draw, Streams};
 
 pub use self::pairs::Pairs;
 use self::source::{EACH, Group, MEMBERS, Mark, Piece, Source, SourceLine};
+use crate::ast::Line;
 use crate::capability::Capability;
 use crate::{Script, SyntaxError, Vocabulary, needs, parse, refuse_idle};
 
@@ -108,7 +109,8 @@ impl Template {
         })
     }
 
-    /// The possible sizes of the cluster, in the order in which `size=` lists them.
+    /// The possible sizes of the cluster, in the order in which `size=` lists them. If the file
+    /// leaves the size to the runner (see `expand`), the only entry is the number of all members.
     pub fn sizes(&self) -> Vec<usize> {
         let mut sizes = Vec::new();
         // The number of sizes is known only once the first expansion has asked for one.
@@ -125,7 +127,8 @@ impl Template {
                 .iter()
                 .filter(|line| is_cluster(&line.text))
                 .flat_map(|line| line.text.split_whitespace());
-            sizes.push(words.skip(1).take_while(|word| !word.contains(['=', '#'])).count());
+            let members = words.skip(1).take_while(|word| !word.contains(['=', '#']));
+            sizes.push(members.count());
         }
         sizes
     }
@@ -133,28 +136,20 @@ impl Template {
     /// Returns script number `nth` of a series whose scripts cover pairs of alternatives: see
     /// [`Pairs`]. Script 0 has all optional lines. `size` is an index into [`Template::sizes`].
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
-        let mut pairs = Pairs::new(series.stream("pairs"));
+        let mut coverage = Coverage {
+            pairs: Pairs::new(series.stream("pairs")),
+            numbers: BTreeMap::new(),
+            made: BTreeSet::new(),
+        };
         let mut random = series.stream("repeats");
-        let mut numbers = BTreeMap::new();
-        let mut made = BTreeSet::new();
         let mut pick = |row: u32, decision, count: usize| match decision {
             Decision::Size => size % count,
             // If a group is repeated, only its first round takes part in the coverage of pairs.
-            Decision::At(line, column) if made.insert((row, decision)) => {
-                let is_first_of_row = made.range((row, Decision::At(0, 0))..).count() == 1;
-                if is_first_of_row {
-                    pairs.next_row();
-                }
+            Decision::At(line, column) if !coverage.made.contains(&(row, decision)) => {
                 let mark = self.source.lines[line as usize - 1].mark;
                 let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
-                // `Pairs` needs one number for each alternative of the whole file. Those of one
-                // choice are consecutive, and have the same weight.
-                let all = Vec::from_iter((0..count).map(|index| {
-                    let next = numbers.len();
-                    (*numbers.entry((decision, index)).or_insert(next), 1)
-                }));
-                let chosen = pairs.choose(if is_forced { &all[..1] } else { &all });
-                chosen - numbers[&(decision, 0)]
+                let all = coverage.alternatives(decision, count);
+                coverage.choose(row, decision, if is_forced { &all[..1] } else { &all })
             }
             _ => random.below(count as u64) as usize,
         };
@@ -242,6 +237,7 @@ impl Template {
                     members = resize(&mut line.text, pick);
                 }
                 let all = members.join(" ");
+                // Without members, `${each}` stays in the text, and the parser reports it.
                 let once = [EACH.to_owned()];
                 let has_each = lines.iter().any(|line| line.text.contains(EACH));
                 for member in if has_each && !all.is_empty() { &members[..] } else { &once } {
@@ -270,13 +266,45 @@ impl Template {
             pick(Decision::Unused, 2);
         }
         let branch = if first.mark == Mark::Either { pick(own, group.len()) } else { 0 };
-        let lines = self.source.lines[group[branch].clone()].iter().map(|line| {
+        // The lines are expanded even if they are left out, so that their choices are drawn.
+        let mut lines = Vec::new();
+        for line in &self.source.lines[group[branch].clone()] {
             let mut chosen = Chosen { number: line.number, ..Chosen::default() };
             chosen.add(&line.pieces, pick);
-            chosen
-        });
-        // The lines are expanded even if they are left out, so that their choices are drawn.
-        lines.filter(|_| !is_left_out).collect()
+            lines.push(chosen);
+        }
+        if is_left_out { Vec::new() } else { lines }
+    }
+}
+
+/// Makes the decisions of a series with `Pairs`. A row is one script of the series.
+struct Coverage {
+    pairs: Pairs,
+    /// The number by which `pairs` knows each alternative of each decision.
+    numbers: BTreeMap<(Decision, usize), usize>,
+    /// The decisions that each row has made.
+    made: BTreeSet<(u32, Decision)>,
+}
+
+impl Coverage {
+    /// A decision's alternatives for `Pairs`: consecutive numbers, all with the same weight.
+    fn alternatives(&mut self, decision: Decision, count: usize) -> Vec<(usize, u32)> {
+        let mut all = Vec::new();
+        for index in 0..count {
+            let next = self.numbers.len();
+            all.push((*self.numbers.entry((decision, index)).or_insert(next), 1));
+        }
+        all
+    }
+
+    /// Chooses among the first alternatives of a decision, and returns the index of the chosen one.
+    /// The rows must come in ascending order.
+    fn choose(&mut self, row: u32, decision: Decision, among: &[(usize, u32)]) -> usize {
+        if self.made.last().is_none_or(|(last, _)| *last < row) {
+            self.pairs.next_row();
+        }
+        self.made.insert((row, decision));
+        self.pairs.choose(among) - self.numbers[&(decision, 0)]
     }
 }
 
@@ -302,7 +330,8 @@ fn is_cluster(line: &str) -> bool {
 }
 
 /// Draws the `size=` of a `cluster` line, and returns the remaining members. The other names and
-/// the setting become spaces, which keeps the columns. An invalid size is left for the parser.
+/// the setting become spaces, which keeps the columns. An invalid size is left for the parser, and
+/// so is a `size=` that does not directly follow the names.
 fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
     let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let end = words.iter().take_while(|word| !word.contains('=')).count();
@@ -313,7 +342,9 @@ fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
     let mut size = names.len();
     if let Some(sizes) = sizes {
         size = sizes[pick(Decision::Size, sizes.len())];
-        words[names[size - 1] + 1..=end].iter_mut().for_each(|word| *word = " ".repeat(word.len()));
+        for word in &mut words[names[size - 1] + 1..=end] {
+            *word = " ".repeat(word.len());
+        }
         *line = words.join(" ");
     }
     names[..size].iter().map(|at| words[*at].clone()).collect()
@@ -334,17 +365,12 @@ impl fmt::Display for Template {
             let is_fixed = line.is_literal() && !is_cluster(&line.text);
             let statement = parsed.get(&line.number).filter(|_| is_fixed);
             let text = statement.map_or_else(|| line.text.clone(), ToString::to_string);
-            let comment = line.comment.as_ref().map_or_else(String::new, |comment| {
-                if comment.starts_with([' ', '#']) {
-                    format!(" #{comment}")
-                } else {
-                    format!(" # {comment}")
-                }
-            });
+            let comment = Line { comment: line.comment.clone(), ..Line::default() };
             depth = depth.saturating_sub(usize::from(text == "end"));
             let indent = "  ".repeat(depth + usize::from(line.mark == Mark::And));
-            let words = format!("{} {text}", line.mark).trim_end().to_owned() + &comment;
-            lines.push((indent + words.trim_start()).trim_end().to_owned());
+            let words = format!("{} {text}", line.mark);
+            let content = format!("{} {comment}", words.trim_end());
+            lines.push((indent + content.trim_start()).trim_end().to_owned());
             depth += usize::from(text.starts_with("repeat "));
         }
         lines.dedup_by(|one, other| one.is_empty() && other.is_empty());

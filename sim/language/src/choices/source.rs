@@ -63,10 +63,12 @@ pub enum Piece {
 struct Letter {
     column: u32,
     letter: char,
+    /// The character follows an opening quote. This includes the closing quote.
     is_quoted: bool,
 }
 
 impl Source {
+    /// Reads the marks and the choices of all lines. Fails at the first one that is malformed.
     pub fn read(file: &str, text: &str) -> Result<Source, SyntaxError> {
         let mut source = Source::default();
         for (number, line) in (1..).zip(text.lines()) {
@@ -84,6 +86,8 @@ impl Source {
         Ok(source)
     }
 
+    /// Adds a line to the last group if it is an `or`, an `and` or blank, and otherwise begins a
+    /// group. Fails with a message if the line's mark is not allowed here.
     fn add(&mut self, line: SourceLine) -> Result<(), String> {
         let own = self.lines.len()..self.lines.len() + 1;
         let above = self.groups.last_mut().map(|group| (&self.lines[group[0].start], group));
@@ -150,7 +154,8 @@ impl fmt::Display for Mark {
     }
 }
 
-/// Splits off a line's comment, and leaves single spaces between its words.
+/// Splits off a line's comment, and leaves single spaces between its words. Quotes and comments
+/// must be found as `crate::lexer` finds them: a `#` begins a comment only where a token can begin.
 fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
     let mut letters = Vec::<Letter>::new();
     let mut comment = None;

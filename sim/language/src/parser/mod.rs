@@ -32,7 +32,8 @@ struct Reader {
 ///
 /// # Errors
 ///
-/// Returns one error for each line that cannot be parsed.
+/// Returns one error for each line that cannot be parsed, and for each `repeat` without an `end`. A
+/// script without statements is an error too.
 pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, Vec<SyntaxError>> {
     let mut reader =
         Reader { parser: Parser::new(vocabulary, app_hosts(text)), ..Reader::default() };
@@ -59,8 +60,9 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
     if errors.is_empty() { Ok(script) } else { Err(errors) }
 }
 
-/// Explains an error at `column` if it comes from a missing hyphen. For example, etcdctl has
-/// `member remove` where a scenario has `member-remove`.
+/// Blames an error at `column` on a missing hyphen, if two words that begin there or earlier would
+/// form a known word. For example, etcdctl has `member remove` where a scenario has
+/// `member-remove`. This is a guess: the two words could also be a key and its value.
 fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
     let words = Vec::from_iter(line.split(' '));
     let mut start = 1;
@@ -76,7 +78,8 @@ fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
     None
 }
 
-/// The variables for the addresses of all applications in a script's text.
+/// The variables for the addresses of all applications in a script's text. They are collected
+/// before parsing, so a variable may precede the `app` that declares it.
 fn app_hosts(script: &str) -> Vec<String> {
     let names = script.lines().filter_map(|line| line.trim_start().strip_prefix("app "));
     names
@@ -160,7 +163,8 @@ impl Reader {
     }
 
     /// Parses the obsolete statement `worlds`. Earlier builds began every plan with it, and
-    /// archives of nightly runs still have such plans.
+    /// archives of nightly runs still have such plans. Those name one world, which becomes a
+    /// `needs`. A list of worlds is rejected.
     fn former_worlds(&mut self) -> Parsed<Statement> {
         let worlds = &[("loop", Capability::VirtualTime), ("process", Capability::RealProcesses)];
         let needs = Statement::Needs(vec![OneOf("a world", worlds).parse(&mut self.parser)?]);

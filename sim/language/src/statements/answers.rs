@@ -53,9 +53,9 @@ pub const ANSWERS: Custom<Vec<Answer>> = Custom {
         parser.must_take("expect")?;
         Many(ANSWER).parse(parser)
     },
-    print: |answers| match answers.is_empty() {
-        true => String::new(),
-        false => format!("; expect{}", Many(ANSWER).print(answers)),
+    print: |answers| match answers[..] {
+        [] => String::new(),
+        _ => format!("; expect{}", Many(ANSWER).print(answers)),
     },
     words: || ANSWER.words(),
 };
@@ -160,24 +160,27 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
     let column = parser.column();
     let names = || FIELDS.split(' ');
     parser.note_expected("a field like `db-size<1MB`", []);
-    let (comparison, tokens) = comparison(parser.rest()).ok_or(Failure::Mismatch)?;
+    let (comparison, tokens) = read_comparison(parser.rest()).ok_or(Failure::Mismatch)?;
     let Comparison { subject, relation, operand } = &comparison;
+    // Only the first part of a path may be shortened to its last words. A number is an index.
     let is_known = |(at, part): &(usize, &str)| match at {
         0 => names().any(|name| ends_with_words(name, part)),
         _ => part.parse::<usize>().is_ok() || names().any(|name| name == *part),
     };
-    let unknown = subject.split('.').enumerate().find(|part| !is_known(part));
     if *relation == Relation::Equal && NOT_FIELDS.contains(&subject.as_str()) {
         return Err(Failure::Mismatch);
-    } else if subject == "code" && *relation != Relation::Equal {
+    }
+    if subject == "code" && *relation != Relation::Equal {
         return invalid(column, "`code` can be compared only with `=`");
-    } else if let Some((_, part)) = unknown {
+    }
+    if let Some((_, part)) = subject.split('.').enumerate().find(|part| !is_known(part)) {
         // The typo may also be in an answer that is no field, or in the short name `quota`.
         let others =
             ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt", "quota"];
         let meant = did_you_mean(part, others.into_iter().chain(names()));
         return invalid(column, format!("no response has a field `{part}`{meant}"));
-    } else if relation.is_order() && integer(operand).is_none() {
+    }
+    if relation.is_order() && integer(operand).is_none() {
         return invalid(column, format!("`{subject}` needs a whole number, found `{operand}`"));
     }
     for _ in 0..tokens {
@@ -188,7 +191,7 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
 
 /// Parses a comparison at the start of `tokens`, and returns it with the number of tokens that it
 /// spans. Spaces around the operator are optional, so that is one to three.
-fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Comparison, usize)> {
+fn read_comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Comparison, usize)> {
     let mut text = String::new();
     for (index, token) in tokens.take(3).enumerate() {
         let (word, is_quoted) = match token {
@@ -205,7 +208,8 @@ fn comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(Compar
         let (relation, operand) = Relation::split(rest)?;
         if operand.starts_with(SIGN) && !is_quoted {
             return None;
-        } else if is_quoted || !operand.is_empty() {
+        }
+        if is_quoted || !operand.is_empty() {
             let subject = kebab_case(subject);
             let operand = operand.to_owned();
             return Some((Comparison { subject, relation, operand }, index + 1));

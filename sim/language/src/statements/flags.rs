@@ -15,8 +15,8 @@ use crate::value::{quoted, quoted_if_needed};
 /// Any number of flags, up to the end of the line.
 pub const FLAGS: Custom<Vec<Flag>> = custom(parse, |all| all.iter().map(Flag::to_string).collect());
 
-/// Names of statements' own settings. Any other unknown name is passed to the server as a flag.
-const NO_FLAGS: [&str; 6] = ["size", "wipe", "via", "timeout", "within", "for"];
+/// The names of statements' own settings, which are never taken as flags.
+const OWN_SETTINGS: [&str; 6] = ["size", "wipe", "via", "timeout", "within", "for"];
 
 /// Only a world of real processes can choose among server binaries, set their variables, or have
 /// them read a configuration file.
@@ -42,9 +42,9 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
         let column = parser.column();
         let long = flags::long(name).to_owned();
-        // Other unknown names are left for the server to reject, because a patched server may have
-        // new flags.
-        if NO_FLAGS.contains(&name.as_str()) || !quoted && looks_misspelt(&long) {
+        // A likely typo ends the flags, unless its value is quoted. Other unknown names are left
+        // for the server to reject, because a patched server may have new flags.
+        if OWN_SETTINGS.contains(&name.as_str()) || (!quoted && looks_misspelt(&long)) {
             break;
         }
         if given.iter().any(|flag| flag.name == long) {
@@ -52,9 +52,10 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
         }
         check_variables(parser, &value.replace(flags::OWN_NAME, ""))
             .or_else(|what| invalid(column, what))?;
-        let choices = match quoted {
-            true => vec![value.clone()],
-            false => value.split('|').map(str::to_owned).collect(),
+        let choices = if *quoted {
+            vec![value.clone()]
+        } else {
+            value.split('|').map(str::to_owned).collect()
         };
         // Quoted values are not validated, so that a script can test how a member rejects them.
         let wrong = choices.iter().find(|choice| !flags::values(&long).accepts(choice));
@@ -100,10 +101,11 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
 impl fmt::Display for Flag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = flags::short(&self.name);
-        let is_odd =
+        // Without quotes, the parser would reject such a flag.
+        let needs_quotes =
             |value| !flags::values(&self.name).accepts(value) || looks_misspelt(&self.name);
         match self.choices.as_slice() {
-            [value] if value.contains('|') || is_odd(value) => {
+            [value] if value.contains('|') || needs_quotes(value) => {
                 write!(f, " {name}={}", quoted(value))
             }
             [value] => write!(f, " {name}={}", quoted_if_needed(value)),

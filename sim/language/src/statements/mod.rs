@@ -29,8 +29,8 @@ pub(crate) fn forms() -> impl Iterator<Item = &'static Form> {
     [script::STATEMENT.forms, script::REPEAT.forms, actions, requests].into_iter().flatten()
 }
 
-/// Finds the form whose keyword is next, without taking that word. If the word is another
-/// tool's keyword, the error suggests the equivalent statement.
+/// Returns the keyword and the place of the form whose keyword is next, without taking that word.
+/// If the word is another tool's keyword, the error suggests the equivalent statement.
 pub(crate) fn find_form(
     parser: &mut Parser,
     what: &str,
@@ -39,18 +39,19 @@ pub(crate) fn find_form(
     // Files that detsim 0.2.0 wrote have `cut` in place of `partition`.
     parser.respell("cut", "partition");
     let known = || forms.iter().filter_map(|form| Some((form.keyword?, form.place)));
-    known().find(|(word, _)| parser.peek_word() == Some(word)).ok_or_else(|| {
-        let found = parser.peek().map(TokenKind::show).unwrap_or_default();
-        let theirs = found.to_ascii_lowercase().replace('_', "-");
-        let suggestion = examples()
-            .find(|example| example.synonyms.contains(&theirs.as_str()))
-            .filter(|example| known().any(|(word, _)| word == example.keyword()))
-            .map(|example| example.text.to_owned())
-            .or_else(|| nearest(&found, known().map(|(word, _)| word)));
-        let help = if suggestion.is_none() { " (`detsim list statements`)" } else { "" };
-        let expected = vec![format!("{what}{help}")];
-        Failure::At(parser.column(), Problem::Unexpected { expected, found, suggestion })
-    })
+    if let Some(form) = known().find(|(word, _)| parser.peek_word() == Some(word)) {
+        return Ok(form);
+    }
+    let found = parser.peek().map(TokenKind::show).unwrap_or_default();
+    let theirs = found.to_ascii_lowercase().replace('_', "-");
+    let suggestion = examples()
+        .find(|example| example.synonyms.contains(&theirs.as_str()))
+        .filter(|example| known().any(|(word, _)| word == example.keyword()))
+        .map(|example| example.text.to_owned())
+        .or_else(|| nearest(&found, known().map(|(word, _)| word)));
+    let help = if suggestion.is_none() { " (`detsim list statements`)" } else { "" };
+    let expected = vec![format!("{what}{help}")];
+    Err(Failure::At(parser.column(), Problem::Unexpected { expected, found, suggestion }))
 }
 
 /// The targets of an action that must be members, and cannot be applications.

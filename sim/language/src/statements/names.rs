@@ -73,11 +73,10 @@ pub const REVISION: Custom<Revision> = custom(revision, |revision| match revisio
 pub const NEW_MEMBER: Custom<String> = name(|parser| declare(parser, |parser| &mut parser.members));
 pub const NEW_APP: Custom<String> = name(|parser| declare(parser, |parser| &mut parser.apps));
 /// The name that `let` binds. A script may bind the same name again.
-pub const BINDING: Custom<String> =
-    name(|parser| match parser.bound.iter().any(|name| parser.peek_word() == Some(name)) {
-        true => MEMBER.parse(parser),
-        false => declare(parser, |parser| &mut parser.bound),
-    });
+pub const BINDING: Custom<String> = name(|parser| {
+    let is_bound = parser.bound.iter().any(|name| parser.peek_word() == Some(name));
+    if is_bound { MEMBER.parse(parser) } else { declare(parser, |parser| &mut parser.bound) }
+});
 
 /// A word that is printed as it was read.
 pub const fn name(parse: Parse<String>) -> Custom<String> {
@@ -136,7 +135,8 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     Ok(word)
 }
 
-/// Checks that each variable in `text`, such as `${n1.peer}`, names a declared host.
+/// Checks that each variable in `text`, such as `${n1.peer}`, names a declared host and one of its
+/// properties: `peer`, `client`, `host` or `port`. The error shows only the two common ones.
 pub fn check_variables(parser: &Parser, text: &str) -> Valid {
     let is_valid = |part: &str| {
         let variable = part.split_once('}').and_then(|(inside, _)| inside.split_once('.'));

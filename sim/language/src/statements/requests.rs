@@ -210,6 +210,7 @@ const ROLE: Word<String> = free("a role");
 const NAME: Word<Blob> = blob("the name of a lock or an election");
 const ID: Word<i64> = plain("a lease's id");
 const REV: Set<Custom<Revision>> = Set("rev", REVISION);
+/// Revision 0 stands for the newest one.
 const NEWEST: Revision = Revision { after: None, offset: 0 };
 const LEASE: Or<Set<Word<i64>>> = Or(Set("lease", INTEGER), 0);
 const HOLDER: Check<Or<Set<Word<i64>>>> =
@@ -217,8 +218,9 @@ const HOLDER: Check<Or<Set<Word<i64>>>> =
 const PASSWORD: OrShown<Set<Word<String>>> = OrShown(Set("password", TEXT), String::new());
 const URLS: Then<Set<Word<String>>> =
     Then(Set("urls", TEXT), |parser, urls| check_variables(parser, urls));
+/// It is read like a key, but printed like the value of a setting.
 const RANGE_END: Set<Word<Blob>> =
-    Set("to", Word(KEY.0, NAME.1, |end| TEXT.text(&String::from_utf8_lossy(&end.0).into())));
+    Set("to", Word(KEY.0, KEY_BYTES.1, |end| TEXT.text(&String::from_utf8_lossy(&end.0).into())));
 const PATH: Check<Word<String>> = Check(
     free("a path, such as /metrics"),
     |path| {
@@ -235,15 +237,19 @@ const PROGRESS: Check<Opt<Set<Word<Duration>>>> = Check(
     "`progress=` must be at least 1ms",
 );
 const FOR: Set<Word<Duration>> = Set("for", DURATION);
+/// The default of `for=`.
 const WATCHED_FOR: Duration = Duration::from_secs(1);
 const AS: Set<Custom<String>> = Set("as", NEW_WATCH);
 const WATCH_END: Custom<WatchEnd> = custom(
-    |parser| match (parser.column(), Opt(FOR).parse(parser)?, Opt(AS).parse(parser)?) {
-        (column, Some(_), Some(_)) => {
-            invalid(column, "a watch with `as=` stays open until `watch-cancel`: remove `for=`")
-        }
-        (_, lasts, name) => {
-            Ok(name.map_or(WatchEnd::After(lasts.unwrap_or(WATCHED_FOR)), WatchEnd::Named))
+    |parser| {
+        let column = parser.column();
+        let lasts = Opt(FOR).parse(parser)?;
+        match Opt(AS).parse(parser)? {
+            Some(_) if lasts.is_some() => {
+                invalid(column, "a watch with `as=` stays open until `watch-cancel`: remove `for=`")
+            }
+            Some(name) => Ok(WatchEnd::Named(name)),
+            None => Ok(WatchEnd::After(lasts.unwrap_or(WATCHED_FOR))),
         }
     },
     |end| match end {
@@ -295,8 +301,9 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     let column = parser.column();
     let request = REQUEST.parse(parser)?;
     parser.revisions.extend(name.clone());
-    let is_open = matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
-    if is_open && (via.is_some() || timeout.is_some()) {
+    let uses_open_watch =
+        matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
+    if uses_open_watch && (via.is_some() || timeout.is_some()) {
         return invalid(column, "`via=` and `timeout=` belong in the line that opens the watch");
     }
     parser.note_expected("`via=`, `timeout=`", [VIA.0, TIMEOUT.0]);
@@ -343,10 +350,15 @@ fn not_awaited(parser: &mut Parser) -> Parsed<Box<Operation>> {
 const PREFIX: Switch = Switch("prefix");
 const TO: Set<Word<String>> = Set("to", TEXT);
 const EXTENT: Custom<Extent> = Custom {
-    parse: |parser| match (parser.column(), PREFIX.parse(parser)?, Opt(TO).parse(parser)?) {
-        (column, true, Some(_)) => invalid(column, "`prefix` and `to=` are mutually exclusive"),
-        (_, true, None) => Ok(Extent::Prefix),
-        (_, false, end) => Ok(end.map_or(Extent::Key, Extent::To)),
+    parse: |parser| {
+        let column = parser.column();
+        let is_prefix = PREFIX.parse(parser)?;
+        match Opt(TO).parse(parser)? {
+            Some(_) if is_prefix => invalid(column, "`prefix` and `to=` are mutually exclusive"),
+            Some(end) => Ok(Extent::To(end)),
+            None if is_prefix => Ok(Extent::Prefix),
+            None => Ok(Extent::Key),
+        }
     },
     print: |extent| match extent {
         Extent::To(end) => TO.print(end),

@@ -61,28 +61,31 @@ impl From<Statement> for Line {
 
 impl Script {
     /// Returns a copy with the line `option NAME=VALUE` inserted before the `cluster` line.
+    #[must_use]
     pub fn with_option(&self, name: &str, value: Value) -> Script {
         self.before_cluster(Statement::Option(Settings(vec![(name.to_owned(), value)])))
     }
 
-    /// The index of the last line that does something other than `check`.
+    /// The index of the last line that is neither blank, a comment nor a plain `check`. The `end` of
+    /// a `repeat` counts.
     pub fn last_step(&self) -> Option<usize> {
         self.lines.iter().rposition(|line| {
             !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
         })
     }
 
-    /// The script with a statement inserted before its `cluster` line.
+    /// Returns a copy with `statement` inserted before the `cluster` line.
+    #[must_use]
     pub fn before_cluster(&self, statement: Statement) -> Script {
         self.with(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
     }
 
-    /// Returns a copy with `statement` inserted above the first line that matches `is_below`, or at
+    /// Returns a copy with `statement` inserted above the first line that satisfies `test`, or at
     /// the end.
     #[must_use]
-    pub fn with(&self, statement: Statement, is_below: impl Fn(&Line) -> bool) -> Script {
+    pub fn with(&self, statement: Statement, test: impl Fn(&Line) -> bool) -> Script {
         let mut script = self.clone();
-        let index = script.lines.iter().take_while(|line| !is_below(line)).count();
+        let index = script.lines.iter().take_while(|line| !test(line)).count();
         script.lines.insert(index, statement.into());
         script
     }
@@ -319,9 +322,9 @@ pub struct Branch {
 
 impl Branch {
     /// The sources of randomness that are reseeded.
-    pub fn kinds(&self) -> Vec<RandomSource> {
+    pub fn sources(&self) -> Vec<RandomSource> {
         match self.of.as_slice() {
-            [] => RandomSource::ALL.map(|(_, kind)| kind).to_vec(),
+            [] => RandomSource::ALL.map(|(_, source)| source).to_vec(),
             some => some.to_vec(),
         }
     }

@@ -61,6 +61,7 @@ impl fmt::Display for SyntaxError {
 
 impl std::error::Error for SyntaxError {}
 
+/// Lists the legal tokens as `a, b or c`. If there are none, the line has to end.
 pub(crate) fn either(items: &[String]) -> String {
     match items {
         [] => "the end of the line".to_owned(),
@@ -69,8 +70,8 @@ pub(crate) fn either(items: &[String]) -> String {
     }
 }
 
-/// The legal word nearest to `found`, if it is a plausible correction: one edit for short words, up
-/// to a third of the length for long ones.
+/// The legal word nearest to `found`, if it is a plausible correction: one edit for short words, and
+/// a third of the length for long ones, but at most three edits.
 pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let bound = (found.chars().count().max(3) / 3).min(3);
     legal

@@ -270,13 +270,13 @@ pub enum DiskFault {
     Remember,
     /// Restores the content saved by `Remember`. No process may have the disk open.
     RollBack,
-    /// Ends hangs, added latency, limits, faked syncs and lack of space.
+    /// Ends hangs, added latency, limits, faked syncs, lack of space and the read-only mode.
     Recover,
 }
 
 impl DiskFault {
     /// Whether the fault loses synced data, now or later.
-    pub fn loses(&self) -> bool {
+    pub fn loses_synced_data(&self) -> bool {
         matches!(
             self,
             DiskFault::Lose(_)
@@ -306,7 +306,7 @@ pub enum Missing {
 
 impl Missing {
     /// Reduces a sorted list of all segments to the missing ones.
-    pub fn of<T>(self, segments: &mut Vec<T>) {
+    pub fn retain_in<T>(self, segments: &mut Vec<T>) {
         match self {
             Missing::FirstSegment => segments.truncate(1),
             Missing::LastSegment => drop(segments.drain(..segments.len().saturating_sub(1))),

@@ -31,7 +31,7 @@ pub const CONFIG_FILE: &str = "config-file";
 pub const OWN_NAME: &str = "${name}";
 
 /// A URL's host in lower case, if it is a name that needs a DNS lookup. `None` for an IP address or
-/// `localhost`.
+/// `localhost`, and for a URL that does not have the form `http[s]://host:port`.
 pub fn host_name(url: &str) -> Option<String> {
     let (host, _) =
         url.strip_prefix("http://").or(url.strip_prefix("https://"))?.rsplit_once(':')?;
@@ -41,7 +41,8 @@ pub fn host_name(url: &str) -> Option<String> {
     is_name.then(|| host.trim_end_matches('.').to_ascii_lowercase())
 }
 
-/// Whether the harness or any version of etcd has this flag.
+/// Whether the harness or some version of etcd has this flag. Every name that begins with
+/// `experimental-` is accepted, because those are not listed.
 pub fn is_flag(name: &str) -> bool {
     let is_ours = matches!(name, "compat-version" | SERVER);
     names().any(|known| known == name) || name.starts_with("experimental-") || is_ours
@@ -78,7 +79,8 @@ pub enum Values {
     Number,
 }
 
-/// The legal values of a flag.
+/// The legal values of a flag. For a Boolean flag these are only `true` and `false`, although etcd
+/// accepts more spellings. A script can still pass any value in quotes.
 pub fn values(name: &str) -> Values {
     match name {
         "initial-cluster-state" => Values::Words(&["new", "existing"]),

@@ -1,5 +1,6 @@
 //! Generates a TextMate grammar, with which editors highlight scenarios, plans and profiles.
-//! Its words come from the tables of statements and from the vocabulary, so it needs no upkeep.
+//! Its words come from the tables of statements and from the vocabulary. The units of numbers and
+//! the marks of choices are written out here, and must follow `value` and `choices`.
 
 use std::collections::BTreeSet;
 

@@ -14,7 +14,8 @@ use super::value::show_duration;
 ///
 /// # Errors
 ///
-/// Returns one error for each such statement.
+/// Returns one error for each such statement. Of those that no `run` follows, only the first `at`
+/// and the first nemesis are reported.
 pub fn refuse_idle(
     file: &str,
     script: &Script,
@@ -31,7 +32,9 @@ struct Waiting<'a> {
     vocabulary: Vocabulary,
     /// A plan's faults are generated, so shortening its `run` is expected to drop some.
     is_plan: bool,
+    /// The offsets of the `at` statements since the last `run`.
     timed: Vec<(u32, Duration)>,
+    /// The nemeses since the last `run`.
     nemeses: Vec<(u32, &'a Named)>,
     /// Workloads that have had no time to do anything.
     workloads: Vec<(u32, &'a Named)>,
@@ -67,19 +70,20 @@ fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
 }
 
 impl Waiting<'_> {
-    fn run(&mut self, line: u32, time: Duration) {
-        let run = format!("`run {}` in line {line}", show_duration(time));
-        for (at, after) in std::mem::take(&mut self.timed) {
+    /// Reports the faults that come too late for the `run` in `run_line`, which lasts for `time`.
+    fn run(&mut self, run_line: u32, time: Duration) {
+        let run = format!("`run {}` in line {run_line}", show_duration(time));
+        for (line, after) in std::mem::take(&mut self.timed) {
             if after >= time && !self.is_plan {
                 let after = show_duration(after);
                 let what = format!(
                     "`at {after}` is never reached, because {run} ends first: run longer, or use \
                      an earlier time"
                 );
-                self.problems.push((at, what));
+                self.problems.push((line, what));
             }
         }
-        for (at, nemesis) in std::mem::take(&mut self.nemeses) {
+        for (line, nemesis) in std::mem::take(&mut self.nemeses) {
             let first = self.first_fault(nemesis);
             if first >= time && !self.is_plan {
                 let kind = &nemesis.kind;
@@ -89,12 +93,13 @@ impl Waiting<'_> {
                     "`nemesis {kind}` never fires, because it waits at least {first} and {run} \
                      ends first: run longer, or use `every={sooner}`"
                 );
-                self.problems.push((at, what));
+                self.problems.push((line, what));
             }
         }
     }
 
-    /// The earliest moment at which a nemesis begins a fault.
+    /// The earliest moment at which a nemesis begins a fault. It is zero for a nemesis without
+    /// `every=`, which is thus never reported.
     fn first_fault(&self, nemesis: &Named) -> Duration {
         let entry = self.vocabulary.nemeses.iter().find(|entry| entry.name == nemesis.kind);
         let settings = entry.map(|entry| nemesis.settings.with_defaults(entry.parameters));
@@ -105,13 +110,13 @@ impl Waiting<'_> {
     /// Reports the workloads that are stopped before they had time to run. `by` names the statement
     /// that stops them.
     fn settle(&mut self, by: &str) {
-        for (at, workload) in std::mem::take(&mut self.workloads) {
+        for (line, workload) in std::mem::take(&mut self.workloads) {
             let what = format!(
                 "`workload {}` has no time to send requests before {by}: put `run 10s` between \
                  them",
                 workload.kind
             );
-            self.problems.push((at, what));
+            self.problems.push((line, what));
         }
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 pub use detsim_record::RequestClass;
 
 /// The percentile that `max` stands for, in hundredths of a percent.
-pub const MAX: u32 = 10_000;
+pub const PERCENTILE_MAX: u32 = 10_000;
 
 /// A limit, and the part of the run to which it applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -209,7 +209,7 @@ mod tests {
         // One message, 7.3 s into the run, decides whether the run fails.
         let decided = Duration::from_millis(7_300);
         let fails = |branch: &Branch| {
-            branch.at >= decided || !branch.kinds().contains(&RandomSource::Network)
+            branch.at >= decided || !branch.sources().contains(&RandomSource::Network)
         };
         let (found, _) = found(fails, usize::MAX);
         let (from, to) = found.decided.expect("it was decided at once");

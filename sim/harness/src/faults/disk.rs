@@ -201,7 +201,7 @@ fn inject(
     control.cluster.faults.begin(active, target, before);
     let disk = &mut control.cluster[member].disk;
     // Data whose sync failed may stay readable until a power loss discards it.
-    disk.is_volatile |= fault.loses() || *fault == SyncError;
+    disk.is_volatile |= fault.loses_synced_data() || *fault == SyncError;
     if matches!(fault, Full | ReadOnly | ReadError | WriteError | SyncError) {
         disk.is_healed = false;
         if !is_pending {

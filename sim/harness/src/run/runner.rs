@@ -405,7 +405,7 @@ impl<'w> Runner<'w> {
                     return event;
                 }
             }
-            self.reseed(branch.number, &branch.kinds());
+            self.reseed(branch.number, &branch.sources());
             self.branches.pop();
         }
         (self.advance_world)(self.world, until)

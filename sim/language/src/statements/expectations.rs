@@ -8,7 +8,7 @@ use detsim_record::Activity;
 use super::names::{MEMBER, ONE, TARGETS};
 use crate::ast::{Expect, Target, Targets};
 use crate::error::{Problem, nearest};
-use crate::performance::{Limit, MAX, PerformanceExpectation, RequestClass};
+use crate::performance::{Limit, PERCENTILE_MAX, PerformanceExpectation, RequestClass};
 use crate::syntax::*;
 use crate::value::{percent, rate, show_percent};
 
@@ -111,7 +111,7 @@ const RATE: Word<u64> = Word("a rate like `200/s`", rate, |rate| format!("{rate}
 const PERCENTILE: Custom<u32> = Custom {
     parse: percentile,
     print: |share| match *share {
-        MAX => " max".to_owned(),
+        PERCENTILE_MAX => " max".to_owned(),
         share => format!(" p{}", show_percent(share).trim_end_matches('%')),
     },
     words: || vec!["max", "median"],
@@ -124,8 +124,8 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
         .strip_prefix('p')
         .filter(|rest| rest.starts_with(|first: char| first.is_ascii_digit()));
     let share = match (word, number) {
-        ("max", _) => MAX,
-        ("median", _) => MAX / 2,
+        ("max", _) => PERCENTILE_MAX,
+        ("median", _) => PERCENTILE_MAX / 2,
         (_, Some(number)) => match percent(&format!("{number}%")) {
             Some(share @ 1..) => share,
             _ => {
@@ -155,6 +155,7 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     let built_in = (parser.vocabulary.rules)();
     let mut known = parser.vocabulary.checkers.to_vec();
     known.extend(built_in.iter().map(|(checker, _)| checker));
+    // Choose the part of the name that can be checked, and the words that are legal for it.
     let word = match named.split_once('/') {
         Some((checker, rule)) if built_in.iter().any(|(owner, _)| *owner == checker) => {
             let own = built_in.iter().filter(|(owner, _)| *owner == checker);

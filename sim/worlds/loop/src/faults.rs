@@ -98,7 +98,9 @@ impl LoopWorld {
                 });
             }
             Fault::Network(NetworkFault::HealAll) => class_cuts.clear(),
-            Fault::Disk(member, ref fault) if fault.loses() => observer.ledger.damaged(member),
+            Fault::Disk(member, ref fault) if fault.loses_synced_data() => {
+                observer.ledger.damaged(member)
+            }
             Fault::Disk(member, DiskFault::Recover)
                 if testbed.kernel.disk(host_of(member)).is_hung() =>
             {

@@ -41,7 +41,7 @@ pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
 /// Removes segments, as in an incomplete copy. Returns false if there are none.
 pub(crate) fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
     let mut segments = segments(log)?;
-    missing.of(&mut segments);
+    missing.retain_in(&mut segments);
     for path in &segments {
         std::fs::remove_file(path)?;
     }

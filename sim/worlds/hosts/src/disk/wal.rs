@@ -50,7 +50,7 @@ impl VirtualDisk {
     /// the disk. Invalidates all handles. Returns the names of the removed segments.
     pub fn lose_segments(&self, dir: &Path, missing: Missing) -> Vec<String> {
         let mut lost = self.segments(dir);
-        missing.of(&mut lost);
+        missing.retain_in(&mut lost);
         self.copy_without(dir, &lost);
         lost
     }

@@ -14,7 +14,7 @@ use crate::syntax::Syntax;
 const START: &str = r"(?<![^\s;=,{|])";
 /// Matches at the end of a word, of a setting's value, or of an alternative.
 const END: &str = r"(?![^\s;,}|])";
-const NUMBER: &str = r"[+-]?\d+(?:\.\d+)?(?:ns|us|ms|s|m|h|%|/s|[KMG]B|ppm)?";
+const NUMBER: &str = r"[+-]?\d+(?:\.\d+)?(?:ns|us|ms|s|m|h|d|%|/s|[KMG]B|ppm)?";
 /// Matches the marks of random choices before a statement: `?`, `20x`, `either`, `or`, `and` and
 /// `{`.
 const PREFIX: &str = r"^\s*(?:(?:\?|\d+x|either|or|and)\s+)*[{|]*";
@@ -69,4 +69,17 @@ fn any_of(words: impl Iterator<Item = &'static str>) -> String {
         |word: &&str| word.chars().all(|letter| letter.is_alphanumeric() || "-_".contains(letter));
     let words: BTreeSet<&str> = words.filter(is_word).collect();
     format!("{START}(?:{}){END}", Vec::from_iter(words).join("|"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn numbers_may_have_every_unit_of_time() {
+        let units = Vec::from_iter(NUMBER.split(['|', ':']));
+        for unit in ["ns", "us", "ms", "s", "m", "h", "d"] {
+            assert!(units.contains(&unit), "{unit}");
+        }
+    }
 }

@@ -143,7 +143,8 @@ pub struct Rollout {
     /// The result, as the predicate of a sentence about the change: `is safe. The longest outage
     /// took 1.2 s.`
     pub verdict: String,
-    /// Whether the rollout passed, and the change makes no other step fail.
+    /// Whether `verdict` calls the change safe: the rollout passed, the change makes no other step
+    /// fail, and no step is undecided.
     pub is_safe: bool,
     /// The instructions for the operator, in order. They are empty if the rollout failed.
     pub steps: Vec<String>,

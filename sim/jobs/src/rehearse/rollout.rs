@@ -12,61 +12,54 @@ use super::subject::Subject;
 /// Describes the result of the step `change` or `upgrade`, and of rolling it back. `worse` lists
 /// the other steps that fail because of the change.
 pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[Step]) -> Rollout {
-    let row = |step| Some(&judged.iter().find(|other| other.step == step)?.row);
-    let outcome = |step| row(step).map_or(Outcome::Skipped, |row| row.outcome);
-    let seen = |step| row(step).and_then(|row| row.seen.first().cloned()).unwrap_or_default();
-    let plan = subject.plan(step);
-    let [old, new] = subject.versions(step);
-    let announcement = subject.downgrade_target(old.server, new.server).map(|minor| {
-        format!("Run `etcdctl downgrade enable 3.{minor}`, and wait until all members are ready.")
-    });
-    let is_data_unknown = old.deployment.guesses.iter().any(|guess| guess.topic == Topic::Storage);
-    let is_simple = !is_data_unknown && announcement.is_none() && !plan.has_further_steps();
-    // Warnings that the old files had too were already excused, so any remaining warning is new.
-    let has_warning = step == Step::Change && outcome(Step::Settings) == Outcome::Warning;
-    let outage =
-        row(step).and_then(|row| row.outage).map(|outage| outage.words()).unwrap_or_default();
-    let verdict = match outcome(step) {
-        Outcome::Failed if row(step).is_some_and(|row| row.is_found_by_reading) => {
-            "is not safe, for the reason below.".to_owned()
-        }
-        Outcome::Failed if plan.moves().any(|planned| planned.kind() == Kind::Replace) => {
-            format!("is not safe: the new files keep the data in another place. {}", seen(step))
-        }
-        Outcome::Failed => format!("is not safe. {}", seen(step)),
-        _ if !worse.is_empty() => {
-            let names = and(worse.iter().map(|step| step.name().to_owned()).collect());
-            format!("is not safe: afterwards, the cluster does worse in {names}.")
-        }
-        Outcome::Skipped | Outcome::Undecided | Outcome::Allowed => {
-            "is not shown to be safe.".to_owned()
-        }
-        _ if judged.iter().any(|other| other.row.outcome == Outcome::Undecided) => {
-            "is not shown to be safe: the restarts went well, but other steps are undecided."
-                .to_owned()
-        }
-        passed => {
-            let condition = if passed == Outcome::Warning || has_warning {
-                " if you act on the warning below"
-            } else if is_simple {
-                ""
-            } else {
-                " only with the steps below"
-            };
-            format!("is safe{condition}. The longest outage took {outage}. {}", seen(step))
-        }
+    let row_of = |step| {
+        let found = judged.iter().find(|other| other.step == step);
+        // A step that was not rehearsed gets the default row, which says that it was skipped.
+        found.map(|other| other.row.clone()).unwrap_or_default()
     };
-    let is_safe = (Outcome::Passed..=Outcome::Warning).contains(&outcome(step)) && worse.is_empty();
-    if outcome(step) == Outcome::Failed || !worse.is_empty() {
-        return Rollout { verdict, is_safe, steps: Vec::new() };
+    let row = row_of(step);
+    let seen = row.seen.first().map_or("", String::as_str);
+    let plan = subject.plan(step);
+    let unsafe_because = |verdict| Rollout { verdict, is_safe: false, steps: Vec::new() };
+    if row.outcome == Outcome::Failed {
+        return unsafe_because(if row.is_found_by_reading {
+            "is not safe, for the reason below.".to_owned()
+        } else if plan.moves().any(|planned| planned.kind() == Kind::Replace) {
+            format!("is not safe: the new files keep the data in another place. {seen}")
+        } else {
+            format!("is not safe. {seen}")
+        });
     }
-    let mut steps = Vec::new();
-    if is_data_unknown {
-        steps.push("Check that each member's data outlasts a restart. If not, stop here.".into());
+    if !worse.is_empty() {
+        let names = and(worse.iter().map(|step| step.name().to_owned()).collect());
+        return unsafe_because(format!(
+            "is not safe: afterwards, the cluster does worse in {names}."
+        ));
     }
-    steps.extend(announcement);
+
+    let mut steps = preparations(subject, step);
+    // Warnings that the old files had too were already excused, so any remaining warning is new.
+    let has_warning = row.outcome == Outcome::Warning
+        || step == Step::Change && row_of(Step::Settings).outcome == Outcome::Warning;
+    let has_passed = matches!(row.outcome, Outcome::Passed | Outcome::Warning);
+    let is_safe = has_passed && judged.iter().all(|other| other.row.outcome != Outcome::Undecided);
+    let verdict = if is_safe {
+        let condition = if has_warning {
+            " if you act on the warning below"
+        } else if steps.is_empty() && !plan.has_further_steps() {
+            ""
+        } else {
+            " only with the steps below"
+        };
+        let outage = row.outage.map(|outage| outage.words()).unwrap_or_default();
+        format!("is safe{condition}. The longest outage took {outage}. {seen}")
+    } else if has_passed {
+        "is not shown to be safe: the restarts went well, but other steps are undecided.".to_owned()
+    } else {
+        "is not shown to be safe.".to_owned()
+    };
     steps.extend(plan.steps());
-    match outcome(Step::Rollback) {
+    match row_of(Step::Rollback).outcome {
         Outcome::Passed => {
             steps.push("Halfway, you can roll back by undoing the steps in reverse order.".into());
         }
@@ -74,4 +67,54 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
         _ => {}
     }
     Rollout { verdict, is_safe, steps }
+}
+
+/// What the operator must do before the first member is changed.
+fn preparations(subject: &Subject<'_>, step: Step) -> Vec<String> {
+    let [old, new] = subject.versions(step);
+    let mut steps = Vec::new();
+    if old.deployment.guesses.iter().any(|guess| guess.topic == Topic::Storage) {
+        steps.push("Check that each member's data outlasts a restart. If not, stop here.".into());
+    }
+    if let Some(minor) = subject.downgrade_target(old.server, new.server) {
+        steps.push(format!(
+            "Run `etcdctl downgrade enable 3.{minor}`, and wait until all members are ready."
+        ));
+    }
+    steps
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::Verdict;
+    use detsim_reports::rehearsal::Row;
+
+    use super::super::{Conditions, Options, deployments};
+    use super::*;
+
+    #[test]
+    fn the_flag_says_safe_only_if_the_verdict_does() {
+        let options = Options::default();
+        let (_, deployment) = deployments(&options).unwrap();
+        let conditions = Conditions::of(&options).unwrap();
+        let subject = Subject::new(&deployment, &options, &conditions);
+        let judged = |step, outcome| Judged {
+            step,
+            row: Row { outcome, ..Row::default() },
+            verdict: Verdict::Passed,
+            concerns: Vec::new(),
+        };
+        for (change, other, is_safe) in [
+            (Outcome::Passed, Outcome::Passed, true),
+            (Outcome::Warning, Outcome::Allowed, true),
+            (Outcome::Passed, Outcome::Undecided, false),
+            (Outcome::Allowed, Outcome::Passed, false),
+            (Outcome::Failed, Outcome::Passed, false),
+        ] {
+            let steps = [judged(Step::Change, change), judged(Step::Partition, other)];
+            let result = rollout(&subject, Step::Change, &steps, &[]);
+            assert_eq!(result.is_safe, is_safe, "{result:?}");
+            assert_eq!(result.verdict.starts_with("is safe"), is_safe, "{result:?}");
+        }
+    }
 }

@@ -38,7 +38,12 @@ pub fn quota(member: &Member) -> u64 {
 
 /// Whether a member's auto-compaction is on.
 fn compacts(member: &Member) -> bool {
-    member.get(RETENTION).is_some_and(|retention| retention != "0")
+    retained_by(member, 0.0).is_some()
+}
+
+/// Applies [`retained`] to a member's settings.
+fn retained_by(member: &Member, rate: f64) -> Option<f64> {
+    retained(member.get(MODE).as_deref(), &member.get(RETENTION)?, rate)
 }
 
 /// The bytes of the database that one revision needs, for a value of this size. It includes the
@@ -128,10 +133,10 @@ impl<'a> Growth<'a> {
     /// infinite if nothing compacts. Only the leader's auto-compaction acts, and any member may
     /// lead, so the longest retention counts.
     fn peak(&self, rate: f64) -> f64 {
-        let kept =
-            |member: &Member| retained(member.get(MODE).as_deref(), &member.get(RETENTION)?, rate);
+        let kept = |member| retained_by(member, rate).unwrap_or(f64::INFINITY);
         let members = self.subject.deployment.understood.iter();
-        let own = members.map(|member| kept(member).unwrap_or(f64::INFINITY)).fold(0.0, f64::max);
+        let own = members.map(kept).fold(0.0, f64::max);
+        // A client keeps one interval of history, which grows for another until it compacts again.
         self.size(self.client_interval.map_or(own, |interval| own.min(2.0 * interval * rate)))
     }
 
@@ -237,9 +242,9 @@ impl<'a> Growth<'a> {
 
     /// A sentence on how much history the member's settings keep.
     fn retention(&self) -> String {
-        let mode = self.member.get(MODE);
         let value = self.member.get(RETENTION).unwrap_or_default();
-        match retained(mode.as_deref(), &value, 0.0) {
+        // Without writes, only the mode `revision` keeps any revisions.
+        match retained_by(self.member, 0.0) {
             None => "etcd never compacts its history.".to_owned(),
             Some(count) if count > 0.0 => {
                 format!("In the mode revision, {value} means {count} revisions.")
@@ -299,6 +304,16 @@ mod tests {
         assert_eq!(kept("periodic", "10"), Some(11.0 * HOUR_S));
         assert_eq!(kept("periodic", "5m"), Some(600.0));
         assert_eq!([kept("periodic", "0s"), kept("periodic", "0")], [None, None]);
+    }
+
+    #[test]
+    fn a_retention_of_zero_is_off_in_any_unit() {
+        let (_, deployment) = super::super::deployments(&Default::default()).unwrap();
+        let mut member = deployment.members[0].clone();
+        for (retention, is_on) in [("0", false), ("0s", false), ("0h", false), ("1h", true)] {
+            member.set(RETENTION, retention);
+            assert_eq!(compacts(&member), is_on, "{retention}");
+        }
     }
 
     #[test]

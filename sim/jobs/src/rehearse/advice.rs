@@ -13,7 +13,7 @@ use super::backup::Backup;
 use super::change::JOIN;
 use super::concern::Concern;
 use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth, quota};
-use super::observed::Observed;
+use super::observed::{Marker, Observed};
 use super::settings;
 use super::steps::Step;
 use super::subject::{Subject, number};
@@ -23,6 +23,9 @@ pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";
 
 /// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
+
+/// The election timeout should be this many heartbeat intervals. Source: etcd's guide "Tuning".
+const ELECTION_FACTOR: u64 = 10;
 
 /// systemd's `DefaultTimeoutStartSec`.
 const SYSTEMD_START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -154,11 +157,15 @@ impl Subject<'_> {
             let Some(member) = self.understood().iter().find(|member| is_set(member, flag)) else {
                 continue;
             };
-            let remedy = Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""));
+            let remedy = self.removal(flag);
             all.push(Concern { why: member.place_of(flag).locate(why), is_fatal, remedy });
         }
         all.extend(self.own_concerns(step));
         all
+    }
+
+    fn removal(&self, flag: &str) -> Remedy {
+        Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""))
     }
 
     /// The concerns that are specific to one step.
@@ -256,6 +263,7 @@ impl Subject<'_> {
     }
 
     /// Suggests a remedy for a step whose run failed, had an election, or had too long an outage.
+    /// The first cause that fits decides. The list is empty if no remedy is known.
     pub fn remedies(&self, step: Step, observed: &Observed) -> Vec<Concern> {
         let members = self.understood();
         let heartbeat_ms = self.conditions.heartbeat_ms();
@@ -266,6 +274,10 @@ impl Subject<'_> {
             return Vec::new();
         }
         let guard = self.guard();
+        let advised_ms = ELECTION_FACTOR * heartbeat_ms;
+        let is_election_too_long = is_slow && election_ms > advised_ms;
+        // Without `--rtt`, the links are only assumed, and are not blamed for a failure.
+        let is_election_too_short = election_ms < 3 * heartbeat_ms && self.conditions.rtt.is_some();
         let remedy = match step {
             _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
@@ -275,10 +287,9 @@ impl Subject<'_> {
                     .filter(|concern| concern.is_fatal)
                     .collect();
             }
-            _ if members.iter().any(|member| member.is_on("force-new-cluster")) => Remedy::new(
-                "Remove force-new-cluster.",
-                self.deployment.set("force-new-cluster", ""),
-            ),
+            _ if members.iter().any(|member| member.is_on("force-new-cluster")) => {
+                self.removal("force-new-cluster")
+            }
             Step::Crash if members.iter().any(|member| member.launcher.restart.is_none()) => {
                 let idle = members.iter().filter(|member| member.launcher.restart.is_none());
                 Remedy::new(
@@ -302,30 +313,26 @@ impl Subject<'_> {
             {
                 Remedy::new("Set pre-vote to true.", self.deployment.set("pre-vote", "true"))
             }
-            Step::SlowDisk | Step::Partition if election_ms < 10 * heartbeat_ms => self.timeouts(),
+            Step::SlowDisk | Step::Partition if election_ms < advised_ms => self.timeouts(),
             Step::FullRestart | Step::PowerLoss
                 if is_slow && self.size() > 1 && members.iter().any(Member::checks_at_start) =>
             {
                 by_hand("Start the members a second apart.").then(STAGGER)
             }
-            _ if is_slow && election_ms > 10 * heartbeat_ms
-                || election_ms < 3 * heartbeat_ms && self.conditions.rtt.is_some() =>
-            {
-                self.timeouts()
-            }
+            _ if is_election_too_long || is_election_too_short => self.timeouts(),
             _ => return Vec::new(),
         };
         vec![Concern::warning("", remedy)]
     }
 
     /// Returns sentences on what an operator can learn from a step that has passed.
-    pub fn notes(&self, step: Step, observed: &Observed) -> Option<String> {
+    pub fn note(&self, step: Step, observed: &Observed) -> Option<String> {
         Some(match step {
             Step::Expiry => {
                 let (file, days) = self.deployment.first_expiry()?;
                 format!("{file} is the first to expire, in {}.", counted(days, "days"))
             }
-            Step::SecondCluster if observed.has_marker.is_none() => {
+            Step::SecondCluster if observed.marker == Marker::Unknown => {
                 "The cluster did not serve again by itself. Recover it from a remaining member, \
                  as the step lost-quorum does."
                     .to_owned()
@@ -337,7 +344,7 @@ impl Subject<'_> {
                  once with force-new-cluster; the writes that it lacks are lost. For each other \
                  member, {JOIN}."
             ),
-            Step::Defragmentation if observed.has_marker == Some(false) => format!(
+            Step::Defragmentation if observed.marker == Marker::Missing => format!(
                 "Run `etcdctl move-leader` before you defragment the leader: a client lost its \
                  lock without that command, and kept the lock with it. Defragmenting a full \
                  database takes {} s or more.",
@@ -366,7 +373,8 @@ impl Subject<'_> {
         })
     }
 
-    /// The remedy that stops a member from starting with an empty data directory.
+    /// The remedy that stops a member from starting with an empty data directory. `None` if the
+    /// files already do that.
     ///
     /// Such a member does harm with either `initial-cluster-state`. With `new`, a majority of empty
     /// members creates an empty cluster. With `existing`, an empty member can vote for a member
@@ -377,10 +385,10 @@ impl Subject<'_> {
         let members = self.understood();
         let has_units = members.iter().all(|member| member.guard().is_some());
         let listed = if has_units { initial_cluster(members) } else { String::new() };
+        let listed_count = if has_units { self.size() } else { 1 };
         let mut edits = self.deployment.set("initial-cluster-state", "existing");
         for member in members {
-            let is_listed = member.listed().len() == if has_units { self.size() } else { 1 };
-            if !is_listed {
+            if member.listed().len() != listed_count {
                 edits.push(member.edit("initial-cluster", &listed));
             }
             if has_units && !member.is_guarded() && !member.is_derived {
@@ -422,8 +430,8 @@ impl Subject<'_> {
 
     /// Sets the timeouts as etcd's guide "Tuning" advises for these links and disks.
     fn timeouts(&self) -> Remedy {
-        let [heartbeat, election] =
-            [1, 10].map(|factor| (self.conditions.heartbeat_ms() * factor).to_string());
+        let [heartbeat, election] = [1, ELECTION_FACTOR]
+            .map(|factor| (self.conditions.heartbeat_ms() * factor).to_string());
         let edits = [
             self.deployment.set("election-timeout", &election),
             self.deployment.set("heartbeat-interval", &heartbeat),
@@ -520,18 +528,20 @@ impl Subject<'_> {
         Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
     }
 
+    /// Adds to a backup's own risks those that depend on this cluster's settings.
     fn risks(&self, backup: &Backup) -> Vec<String> {
         let quota = quota(&self.understood()[0]);
         let mut risks = backup.risks();
         if backup.content.size_bytes > quota / 10 * 9 {
             risks.push(format!("The backup fills over 90 % of the quota of {}.", show_size(quota)));
         }
-
-        let no_access = "The backup has authentication enabled, and the members accept no client \
-             certificates. detsim could therefore not log in, count its keys or send any \
-             request.";
         if !self.can_log_in() {
-            risks.push(no_access.to_owned());
+            risks.push(
+                "The backup has authentication enabled, and the members accept no client \
+                 certificates. detsim could therefore not log in, count its keys or send any \
+                 request."
+                    .to_owned(),
+            );
         }
         risks
     }

@@ -48,7 +48,7 @@ pub struct Move {
     pub to: Option<Setup>,
 }
 
-/// What an operator must do to make a move.
+/// What an operator must do to make a move. [`Change::plain`] relies on the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     Add,
@@ -61,6 +61,7 @@ pub enum Kind {
 }
 
 impl Move {
+    /// What the operator must do for this move.
     pub fn kind(&self) -> Kind {
         let urls = |setup: &Setup| setup.member.list("initial-advertise-peer-urls");
         match (&self.from, &self.to) {
@@ -108,7 +109,7 @@ impl Change {
             main.push(Move { host, from: None, to: Some(new.setup(member)) });
         }
         // Add members before removing any, so that the cluster never has fewer copies of the data
-        // than it will have at the end.
+        // than it will have at the end. All kinds from `Replace` on keep the order of the members.
         main.sort_by_key(|planned| planned.kind().min(Kind::Replace));
         Change { before: Vec::new(), main, after: Vec::new(), size: old.deployment.members.len() }
     }

@@ -22,7 +22,7 @@ pub struct Conditions {
     pub rtt: Option<Duration>,
     /// Writes per second.
     pub write_rate: Option<u64>,
-    /// The size of each written value.
+    /// The size of each written value. The default is 1 KiB.
     pub value_bytes: u64,
     /// The interval at which a client compacts the history. It is zero if no client does, and
     /// `None` if the user has not said.
@@ -31,6 +31,7 @@ pub struct Conditions {
 }
 
 impl Conditions {
+    /// Reads the conditions from the options. It fails if `--load` or `--disk` is malformed.
     pub fn of(options: &Options) -> Result<Conditions, Usage> {
         let (rate, settings) = settings::read("--load", &options.load, &LOAD)?;
         let write_rate = match rate.map(|text| ValueType::Rate.read(text)) {

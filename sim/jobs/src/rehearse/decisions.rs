@@ -10,7 +10,7 @@ use super::concern::Concern;
 use super::round::Judged;
 use super::steps::Step;
 
-/// The decisions of all rounds so far.
+/// The decisions of all rounds so far. Concerns whose remedies have the same title share one.
 #[derive(Default)]
 pub struct Decisions {
     all: Vec<Decision>,
@@ -79,6 +79,28 @@ fn is_settled(Judged { step, row, concerns, .. }: &Judged) -> bool {
     }
 }
 
+/// Records in a decision that a step calls for it, and why.
+fn add_reasons(
+    decision: &mut Decision,
+    Judged { step, row, .. }: &Judged,
+    outcome: Outcome,
+    Concern { why, remedy, .. }: Concern,
+) {
+    let has_failed = outcome == Outcome::Failed;
+    let loses_data = has_failed && row.lost == Some(Lost::Acknowledged);
+    decision.outcome = decision.outcome.max(outcome);
+    decision.loses_data |= loses_data;
+    if why.text.is_empty() || loses_data || has_failed && *step == Step::Runbook {
+        let seen = row.seen.first().map(|seen| format!("{}: {seen}", row.name).into());
+        merge(&mut decision.reasons, seen);
+    }
+    if !why.text.is_empty() {
+        merge(&mut decision.reasons, [why]);
+    }
+    merge(&mut decision.steps, [row.name]);
+    merge(&mut decision.procedure, remedy.procedure);
+}
+
 impl Decisions {
     /// Adds the concerns of one round of steps, and updates which earlier decisions are fixed.
     /// Returns the edits that no earlier round has tried.
@@ -90,10 +112,10 @@ impl Decisions {
         for decision in &mut self.all {
             decision.is_fixed = decision.steps.iter().all(settles) && !interrupt::is_requested();
         }
-        for judged @ Judged { step, row, .. } in steps {
-            for (outcome, Concern { why, remedy, .. }) in concerns(judged) {
-                let title = remedy.title;
-                let found = self.all.iter().position(|decision| decision.title == title);
+        for judged in steps {
+            for (outcome, concern) in concerns(judged) {
+                let title = &concern.remedy.title;
+                let found = self.all.iter().position(|decision| decision.title == *title);
                 let at = found.unwrap_or(self.all.len());
                 if found.is_none() {
                     self.all.push(Decision {
@@ -102,35 +124,22 @@ impl Decisions {
                         ..Decision::default()
                     });
                 }
-                let decision = &mut self.all[at];
-                decision.is_fixed = false;
+                self.all[at].is_fixed = false;
                 if at < known {
                     // An earlier round has already tried this decision's edits.
                     continue;
                 }
-                let has_failed = outcome == Outcome::Failed;
-                let loses_data = has_failed && row.lost == Some(Lost::Acknowledged);
-                decision.outcome = decision.outcome.max(outcome);
-                decision.loses_data |= loses_data;
-                if why.text.is_empty() || loses_data || has_failed && *step == Step::Runbook {
-                    let seen = row.seen.first().map(|seen| format!("{}: {seen}", row.name).into());
-                    merge(&mut decision.reasons, seen);
-                }
-                if !why.text.is_empty() {
-                    merge(&mut decision.reasons, [why]);
-                }
-                merge(&mut decision.steps, [row.name]);
-                merge(&mut decision.procedure, remedy.procedure);
-                for edit in remedy.edits {
-                    if !new.iter().any(|other| conflict(&edit, other)) {
+                for edit in &concern.remedy.edits {
+                    if !new.iter().any(|other| conflict(edit, other)) {
                         new.push(edit.clone());
                         self.edits.push(Proposed {
                             words: edit.words(deployment),
-                            edit,
+                            edit: edit.clone(),
                             title: title.clone(),
                         });
                     }
                 }
+                add_reasons(&mut self.all[at], judged, outcome, concern);
             }
         }
         new

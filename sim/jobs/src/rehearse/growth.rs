@@ -75,6 +75,7 @@ fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
     })
 }
 
+/// Shows a time in the largest unit of which it has at least two, or else in minutes.
 fn show_time(seconds: f64) -> String {
     match seconds as u64 {
         seconds @ ..7_200 => counted(seconds / 60, "minutes"),
@@ -185,59 +186,54 @@ impl<'a> Growth<'a> {
 
     /// The concerns about the quota, the history that is kept, and the size of the volume.
     pub fn concerns(&self) -> Vec<Concern> {
-        let deployment = self.subject.deployment;
         let member = self.member;
         let quota = quota(member) as f64;
-        let peak = self.peak(self.rate);
+        let mut needed = self.peak(self.rate);
         let mut all = Vec::new();
-        // If the write rate is only assumed, the step fails only if even one write per second would
-        // fill the quota.
+        // If the write rate is only assumed, the step fails only if auto-compaction is on, and even
+        // one write per second would fill the quota.
         let is_fatal = self.subject.conditions.write_rate.is_some()
             || compacts(member) && self.peak(1.0) >= quota;
-        let mut needed = peak;
         // A quota below the default is raised before the history is shortened.
         let room = quota.max(DEFAULT_QUOTA as f64);
         // The history grows to twice its retention before a compaction shortens it.
         let [after_5m, after_1h] =
             [INTERVAL_S, HOUR_S].map(|kept_s| self.size(self.rate * 2.0 * kept_s));
-        if peak >= room && peak > after_5m {
+        if needed >= room && needed > after_5m {
             let (retention, size) =
                 if after_1h < room { ("1h", after_1h) } else { ("5m", after_5m) };
             needed = size;
-            let edits =
-                [deployment.set(MODE, "periodic"), deployment.set(RETENTION, retention)].concat();
-            let remedy = Remedy::new(
-                format!("Set {RETENTION} to {retention}, in the mode periodic."),
-                edits,
-            );
-            let remedy = remedy.then(
-                "Clients can then no longer read or watch older revisions. If a client already \
-                 compacts the history, say so with --load compacted-every=TIME instead.",
-            );
-            all.push(Concern {
-                why: member.place_of(RETENTION).locate(format!(
-                    "{} {}",
-                    self.retention(),
-                    self.forecast()
-                )),
-                is_fatal,
-                remedy,
-            });
+            let why = format!("{} {}", self.retention(), self.forecast());
+            let why = member.place_of(RETENTION).locate(why);
+            all.push(Concern { why, is_fatal, remedy: self.shorter_history(retention) });
         }
         if needed >= quota {
             let why = member.place_of(QUOTA).locate(self.forecast());
-            let remedy =
-                match [DEFAULT_QUOTA, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
-                    Some(raised) => Remedy::new(
-                        format!("Raise {QUOTA} to {}.", show_size(raised)),
-                        deployment.set(QUOTA, &raised.to_string()),
-                    ),
-                    None => Remedy::new("Write less, or divide the data among clusters.", []),
-                };
-            all.push(Concern { why, is_fatal, remedy });
+            all.push(Concern { why, is_fatal, remedy: self.larger_quota(needed) });
         }
         all.extend(self.volume().into_iter().chain(self.limits()));
         all
+    }
+
+    fn shorter_history(&self, retention: &str) -> Remedy {
+        let deployment = self.subject.deployment;
+        let edits = [deployment.set(MODE, "periodic"), deployment.set(RETENTION, retention)];
+        let title = format!("Set {RETENTION} to {retention}, in the mode periodic.");
+        Remedy::new(title, edits.concat()).then(
+            "Clients can then no longer read or watch older revisions. If a client already \
+             compacts the history, say so with --load compacted-every=TIME instead.",
+        )
+    }
+
+    /// The remedy for a database that needs this many bytes.
+    fn larger_quota(&self, needed: f64) -> Remedy {
+        match [DEFAULT_QUOTA, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
+            Some(raised) => Remedy::new(
+                format!("Raise {QUOTA} to {}.", show_size(raised)),
+                self.subject.deployment.set(QUOTA, &raised.to_string()),
+            ),
+            None => Remedy::new("Write less, or divide the data among clusters.", []),
+        }
     }
 
     /// A sentence on how much history the member's settings keep.
@@ -256,7 +252,8 @@ impl<'a> Growth<'a> {
         }
     }
 
-    /// Warns if the values or the quota are larger than etcd supports.
+    /// The concern about values that etcd refuses, which is fatal, or else about a quota that is
+    /// larger than etcd recommends.
     fn limits(&self) -> Option<Concern> {
         let value = self.subject.conditions.value_bytes;
         let request = number(self.member, "max-request-bytes", DEFAULT_REQUEST_BYTES);

@@ -50,6 +50,7 @@ use self::decisions::{Decisions, merge};
 use self::growth::Growth;
 use self::rollout::rollout;
 use self::round::{Judged, Round, Stage};
+use self::runbook::RESTORE_APP;
 pub use self::runbook::Runbook;
 use self::steps::Step;
 use self::subject::Subject;
@@ -186,8 +187,9 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
 ///
 /// # Errors
 ///
-/// If the configuration, the backup or a server cannot be read, or no report can be written. A
-/// damaged backup is not an error, but part of the result.
+/// If the configuration, the backup or a server cannot be read, an option names a step that cannot
+/// run, the files that `to` replaces create no cluster, or no report can be written. A damaged
+/// backup is not an error, but part of the result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     require_known_steps(context)?;
     let (old, deployment) = deployments(options)?;
@@ -195,11 +197,15 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     let cluster = understood::cluster(&deployment, &conditions);
     let mut subject = Subject::new(&deployment, options, &conditions);
     let campaign = Campaign::open(context, "rehearse", Gate::of(&context.criteria, None)?)?;
-    let open = |path: &PathBuf| Backup::open(path, &campaign.directory).in_file(path);
-    let backup = match options.backup.as_ref().map(open).transpose()?.transpose() {
-        Ok(backup) => backup,
-        Err(flaw) => return Ok(conclude(context, options, &campaign, refused(flaw), BAD_BACKUP)),
-    };
+    let mut backup = None;
+    if let Some(path) = &options.backup {
+        match Backup::open(path, &campaign.directory).in_file(path)? {
+            Ok(usable) => backup = Some(usable),
+            Err(flaw) => {
+                return Ok(conclude(context, options, &campaign, refused(flaw), BAD_BACKUP));
+            }
+        }
+    }
     let choice = choice(context, options, old.as_ref().unwrap_or(&deployment), &deployment)?;
     subject.servers = choice.servers();
     subject.backup = backup.as_ref();
@@ -260,10 +266,7 @@ fn rounds<'a>(
     };
     let worse = Vec::from_iter(before.iter().filter(is_worse).map(|judged| judged.step));
     let rollout = change.map(|step| rollout(&subject, step, &before, &worse));
-    let first_start = before
-        .iter()
-        .find(|judged| judged.step == Step::FirstStart)
-        .map(|judged| judged.row.outcome);
+    let first_start = outcome_of(&before, Step::FirstStart);
     leave_out_guard(&mut before, first_start, subject.deployment);
     let advice = advise(stage, &mut first, old.as_mut(), &before)?;
     let verdict = |step: &Judged| match step.row.outcome {
@@ -271,9 +274,7 @@ fn rounds<'a>(
         _ => step.verdict,
     };
     let worst = before.iter().map(verdict).fold(Verdict::Passed, Verdict::max);
-    let has_room = before
-        .iter()
-        .any(|judged| (judged.step, judged.row.outcome) == (Step::Quota, Outcome::Passed));
+    let has_room = outcome_of(&before, Step::Quota) == Some(Outcome::Passed);
     let question = if has_room { Growth::of(&subject).question() } else { None };
     let forecast = (has_room && question.is_none()).then(|| Growth::of(&subject).forecast());
     let versions = subject.servers.iter().map(|server| server.version.clone());
@@ -295,8 +296,14 @@ fn rounds<'a>(
     Ok((report, worst))
 }
 
+/// The outcome of a step, or `None` if it is not among `steps`.
+fn outcome_of(steps: &[Judged], step: Step) -> Option<Outcome> {
+    Some(steps.iter().find(|judged| judged.step == step)?.row.outcome)
+}
+
 /// The questions that no step has answered, which the user must check by hand.
 fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
+    // No step depends on the topics from `Storage` on, so no row shows those guesses.
     let mut guesses =
         Vec::from_iter(deployment.guesses.iter().filter(|guess| guess.topic >= Topic::Storage));
     // The files of several members usually raise the same question, which is listed once.
@@ -317,7 +324,8 @@ fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
 }
 
 /// Turns the concerns of the first round into decisions, and rehearses their patch until it gains
-/// no more edits. In the returned report, only `decisions`, `patch` and `after` are filled in.
+/// no more edits, at most [`PATCHES_MAX`] times. In the returned report, only `decisions`, `patch`
+/// and `after` are filled in.
 fn advise<'a>(
     stage: Stage<'a>,
     first: &mut Round<'a>,
@@ -326,7 +334,7 @@ fn advise<'a>(
 ) -> Result<Report, Usage> {
     let subject = first.subject;
     let running = subject.running.or(first.has_started().then_some(&subject));
-    let earlier = |step: Step| Some(before.iter().find(|judged| judged.step == step)?.row.outcome);
+    let earlier = |step| outcome_of(before, step);
     let mut steps = Step::ALL.to_vec();
     // Rollbacks and downgrades of detsim's patch are rehearsed only if the user's own change had
     // them.
@@ -351,6 +359,7 @@ fn advise<'a>(
         let mut unasked =
             Vec::from_iter(after.iter_mut().filter(|judged| earlier(judged.step).is_none()));
         if !first.has_aged() {
+            // The unpatched files cannot run these steps, so there is nothing to compare with.
             unasked
                 .drain(..)
                 .filter(|judged| judged.row.outcome >= Outcome::Warning && !judged.step.is_change())
@@ -459,7 +468,7 @@ fn enumeration(
         .find(|row| row.name == Step::Runbook.name() && row.outcome <= Outcome::Warning)?;
     let scenario = shown(&campaign.directory.path().join(&row.run.as_ref()?.scenario));
     let backup = if subject.runbook.backup_script.is_some() { "second-backup," } else { "" };
-    let apps = format!("{backup}restore-{}", subject.deployment.names()[0]);
+    let apps = format!("{backup}{RESTORE_APP}{}", subject.deployment.names()[0]);
     let line =
         context.command(&["enumerate", &scenario, "--members", &apps, "--budget", "10m"], &[]);
     Some(format!("To interrupt your scripts at their disk operations, run `{line}`."))

@@ -7,11 +7,12 @@ use detsim::run::measure::{self, Sample};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{and, counted, cut, seconds};
 use detsim_record::{
-    Blob, Body, Call, LogEvent, LogLevel, MemberIndex, NewData, OutageSummary, Outcome,
+    Blob, Body, Call, Finding, LogEvent, LogLevel, MemberIndex, NewData, OutageSummary, Outcome,
     ProcessExit, Rule, RunRecord, Severity, Time,
 };
 use detsim_reports::rehearsal::Lost;
 
+use super::runbook::RESTORE_APP;
 use super::scenarios::MARKER;
 use super::scripts::Scripts;
 
@@ -25,8 +26,16 @@ const NOTABLE_WAIT_NS: u64 = 1_000_000_000;
 const LOSSES: [Rule; 4] =
     [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
 
+/// What the last read of the key [`MARKER`] found.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Marker {
+    Present,
+    Missing,
+    /// The read got no response, or the step has no such read.
+    Unknown,
+}
+
 /// What a run showed.
-#[derive(Clone, Debug, Default)]
 pub struct Observed {
     /// What clients saw, and which members exited, in sentences.
     pub seen: Vec<String>,
@@ -42,8 +51,7 @@ pub struct Observed {
     pub has_election: bool,
     /// A liveness probe has restarted a member.
     pub was_restarted_by_probe: bool,
-    /// Whether the last read of [`MARKER`] found that key. `None` if the read got no response.
-    pub has_marker: Option<bool>,
+    pub marker: Marker,
     /// How long it took from the beginning of a restore until all members served.
     pub recovery: Option<Duration>,
     pub scripts: Scripts,
@@ -51,7 +59,7 @@ pub struct Observed {
 
 impl Observed {
     pub fn of(run: &RunRecord) -> Observed {
-        let exits = exits(run);
+        let exit = first_exit(run);
         let scripts = Scripts::of(run);
         let mut seen = Vec::new();
         if run.primary().is_some()
@@ -59,38 +67,30 @@ impl Observed {
         {
             seen.push(failure);
         } else {
-            let cause = exits.clone().or_else(|| connection_error(run));
+            let cause = exit.clone().or_else(|| connection_error(run));
             let sentences = failure(run).into_iter().chain(cause);
             seen.extend(sentences.reduce(|failure, cause| format!("{failure} {cause}")));
         }
         if run.execution.has_workloads && run.history.apps.is_empty() {
-            seen.extend(errors(run));
+            seen.extend(request_errors(run));
         }
-        let began = began(run);
-        let measured = run.history.operations.iter().filter(|operation| operation.invoked >= began);
-        let terms = BTreeSet::from_iter(
-            measured
-                .filter_map(|operation| Some(operation.reply()?.header.raft_term))
-                .filter(|term| *term > 0),
-        );
-        let mut observed = Observed {
-            scripts,
-            has_election: terms.len() > 1,
-            recovery: recovery(run),
-            has_marker: has_marker(run),
-            was_restarted_by_probe: run
-                .findings
-                .iter()
-                .any(|finding| finding.is(Rule::ExpectProbe)),
-            seen,
-            lost: lost(run),
-            has_exits: exits.is_some(),
-            ..Observed::default()
+        let (outage, outages) = if run.execution.has_workloads {
+            measure::outage_summaries(&run.history)
+        } else {
+            Default::default()
         };
-        if run.execution.has_workloads {
-            (observed.outage, observed.outages) = measure::outage_summaries(&run.history);
+        Observed {
+            seen,
+            outage,
+            outages,
+            lost: lost(run),
+            has_exits: exit.is_some(),
+            has_election: has_election(run),
+            was_restarted_by_probe: probe_restart(run).is_some(),
+            marker: marker(run),
+            recovery: recovery(run),
+            scripts,
         }
-        observed
     }
 
     /// Whether an outage was longer than this, or never ended.
@@ -99,11 +99,25 @@ impl Observed {
     }
 }
 
-fn has_marker(run: &RunRecord) -> Option<bool> {
+fn has_election(run: &RunRecord) -> bool {
+    let began = began(run);
+    let measured = run.history.operations.iter().filter(|operation| operation.invoked >= began);
+    let terms = measured.filter_map(|operation| Some(operation.reply()?.header.raft_term));
+    BTreeSet::from_iter(terms.filter(|term| *term > 0)).len() > 1
+}
+
+fn probe_restart(run: &RunRecord) -> Option<&Finding> {
+    run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe))
+}
+
+fn marker(run: &RunRecord) -> Marker {
     let reads_it = |call: &Call| matches!(call, Call::Range(it) if it.key == Blob::text(MARKER));
-    let last = run.history.operations.iter().rfind(|operation| reads_it(&operation.call))?;
-    let Body::Range(found) = last.body()? else { return None };
-    Some(found.count > 0)
+    let last = run.history.operations.iter().rfind(|operation| reads_it(&operation.call));
+    match last.and_then(|read| read.body()) {
+        Some(Body::Range(found)) if found.count > 0 => Marker::Present,
+        Some(Body::Range(_)) => Marker::Missing,
+        _ => Marker::Unknown,
+    }
 }
 
 /// The time at which the step itself began, after the cluster was created and aged.
@@ -111,17 +125,17 @@ fn began(run: &RunRecord) -> Time {
     measure::period(&run.history, run.history.ended).start
 }
 
-/// A sentence on why the run did not pass. `None` if it passed, or if [`exits`] already explains
+/// A sentence on why the run did not pass. `None` if it passed, or if [`first_exit`] already explains
 /// the failure.
 fn failure(run: &RunRecord) -> Option<String> {
     let Some(primary) = run.primary() else {
         return (!run.reason.is_empty())
             .then(|| format!("The step has no verdict: {}.", run.reason));
     };
-    if let Some(probe) = run.findings.iter().find(|finding| finding.is(Rule::ExpectProbe)) {
+    if let Some(probe) = probe_restart(run) {
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
     }
-    if primary.severity == Severity::Crash && exits(run).is_some() {
+    if primary.severity == Severity::Crash && first_exit(run).is_some() {
         return None;
     }
     match primary.known_rule() {
@@ -160,7 +174,7 @@ fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator
 }
 
 /// A sentence on the first member that exited by itself or script that failed, with the reason.
-fn exits(run: &RunRecord) -> Option<String> {
+fn first_exit(run: &RunRecord) -> Option<String> {
     let is_done = |exit: &ProcessExit| exit.code == 0 && run.history.app_on(exit.member).is_some();
     let exit = run.history.exits.iter().find(|exit| !exit.requested && !is_done(exit))?;
     // If its peers have rejected a member, its last log line only says that it is stopping. The
@@ -194,11 +208,11 @@ fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a
 
 /// A sentence on how many requests failed despite the clients' retries, and on their most frequent
 /// error.
-fn errors(run: &RunRecord) -> Option<String> {
+fn request_errors(run: &RunRecord) -> Option<String> {
     let history = &run.history;
-    let period = measure::period(history, history.ended);
+    let began = began(run);
     let mut samples = measure::samples(history, &[], history.ended);
-    samples.retain(|sample| sample.due >= period.start);
+    samples.retain(|sample| sample.due >= began);
     let errors = samples.iter().filter_map(|sample| match sample.operation.outcome.as_ref()? {
         Outcome::Ok(_) => None,
         Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
@@ -234,7 +248,7 @@ fn recovery(run: &RunRecord) -> Option<Duration> {
     let history = &run.history;
     // A restore by the user's script is recorded only when its member starts, so the time is
     // measured from the start of the script.
-    let script = history.apps.iter().find(|app| history.app_name(app).starts_with("restore-"));
+    let script = history.apps.iter().find(|app| history.app_name(app).starts_with(RESTORE_APP));
     let began = match script {
         Some(script) => history.facts().processes.starts(script.host?).next()?,
         None => restore_began(run, Time::ZERO)?,
@@ -251,7 +265,8 @@ fn recovery(run: &RunRecord) -> Option<Duration> {
     served.iter().max().filter(|at| **at > began).map(|at| at.since(began))
 }
 
-/// Which writes were lost. `None` if the run had no write, or failed for another reason.
+/// Which writes were lost. `None` if the run had neither a restore nor an acknowledged write, or
+/// failed for another reason.
 fn lost(run: &RunRecord) -> Option<Lost> {
     let mut findings = run.findings.iter().chain(&run.expected);
     if findings.any(|finding| LOSSES.iter().any(|rule| finding.is(*rule))) {

@@ -20,6 +20,18 @@ use super::steps::Step;
 use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
+const UNRELIABLE: &str =
+    "The result is not reliable, because detsim had to guess a setting that this step depends on.";
+
+/// Whether a guess on which a step depends leaves the step undecided, however its run ended. Other
+/// guesses assume the best case, so a failure counts in spite of them.
+fn makes_run_unreliable(guess: &Guess, step: Step) -> bool {
+    match guess.topic {
+        Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
+        Topic::Bootstrap => step != Step::FirstStart,
+        _ => false,
+    }
+}
 
 /// The parts of a run that the report needs.
 struct Run {
@@ -126,7 +138,7 @@ impl<'a> Round<'a> {
     }
 
     /// Excuses the steps of another round that go no better in this round. Their problems are then
-    /// not caused by the other round's files.
+    /// not caused by the other round's files. If this round has not run those steps, it runs them.
     pub fn excuse(&mut self, others: Vec<&mut Judged>) -> Result<(), Usage> {
         let is_due =
             |other: &&mut Judged| other.row.outcome >= Outcome::Warning && !other.step.is_change();
@@ -140,10 +152,10 @@ impl<'a> Round<'a> {
             };
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
             // guess.
-            let is_known =
+            let is_excusable =
                 other.row.outcome != Outcome::Undecided || self.stage.options.to.is_empty();
-            other.concerns.retain(|concern| !(is_known && is_old(concern)));
-            if is_known && other.concerns.is_empty() && other.row.outcome <= own.row.outcome {
+            other.concerns.retain(|concern| !(is_excusable && is_old(concern)));
+            if is_excusable && other.concerns.is_empty() && other.row.outcome <= own.row.outcome {
                 other.allow();
                 other.row.seen.insert(0, "The step goes no better with the old files.".to_owned());
             }
@@ -170,7 +182,8 @@ impl<'a> Round<'a> {
         }
     }
 
-    /// The run of a step with the worst verdict, and among those with the longest outage.
+    /// The worst run of a step. A failure ranks first, then a forbidden election, then the verdict,
+    /// in which all kinds of passing are equal, and then the outage. The lowest seed wins a tie.
     fn worst(&self, step: Step) -> Option<&Run> {
         let rank = |Run { summary, observed, .. }: &&Run| {
             (
@@ -255,15 +268,15 @@ impl<'a> Round<'a> {
         let guesses = self.subject.versions(step).map(|version| &version.deployment.guesses);
         let guesses = guesses.into_iter().flatten().filter(|guess| step.depends_on(guess.topic));
         let guesses = BTreeSet::from_iter(guesses);
-        // A guess about these topics makes the run meaningless. Other guesses assume the best case,
-        // so a failure counts in spite of them.
-        let depends_on_guess = guesses.iter().any(|guess| match guess.topic {
-            Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
-            Topic::Bootstrap => step != Step::FirstStart,
-            _ => false,
-        });
         match self.worst(step) {
-            Some(run) => self.judge_run(step, run, depends_on_guess, &mut judged),
+            Some(run) => {
+                self.describe(step, run, &mut judged.row);
+                if guesses.iter().any(|guess| makes_run_unreliable(guess, step)) {
+                    judged.say(Outcome::Undecided, UNRELIABLE);
+                } else {
+                    self.judge_run(step, run, &mut judged);
+                }
+            }
             None if step == Step::Settings => judged.worsen(Outcome::Passed),
             None if interrupt::is_requested() => judged.say(Outcome::Undecided, INTERRUPTED),
             None => judged.say(Outcome::Skipped, "The first start did not succeed."),
@@ -272,6 +285,7 @@ impl<'a> Round<'a> {
         let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
             for concern in self.subject.concerns(step) {
+                // A problem in the files gets the blame for a failed run that nothing else explains.
                 let mut problems = self.subject.deployment.problems.iter();
                 let explains =
                     is_unexplained && problems.any(|problem| problem.remedy == concern.remedy);
@@ -308,17 +322,10 @@ impl<'a> Round<'a> {
         self.subject.deployment.guesses.iter().filter(is_new).collect()
     }
 
-    /// Decides the outcome of a step from its worst run. `depends_on_guess` means that the run
-    /// depends on a guess, so the step is undecided however the run ended.
-    fn judge_run(&self, step: Step, run: &Run, depends_on_guess: bool, judged: &mut Judged) {
-        let Run { summary, observed, .. } = run;
+    /// Decides the outcome of a step from its worst run, and adds the remedies that the run
+    /// suggests.
+    fn judge_run(&self, step: Step, Run { summary, observed, .. }: &Run, judged: &mut Judged) {
         let limit = self.subject.conditions.max_outage;
-        self.describe(step, run, &mut judged.row);
-        if depends_on_guess {
-            let why = "The result is not reliable, because detsim had to guess a setting that \
-                       this step depends on.";
-            return judged.say(Outcome::Undecided, why);
-        }
         match summary.verdict {
             Verdict::Skipped | Verdict::Undecided => return judged.worsen(Outcome::Undecided),
             Verdict::Harness => {
@@ -375,7 +382,7 @@ impl<'a> Round<'a> {
         let mut runs = Vec::from_iter(self.runs[&step].iter().map(|run| run.summary.clone()));
         self.stage.campaign.gate.judge(&mut runs, self.stage.choice);
         judged.worsen(Outcome::Passed);
-        judged.row.note = self.subject.notes(step, observed);
+        judged.row.note = self.subject.note(step, observed);
         if self.seeds(step).count() != Some(runs.len() as u64) {
             judged.say(Outcome::Undecided, INTERRUPTED);
         } else if let Some(run) = runs.iter().find(|run| run.overruled.is_some()) {

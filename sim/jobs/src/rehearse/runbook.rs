@@ -8,6 +8,19 @@ use detsim_results::command;
 /// How often a guessed answer is typed. A script that asks more often reads the end of its input.
 const QUESTIONS_MAX: usize = 5;
 
+/// The application of the restore script is named by this prefix and its host.
+pub(super) const RESTORE_APP: &str = "restore-";
+
+/// The `app` statements of the step `runbook`.
+#[derive(Default)]
+pub(super) struct Apps {
+    /// The backup script, and the operators who start etcd after the restore.
+    pub early: Vec<String>,
+    /// The restore scripts. They are declared later in the scenario, because `enumerate` arms a
+    /// crash point at the line that declares its script.
+    pub restores: Vec<String>,
+}
+
 /// The user's scripts. The step `runbook` runs only if there is a restore script.
 #[derive(Clone, Debug)]
 pub struct Runbook {
@@ -65,7 +78,7 @@ impl Runbook {
     }
 
     /// Guesses what the restore script wants to hear. `None` if it asks no question, or if the user
-    /// has given `--answer`.
+    /// has given `--answer`. As a heuristic, any `read ` in the script counts as a question.
     pub(super) fn guessed_answer(&self) -> Option<&'static str> {
         if !self.answer.is_empty() {
             return None;
@@ -78,12 +91,13 @@ impl Runbook {
     }
 
     /// Returns the `app` statements of the scripts, and of the operator who starts etcd after them.
-    /// The restore scripts are in the second list. They are declared later in the scenario, because
-    /// `enumerate` arms a crash point at the line that declares its script.
-    pub(super) fn apps(&self, deployment: &Deployment) -> [Vec<String>; 2] {
-        let mut restores = Vec::new();
+    ///
+    /// # Panics
+    ///
+    /// If there is no restore script.
+    pub(super) fn apps(&self, deployment: &Deployment) -> Apps {
         let names = deployment.names();
-        let mut apps = Vec::new();
+        let mut apps = Apps::default();
         let answers = match self.guessed_answer() {
             Some(answer) => [answer; QUESTIONS_MAX].join("\n"),
             None => self.answer.join("\n"),
@@ -99,8 +113,8 @@ impl Runbook {
         };
         if let Some(script) = &self.backup_script {
             let make = quoted(&command::line(["mkdir", "-p", &self.backup_dir]));
-            apps.push(format!("app make-backup-dir on={} cmd={make} retry=1s", names[0]));
-            apps.extend([
+            apps.early.extend([
+                format!("app make-backup-dir on={} cmd={make} retry=1s", names[0]),
                 app("first-backup", 0, script) + " retry=10s",
                 app("second-backup", 0, script),
             ]);
@@ -109,12 +123,12 @@ impl Runbook {
         for (index, (host, member)) in deployment.hosts().enumerate() {
             let unit =
                 if member.launcher.kind == LauncherKind::StaticPod { "kubelet" } else { "etcd" };
-            restores.push(app(&format!("restore-{host}"), index, restore) + " retry=1s");
-            apps.push(format!(
+            apps.restores.push(app(&format!("{RESTORE_APP}{host}"), index, restore) + " retry=1s");
+            apps.early.push(format!(
                 "app operator-{host} on={host} cmd=\"systemctl start --no-block {unit}\""
             ));
         }
-        [apps, restores]
+        apps
     }
 }
 

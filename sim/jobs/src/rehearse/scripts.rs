@@ -6,6 +6,9 @@ use detsim_record::{RunRecord, ScriptCommand};
 use super::concern::Concern;
 use super::subject::Subject;
 
+/// The most characters of a script's output that a concern quotes.
+const QUOTED_MAX: usize = 200;
+
 /// The programs that need services which the sandbox lacks.
 const UNAVAILABLE_PROGRAMS: [&str; 12] = [
     "aws", "curl", "nc", "wget", "az", "ctr", "docker", "gsutil", "kubeadm", "nerdctl", "podman",
@@ -72,7 +75,7 @@ fn lack(run: &RunRecord, has_failed: bool) -> Option<String> {
         "kubectl" | "crictl" => has_failed || was_stopped,
         other => command.has_failed && UNAVAILABLE_PROGRAMS.contains(&other),
     });
-    let printed = printed.map(|line| format!("\"{}\"", cut(&line.message, 200)));
+    let printed = printed.map(|line| format!("\"{}\"", cut(&line.message, QUOTED_MAX)));
     refused.map(quote).or(printed).or(unserved.map(quote))
 }
 
@@ -91,6 +94,8 @@ impl Scripts {
         let last = failed_app.and_then(|app| {
             app.commands.iter().rfind(|command| command.has_failed && !command.error.is_empty())
         });
+        // Only a restore after the first script's start is the scripts' work. The step `ageing` has
+        // made an earlier one.
         let began = history
             .apps
             .iter()
@@ -121,6 +126,7 @@ impl Scripts {
         let runbook = subject.runbook;
         let lacks_snapshot = runbook.backup_script.is_none()
             && self.restore.as_ref().is_none_or(|restore| restore.error.contains("no such file"));
+        // The script has given up by itself, or a script that it calls has, or a file was missing.
         // Tools differ in whether they begin the message with a capital letter.
         let has_stopped_itself = self.has_failed
             && self.failed.as_ref().is_none_or(|command| {
@@ -132,7 +138,9 @@ impl Scripts {
             && !lacks_snapshot
             && !restore.error.contains("not empty")
         {
-            // The script got as far as the restore, and its own arguments made that fail.
+            // The script got as far as the restore, and its own arguments made that fail. A data
+            // directory that is not empty is different: the command that should have emptied it may
+            // have needed something that the sandbox lacks.
             return None;
         }
         let (why, action) = match (&self.restore, &self.lack, runbook.guessed_answer()) {

@@ -31,6 +31,13 @@ pub struct Ineffective {
     pub successor: Option<(String, String)>,
 }
 
+impl Ineffective {
+    fn concern(&self, remedy: &Remedy) -> Concern {
+        let why = self.setting.place.locate(format!("{} {}.", self.setting.spelled(), self.fate));
+        Concern { why, is_fatal: self.is_fatal, remedy: remedy.clone() }
+    }
+}
+
 /// The settings of all members that have no effect on a server, each once.
 fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
     let mut all: Vec<Ineffective> = Vec::new();
@@ -70,7 +77,7 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     }
     let is_known = match setting.source {
         Source::Key => knows_key(server, &setting),
-        _ => has(server, &flag, &setting.value),
+        _ => has_flag(server, &flag, &setting.value),
     };
     let fate = match setting.source {
         Source::Flag if !is_known => format!("makes {version} exit"),
@@ -85,6 +92,7 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
         Source::Key if !is_known => format!("is silently ignored by {version}"),
         _ => unused(member, &flag)?.to_owned(),
     };
+    // The configuration file hides the setting, and has no key of its own for it.
     let is_lost = member.file_path().is_some()
         && setting.source != Source::Key
         && member.setting(&flag).is_some_and(|own| own.source != Source::Key);
@@ -97,7 +105,8 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     Some(Ineffective { setting, fate, is_fatal, successor })
 }
 
-fn has(server: &Server, flag: &str, value: &str) -> bool {
+/// Whether a server knows a flag.
+fn has_flag(server: &Server, flag: &str, value: &str) -> bool {
     // If the server cannot be run, the step `first-start` reports that. Assume that the flag
     // exists.
     server.has_flag(flag, value).unwrap_or(true)
@@ -115,10 +124,12 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
     let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
     match alike.min_by_key(|key| key.path != setting.name).map(|key| key.effect) {
         // An older patch release may lack the flag, so ask the binary.
-        Some(Effect::Sets(flag)) => !is_ours(flag) || has(server, flag, &setting.value),
+        Some(Effect::Sets(flag)) => !is_ours(flag) || has_flag(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,
         None => {
-            !is_ours(&setting.name) && !setting.name.contains('.') && has(server, &setting.name, "")
+            !is_ours(&setting.name)
+                && !setting.name.contains('.')
+                && has_flag(server, &setting.name, "")
         }
     }
 }
@@ -138,12 +149,11 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     if is_off(flag) {
         return None;
     }
+    // Without `initial-cluster`, the URLs of the other members are unknown, and may use https.
+    let has_plain_peers = !has_https("listen-peer-urls")
+        && member.get("initial-cluster").is_some_and(|peers| !peers.contains("https:"));
     match flag.strip_prefix("peer-") {
-        Some(name)
-            if is_of_tls(name)
-                && !has_https("listen-peer-urls")
-                && !member.get("initial-cluster")?.contains("https:") =>
-        {
+        Some(name) if is_of_tls(name) && has_plain_peers => {
             Some("protects nothing, because no peer URL begins with https")
         }
         None if is_of_tls(flag) && !serves_https => {
@@ -174,7 +184,7 @@ fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
     }
     let flag = nearest(name, TABLE.iter().map(|flag| flag.name))?;
     let is_harmful = ["force-new-cluster", "unsafe-no-fsync"].contains(&&*flag);
-    (has(server, &flag, "") && !is_harmful).then(|| (flag, value.to_owned()))
+    (has_flag(server, &flag, "") && !is_harmful).then(|| (flag, value.to_owned()))
 }
 
 /// The settings that have an effect on the first server, and none on the second.
@@ -217,26 +227,20 @@ fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
 pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
     let mut lost = lost_in_upgrade(deployment, servers);
     for setting in &mut lost {
-        setting.successor.take_if(|(flag, value)| !has(&servers[0], flag, value));
+        setting.successor.take_if(|(flag, value)| !has_flag(&servers[0], flag, value));
     }
     let edits = replacements(deployment, &lost);
     deployment.with(|member| edits.iter().for_each(|edit| member.apply(edit)))
 }
 
-/// The concerns about settings that have no effect, either now or after the upgrade.
+/// The concerns about settings that have no effect, either now or after the upgrade. `servers` has
+/// the current release, which must be present, and then the one to upgrade to, if any.
 pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     let lost = lost_in_upgrade(deployment, servers)
         .into_iter()
         .map(|lost| Ineffective { is_fatal: true, ..lost });
     let mut all = Vec::from_iter(lost.chain(ineffective(deployment, &servers[0])));
     let mut concerns = Vec::new();
-    let mut add = |group: &[Ineffective], remedy: &Remedy| {
-        concerns.extend(group.iter().map(|Ineffective { setting, fate, is_fatal, .. }| Concern {
-            why: setting.place.locate(format!("{} {fate}.", setting.spelled())),
-            is_fatal: *is_fatal,
-            remedy: remedy.clone(),
-        }));
-    };
     // A misspelt name is fixed by replacing only the name, which also works if detsim has hidden
     // the value as a secret.
     for ineffective in all.extract_if(.., |ineffective| {
@@ -244,22 +248,24 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     }) {
         let Setting { place, name, source, .. } = &ineffective.setting;
         let meant = source.name_of(&ineffective.successor.as_ref().expect("it has one").0);
-        add(
-            std::slice::from_ref(&ineffective),
-            &Remedy::new(format!("Rename {name} to {meant}."), [place.replace(name, &meant)]),
-        );
+        let edit = place.replace(name, &meant);
+        let remedy = Remedy::new(format!("Rename {name} to {meant}."), [edit]);
+        concerns.push(ineffective.concern(&remedy));
     }
     // The current release lacks the successors of these settings, so a patch would turn them off
     // until the upgrade.
     let is_early = |ineffective: &mut Ineffective| {
-        ineffective.successor.as_ref().is_some_and(|(flag, value)| !has(&servers[0], flag, value))
+        ineffective
+            .successor
+            .as_ref()
+            .is_some_and(|(flag, value)| !has_flag(&servers[0], flag, value))
     };
     let early = Vec::from_iter(all.extract_if(.., is_early));
     let mut remedy =
         Remedy::new("Replace these settings at the moment that you upgrade each member.", []);
     remedy.procedure =
         replacements(deployment, &early).iter().filter_map(|edit| edit.words(deployment)).collect();
-    add(&early, &remedy);
+    concerns.extend(early.iter().map(|it| it.concern(&remedy)));
     // Only settings that are fatal or have a successor are patched. Removing any other would only
     // hide that it does not do what the user meant.
     let (replaced, others): (Vec<_>, Vec<_>) =
@@ -275,7 +281,8 @@ pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
     remedy.procedure.extend(ended.map(|name| {
         format!("Nothing replaces {name}. First make sure that no client or data needs it.").into()
     }));
-    add(&replaced, &remedy);
-    add(&others, &Remedy::new("Correct or remove the settings without an effect.", []));
+    concerns.extend(replaced.iter().map(|it| it.concern(&remedy)));
+    let remedy = Remedy::new("Correct or remove the settings without an effect.", []);
+    concerns.extend(others.iter().map(|it| it.concern(&remedy)));
     concerns
 }

@@ -27,22 +27,28 @@ impl Writer<'_> {
             self.lines.push(format!("member {}", added.host));
         }
         match self.step {
-            _ if is_plain => change.moves().for_each(|planned| self.replace_files(planned)),
+            _ if is_plain => {
+                for planned in change.moves() {
+                    self.replace_files(planned);
+                }
+            }
             Step::Rollback => {
                 self.announce_downgrade(old.server, new.server);
-                change.first_half().for_each(|planned| self.make(planned));
-                change.first_half().rev().for_each(|planned| self.make(&planned.undone()));
+                self.make_all(change.first_half());
+                for planned in change.first_half().rev() {
+                    self.make(&planned.undone());
+                }
             }
             Step::Downgrade => {
-                change.moves().for_each(|planned| self.make(planned));
+                self.make_all(change.moves());
                 self.await_version();
                 self.start_clients();
                 self.announce_downgrade(new.server, old.server);
-                Change::planned(new, old).moves().for_each(|planned| self.make(planned));
+                self.make_all(Change::planned(new, old).moves());
             }
             _ => {
                 self.announce_downgrade(old.server, new.server);
-                change.moves().for_each(|planned| self.make(planned));
+                self.make_all(change.moves());
             }
         }
         if old.server != new.server {
@@ -85,6 +91,12 @@ impl Writer<'_> {
         }
         self.expect_soon(&format!("{host} ready"));
         lines!(self: "wait 1s");
+    }
+
+    fn make_all<'m>(&mut self, moves: impl Iterator<Item = &'m Move>) {
+        for planned in moves {
+            self.make(planned);
+        }
     }
 
     /// Makes a move as [`Change::steps`] describes it.
@@ -182,7 +194,9 @@ impl Writer<'_> {
         lines!(self: "stop {chosen}", "start {chosen}");
         self.expect_soon(&format!("{chosen} ready"));
         self.members.truncate(1);
-        all[1..].iter().for_each(|(host, member)| self.join(host, member));
+        for (host, member) in &all[1..] {
+            self.join(host, member);
+        }
         self.for_each_member(|name| format!("get {MARKER} via={name}; expect value=v"));
         self.end();
     }

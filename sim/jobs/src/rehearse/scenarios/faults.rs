@@ -44,6 +44,7 @@ impl Writer<'_> {
             self.start_after(loss, &host, &member);
         }
         let has_probes = !self.deployment.members[0].launcher.probes.is_empty();
+        // No probe may restart a member that waits alone for the others.
         if self.step == Step::FullRestart && has_probes && self.names.len() > 1 {
             let first = &self.names[0];
             lines!(self: "converge", "settle", "stop all", "start {first}", "wait 30s", "start all");
@@ -51,6 +52,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Cuts the power of the leader, and starts it again after the others could elect a new one.
     pub(super) fn leader_loss(&mut self) {
         let (first, member) = self.members[0].clone();
         lines!(self: "move-leader {first}", "power-loss {first}");
@@ -60,6 +62,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Makes the leader's disk hang briefly, three times.
     pub(super) fn slow_disk(&mut self) {
         self.supervise();
         // The put makes the leader wait for its disk as soon as the disk hangs.
@@ -76,6 +79,7 @@ impl Writer<'_> {
         self.end();
     }
 
+    /// Isolates a follower for long enough that it would call an election, and lets it return.
     pub(super) fn partition(&mut self) {
         self.supervise();
         lines!(self: "let isolated = follower", "partition isolated | rest");
@@ -147,7 +151,7 @@ impl Writer<'_> {
         for (host, member) in emptied.iter().filter(|(_, member)| !member.is_guarded()) {
             self.start_empty(host, member);
             // A probe would be right to restart such a member, so only the restart policy is
-            // simulated.
+            // simulated. That is the first statement.
             self.lines.extend(member.launcher.statements(host, &[]).into_iter().take(1));
         }
         self.wait_for_elections();
@@ -190,11 +194,11 @@ impl Writer<'_> {
 
     /// Lets the certificates expire, restarts a member, and renews them.
     pub(super) fn expiry(&mut self) {
-        let (name, first) = self.members[0].clone();
+        let (name, member) = self.members[0].clone();
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}");
-        self.start_after(Loss::Crash, &name, &first);
+        self.start_after(Loss::Crash, &name, &member);
         self.wait_for_elections();
-        if self.names.len() > 1 && first.has_tls(Side::Peer) && !first.is_on("peer-auto-tls") {
+        if self.names.len() > 1 && member.has_tls(Side::Peer) && !member.is_on("peer-auto-tls") {
             lines!(self: "expect no-leader in {name} within=0s");
         }
         lines!(self: "renew all");

@@ -32,6 +32,11 @@ const PROBE_WAIT_MAX: Duration = Duration::from_secs(15 * 60);
 
 impl Subject<'_> {
     /// The scenario of a step.
+    ///
+    /// # Panics
+    ///
+    /// For the step `settings`, which has no run, and for `backup` or `runbook` if the user has
+    /// given no backup or no restore script.
     pub fn scenario(&self, step: Step) -> String {
         let deployment = self.reduced(step, self.versions(step)[0].deployment);
         let mut writer = Writer::new(self, step, &deployment);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use detsim::language::value::{quoted_if_needed, show_duration};
 use detsim_deployment::{LauncherKind, url};
 
+use super::super::runbook::RESTORE_APP;
 use super::{KEYS, MARKER, Writer};
 
 impl Writer<'_> {
@@ -49,16 +50,17 @@ impl Writer<'_> {
         if self.names.len() > 1 && self.subject.server().release.is_some() {
             lines!(self: "settle", "let first = leader", "let second = follower");
             lines!(self: "# The leader hands over before it is defragmented.", "move-leader second");
-            self.defragment_under_lock(1, ["first", "second"], "count=1");
+            self.defragment_under_lock(1, "first", "second", "count=1");
             lines!(self: "# The next leader does not.");
-            self.defragment_under_lock(2, ["second", "first"], "any");
+            self.defragment_under_lock(2, "second", "first", "any");
         }
         self.end();
     }
 
     /// Defragments a member for as long as a full database would take, or until the lease of a lock
-    /// could have expired. A client renews that lease through the other member.
-    fn defragment_under_lock(&mut self, lease: u8, [member, other]: [&str; 2], expected: &str) {
+    /// could have expired. A client renews that lease through the other member. `expected` is what
+    /// the final read of the lock's key must find, in the syntax of `expect`.
+    fn defragment_under_lock(&mut self, lease: u8, member: &str, other: &str, expected: &str) {
         let ttl = Duration::from_secs((self.election * 3).as_secs());
         let takes = self.subject.time_to_copy().min(ttl + Duration::from_secs(2));
         let [ttl, length] = [ttl, takes.max(Duration::from_millis(1))].map(show_duration);
@@ -129,8 +131,8 @@ impl Writer<'_> {
     pub(super) fn runbook(&mut self) {
         let runbook = self.subject.runbook;
         let first = self.names[0].clone();
-        let [apps, restores] = runbook.apps(self.deployment);
-        self.lines.extend(apps);
+        let apps = runbook.apps(self.deployment);
+        self.lines.extend(apps.early);
         self.lines
             .extend(self.deployment.hosts().flat_map(|(host, member)| member.installation(&host)));
         lines!(self: "put {KEYS}/saved v via={first}");
@@ -159,10 +161,10 @@ impl Writer<'_> {
         if self.deployment.members[0].launcher.kind != LauncherKind::StaticPod {
             lines!(self: "stop all");
         }
-        self.lines.extend(restores);
-        for app in ["restore", "operator"] {
+        self.lines.extend(apps.restores);
+        for prefix in [RESTORE_APP, "operator-"] {
             let all =
-                Vec::from_iter(self.names.iter().map(|name| format!("{app}-{name}"))).join(" ");
+                Vec::from_iter(self.names.iter().map(|name| format!("{prefix}{name}"))).join(" ");
             lines!(self: "start {all}", "expect {all} exits code=0 within=10m");
         }
         lines!(self: "wait 15s");

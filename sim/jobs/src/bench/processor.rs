@@ -38,6 +38,10 @@ const COST_RATIO_MAX: f64 = 10.0;
 /// If the time per request grows with a lower power of the cost than this, something else than the
 /// processor limits the load, and a fit would be noise. The value is a chosen margin.
 const SENSITIVITY_MIN: f64 = 0.25;
+/// The second cost that is tried lies outside these chosen bounds, which keeps it far enough from
+/// the default of 1 to show what the processor changes.
+const SECOND_COST_BELOW: f64 = 0.7;
+const SECOND_COST_ABOVE: f64 = 1.4;
 /// A simulated rate that is off by less than this fraction is not corrected further.
 const CLOSE_ENOUGH: f64 = 0.03;
 
@@ -51,6 +55,7 @@ pub enum Processor {
 }
 
 impl Processor {
+    /// The speed as a percentage. It fails for a speed that has not been fitted.
     pub(super) fn percent(&self) -> Result<NonZeroU32, Usage> {
         match self {
             Processor::Percent(percent) => Ok(*percent),
@@ -74,6 +79,11 @@ pub(super) struct Fit {
 impl Fit {
     /// Reads the real benchmark's output, and fits the speed by simulating one second of its load
     /// at up to three speeds.
+    ///
+    /// # Errors
+    ///
+    /// If the file is not the output of one run without errors, the load is not a closed loop, the
+    /// world does not simulate cores, or the simulated cluster serves no request.
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
         let real = read(file).in_file(file).about("--cores")?;
         if !Load::read(&setup.load)?.is_closed_loop() {
@@ -82,12 +92,14 @@ impl Fit {
         context.monitor.note("fitting the speed of the processor");
         // A cost is the inverse of a speed. `time` is the simulated time per request, relative to
         // the real one. It is about linear in the cost, and the fit is where it equals 1.
-        let time = |cost: f64| Ok::<_, Usage>(real[0] / rate(context, setup, cost)?);
+        let time = |cost| rate(context, setup, cost).map(|simulated| real[0] / simulated);
         let usual = time(1.0)?;
-        // The second cost must be far enough from the first to show what the processor changes.
-        let other = if usual > 1.0 { (1.0 / usual).min(0.7) } else { (1.0 / usual).max(1.4) };
         let plausible = |cost: f64| cost.clamp(1.0 / COST_RATIO_MAX, COST_RATIO_MAX);
-        let other = plausible(other);
+        let other = plausible(if usual > 1.0 {
+            usual.recip().min(SECOND_COST_BELOW)
+        } else {
+            usual.recip().max(SECOND_COST_ABOVE)
+        });
         let at_other = time(other)?;
         if (at_other / usual).ln() / other.ln() < SENSITIVITY_MIN {
             return Ok(Fit { real, speed: None });

@@ -47,6 +47,7 @@ impl Ramp {
         let mut lines = Vec::new();
         // The indices of the lines that schedule faults for the next `run`.
         let mut scheduled = Vec::new();
+        // The ramp's workload with its first and last rate, once its line has been passed.
         let mut ramp = None;
         let mut warm_up = Duration::ZERO;
         for next in &scenario.script.lines {
@@ -65,7 +66,9 @@ impl Ramp {
                     lines.push(next.clone());
                 }
                 (&Some(Statement::Run(time)), &Some((workload, from, to))) => {
-                    scheduled.iter().for_each(|index| lines[*index] = Line::default());
+                    for index in scheduled {
+                        lines[index] = Line::default();
+                    }
                     let ramp = Ramp {
                         setup: scenario.with_script(Script { lines }),
                         workload: workload.clone(),
@@ -89,6 +92,7 @@ impl Ramp {
         let statements = self.setup.script.statements().map(|(_, statement)| statement);
         let started = statements
             .skip_while(|statement| !matches!(statement, Statement::Do(Action::Start(_))));
+        // Any action after the first start may be a fault.
         if started.skip(1).any(|statement| matches!(statement, Statement::Do(_))) {
             script.lines.push(Statement::Wait(RECOVERY).into());
         }
@@ -122,7 +126,8 @@ impl Ramp {
         Ok(backlog(&record.history, self.warm_up))
     }
 
-    /// Adds the saturation point to the figures of the ramp's run.
+    /// Adds the saturation point to the figures of the ramp's run, with the utilizations of the
+    /// last trial that was overloaded.
     ///
     /// # Errors
     ///
@@ -143,11 +148,8 @@ impl Ramp {
                 let time = time + self.time.saturating_sub(least);
                 // Free the previous record before the next one grows, because each can be large.
                 last = None;
-                let record = last.insert(run_in(
-                    choice,
-                    &self.setup.with_script(self.constant(rate, time)),
-                    ramp.seed,
-                ));
+                let trial = self.setup.with_script(self.constant(rate, time));
+                let record = last.insert(run_in(choice, &trial, ramp.seed));
                 self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {
                     verdict,
                     why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),

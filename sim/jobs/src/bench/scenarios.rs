@@ -71,7 +71,7 @@ struct Case {
     choice: Choice,
     /// The index of the subject with which this one is compared. If that is its own index, there is
     /// no comparison.
-    first: usize,
+    compared_with: usize,
 }
 
 impl Case {
@@ -114,11 +114,11 @@ impl Options {
         let mut cases = Vec::new();
         let mut subjects = Vec::<Subject>::new();
         for plain in scenarios {
-            let first = if self.compare { 0 } else { cases.len() };
+            let compared_with = if self.compare { 0 } else { cases.len() };
             for text in [""].into_iter().chain(self.variants.iter().map(String::as_str)) {
                 let mut placed = plain.clone();
                 for Placed { scenario, .. } in &mut placed {
-                    *scenario = variant::of(scenario, text)?;
+                    *scenario = variant::benchmark(scenario, text)?;
                 }
                 let scenario = &placed[0].scenario;
                 for (number, choice) in (1..).zip(choices(context, scenario)?) {
@@ -133,7 +133,12 @@ impl Options {
                     for Placed { scenario, .. } in &mut placed {
                         *scenario = variant::with_usual_disk(scenario, &choice)?;
                     }
-                    cases.push(Case { placed, given: scenario.script.clone(), choice, first });
+                    cases.push(Case {
+                        placed,
+                        given: scenario.script.clone(),
+                        choice,
+                        compared_with,
+                    });
                 }
             }
         }
@@ -141,7 +146,7 @@ impl Options {
     }
 
     fn seeds(&self, context: &Context, cases: &[Case]) -> Seeds {
-        let compares = cases.iter().enumerate().any(|(index, case)| case.first != index);
+        let compares = cases.iter().enumerate().any(|(index, case)| case.compared_with != index);
         let has_ramp = cases.iter().any(|case| Ramp::of(case.scenario()).is_some());
         let zones = cases.iter().map(|case| case.placed.len() as u64).max().unwrap_or(1);
         let last: u64 = if compares || self.baseline.is_some() || self.is_kept {
@@ -248,8 +253,8 @@ fn stem(scenario: &str) -> String {
 }
 
 /// Saves a failed run, or only the HTML report of a run that `is_shown`. Returns the report's file
-/// name, if one was written.
-fn save(
+/// name, if one was written. A run that is too large for a report is not saved, even if it failed.
+fn save_run(
     directory: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
@@ -268,7 +273,10 @@ fn save(
 
 /// Writes a scenario to a file, exactly as it is run. Returns it under that file's name, which
 /// replay commands use.
-fn saved(directory: &OutputDirectory, Placed { zone, scenario }: &Placed) -> Result<Loaded, Usage> {
+fn write_scenario(
+    directory: &OutputDirectory,
+    Placed { zone, scenario }: &Placed,
+) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
     let file = directory.reserve(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
     let path = directory.put(&file, scenario.text())?;
@@ -282,9 +290,9 @@ fn comparisons(
     subjects: &[Subject],
     stored: &[Subject],
 ) -> Vec<Comparison> {
-    let pairs = cases.iter().enumerate().filter(|(index, case)| case.first != *index);
+    let pairs = cases.iter().enumerate().filter(|(index, case)| case.compared_with != *index);
     let mut comparisons = Vec::from_iter(
-        pairs.map(|(index, it)| Comparison::of(&subjects[it.first], &subjects[index])),
+        pairs.map(|(index, it)| Comparison::of(&subjects[it.compared_with], &subjects[index])),
     );
     let tolerance = f64::from(options.tolerance_per_10k) / 1e4;
     let stored = stored.iter().zip(subjects);
@@ -320,7 +328,8 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     if let Some(warning) = cost_warning(&cases, seeds) {
         context.monitor.note(&warning);
     }
-    let (mut runs, unconfirmed) = measure(context, &campaign, &cases, seeds, &mut subjects)?;
+    let Outcomes { mut runs, unconfirmed } =
+        measure(context, &campaign, &cases, seeds, &mut subjects)?;
     for (subject, case) in subjects.iter_mut().zip(&cases) {
         subject.notes.extend(inputs::notes(subject, &case.given, &case.choice));
     }
@@ -357,18 +366,25 @@ fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
     cost::warning(count * each.sum::<f64>())
 }
 
-/// Runs each case with each seed, and adds the figures to its subject. Returns the runs with their
-/// final verdicts, and a test case for each saturation point that was not found.
+/// The test cases that a measurement gives.
+struct Outcomes {
+    /// The runs, with their final verdicts.
+    runs: Vec<RunSummary>,
+    /// A test case for each saturation point that was not found.
+    unconfirmed: Vec<RunSummary>,
+}
+
+/// Runs each case with each seed, and adds the figures to its subject.
 fn measure(
     context: &Context,
     campaign: &Campaign,
     cases: &[Case],
     seeds: Seeds,
     subjects: &mut [Subject],
-) -> Result<(Vec<RunSummary>, Vec<RunSummary>), Usage> {
+) -> Result<Outcomes, Usage> {
     let directory = &campaign.directory;
     let save_all =
-        |case: &Case| case.placed.iter().map(|placed| saved(directory, placed)).collect();
+        |case: &Case| case.placed.iter().map(|placed| write_scenario(directory, placed)).collect();
     let files: Vec<Vec<Loaded>> = cases.iter().map(save_all).collect::<Result<_, _>>()?;
     let mut unknown = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
@@ -397,7 +413,7 @@ fn measure(
             unknown.push(own_case("saturation", verdict, why));
         }
         let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
-        let html_report = directory.note(save(directory, &record, &mut summary, is_shown));
+        let html_report = directory.note(save_run(directory, &record, &mut summary, is_shown));
         if is_shown {
             subject.html_report = html_report.flatten();
         }
@@ -414,5 +430,5 @@ fn measure(
             ));
         }
     }
-    Ok((summaries.concat(), unknown))
+    Ok(Outcomes { runs: summaries.concat(), unconfirmed: unknown })
 }

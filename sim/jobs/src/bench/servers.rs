@@ -54,6 +54,15 @@ enum Part {
     Phase(Phase),
 }
 
+impl Part {
+    fn clients(self) -> usize {
+        match self {
+            Part::Load(load) => load.clients,
+            Part::Phase(phase) => phase.clients(),
+        }
+    }
+}
+
 /// How to measure the context's servers.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
@@ -89,6 +98,7 @@ impl<'a> Plan<'a> {
         if let Some(name) = name.filter(|name| !["small", "kubernetes"].contains(name)) {
             return Err(Usage(format!("--load: expected `small` or `kubernetes`, found `{name}`")));
         }
+        // The settings are stored in reverse order.
         let clients = settings.0.iter().rev().filter_map(|(name, value)| match value {
             Value::Count(count) if name == "clients" => Some(*count as usize),
             _ => None,
@@ -278,7 +288,9 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     let mut report = Report { servers: names, loads: Vec::new() };
     let mut cases = Vec::new();
     for members in &options.members {
-        report.loads.extend(in_turn(&campaign, &plan, &servers, &parts, *members, &mut cases));
+        report
+            .loads
+            .extend(measure_in_turn(&campaign, &plan, &servers, &parts, *members, &mut cases));
     }
     let html_report = report.html(&context.command_line);
     let rendered = Rendered { text: report.text(), json: report.json(), csv: report.csv() };
@@ -286,7 +298,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
 }
 
 /// Runs all loads on a fresh cluster of each server, once per round. Each cluster adds a test case.
-fn in_turn(
+fn measure_in_turn(
     campaign: &Campaign,
     plan: &Plan<'_>,
     servers: &[Server],
@@ -297,17 +309,15 @@ fn in_turn(
     let monitor = plan.context.monitor;
     let tls = plan.context.tls.then(Tls::get);
     let unmeasured = |(name, part): (String, Part)| {
-        let (clients, offered) = match part {
-            Part::Load(Load { clients, pace: Pace::Open(rate), .. }) => (clients, Some(rate)),
-            Part::Load(load) => (load.clients, None),
-            Part::Phase(phase) => (phase.clients(), None),
+        let offered = match part {
+            Part::Load(Load { pace: Pace::Open(rate), .. }) => Some(rate),
+            _ => None,
         };
         let rounds = vec![Vec::new(); servers.len()];
-        report::Load { members, name, clients, offered, rounds }
+        report::Load { members, name, clients: part.clients(), offered, rounds }
     };
     let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
     let seeds = plan.rounds;
-    let clients = Vec::from_iter(loads.iter().map(|load| load.clients));
     let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
         let Server { version: name, program, .. } = &servers[server];
         monitor.note(&format!("members: {members}, round {round} of {seeds}: {name}"));
@@ -319,7 +329,7 @@ fn in_turn(
                 "  load {} of {}, clients: {}: {name}",
                 index + 1,
                 parts.len(),
-                clients[index]
+                part.clients()
             ));
             measured.push(cluster.run(*part, plan).map_err(|why| format!("{name}: {why}"))?);
         }
@@ -345,6 +355,7 @@ fn in_turn(
         cases.push(RunSummary { seed, ..case });
         verdict
     });
+    // A load can be compared only if every server has completed a round of it.
     loads.retain(|load| load.rounds.iter().all(|of_server| !of_server.is_empty()));
     loads
 }

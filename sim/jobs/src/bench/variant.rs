@@ -10,9 +10,10 @@ use crate::disks::USUAL_BANDWIDTH;
 
 /// Returns the scenario with `option benchmark` and with a variant applied. An empty variant
 /// changes nothing.
-pub(crate) fn of(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
+pub(crate) fn benchmark(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let is_benchmark = Options::of(&scenario.script, 0).is_benchmark();
-    with(&with(scenario, variant)?, if is_benchmark { "" } else { "option benchmark" })
+    let option = if is_benchmark { "" } else { "option benchmark" };
+    apply(&apply(scenario, variant)?, option)
 }
 
 /// The scenario with the default bandwidth for simulated disks, unless it has its own.
@@ -20,13 +21,18 @@ pub(crate) fn with_usual_disk(scenario: &Loaded, choice: &Choice) -> Result<Load
     if !choice.is_deterministic() || inputs::disk(&scenario.script).bandwidth.is_some() {
         return Ok(scenario.clone());
     }
-    with(scenario, &format!("disk all bandwidth={} usual", show_size(USUAL_BANDWIDTH)))
+    apply(scenario, &format!("disk all bandwidth={} usual", show_size(USUAL_BANDWIDTH)))
 }
 
 /// Applies a variant to a scenario. The variant is flags such as `election-timeout=500`, a
 /// statement, or empty. This edits the scenario's text and not its script, so that its random
 /// choices are preserved.
-fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
+///
+/// # Errors
+///
+/// If the result does not parse, or the scenario lacks the `cluster` or `start` line at which the
+/// variant belongs.
+fn apply(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     let mut lines: Vec<String> = scenario.text().lines().map(str::to_owned).collect();
     let find = |lines: &[String], word: &str| {
         let found = lines.iter().position(|line| line.split_whitespace().next() == Some(word));
@@ -48,7 +54,7 @@ fn with(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
         Some("option") => lines.insert(cluster, variant.to_owned()),
         Some(word) => {
             // Insert it after the last statement of the same kind that precedes the load, which
-            // would otherwise override it.
+            // would otherwise override it. Without a load, it goes before the first `start`.
             let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
             let last = setup.iter().rposition(|line| line.starts_with(&format!("{word} ")));
             lines.insert(
@@ -86,7 +92,7 @@ mod tests {
     fn a_variant_is_a_flag_or_a_statement_before_the_start() {
         let text = "cluster n1 election-timeout=900 snapshot-count=50\nstart all\n";
         let scenario = parse("x", "x", text, Registry::BUILT_IN).expect("it is legal").0;
-        let with = |variant| of(&scenario, variant).map(|it| it.text().replace('\n', " / "));
+        let with = |variant| benchmark(&scenario, variant).map(|it| it.text().replace('\n', " / "));
         assert_eq!(
             with("--election-timeout=500").unwrap(),
             "option benchmark / cluster n1 snapshot-count=50 election-timeout=500 / start all / "
@@ -104,9 +110,9 @@ mod tests {
         )
         .unwrap()
         .0;
-        assert!(!of(&late, "pre-vote=false").unwrap().text().contains("true"));
+        assert!(!benchmark(&late, "pre-vote=false").unwrap().text().contains("true"));
         assert!(
-            of(&late, "disk n1 iops=5 usual")
+            benchmark(&late, "disk n1 iops=5 usual")
                 .unwrap()
                 .text()
                 .ends_with("iops=5 usual\nworkload kv\n")

@@ -27,6 +27,8 @@ use crate::sweep::{Suite, SweepRecorder};
 const TOLERANCE: f64 = 0.05;
 /// The first words of the statements that configure members.
 const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
+/// A message quotes at most this many removed parts of a script, and as many added ones.
+const QUOTED_PARTS_MAX: usize = 3;
 
 /// The figures of one test in one nightly run.
 struct Sample<'a> {
@@ -42,8 +44,8 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         }
         // Apply the same defaults as `detsim bench`, so that the two give the same figures.
         let choice = suite.choice.of(&scenario.name);
-        let benchmark =
-            variant::of(scenario, "").and_then(|plain| variant::with_usual_disk(&plain, choice));
+        let benchmark = variant::benchmark(scenario, "")
+            .and_then(|plain| variant::with_usual_disk(&plain, choice));
         let scenario = match &benchmark {
             Ok(scenario) => scenario,
             Err(why) => {
@@ -193,6 +195,7 @@ fn regression(
 ) -> Failure {
     let name = failure_name(REGRESSION, test);
     let baseline = since[0].night.number;
+    // The regression began with the measurement after the last one that did not show it.
     let good =
         since.iter().rposition(|sample| !sample.night.failures.contains_key(&name)).unwrap_or(0);
     let bad = since.get(good + 1).unwrap_or(tonight);
@@ -236,31 +239,32 @@ fn differences(then: &Measured, now: &Measured) -> Vec<String> {
     if then.binary != now.binary {
         clauses.push(format!("the binary changed from {} to {}", then.binary, now.binary));
     }
-    for (what, configures) in [("configuration", true), ("scenario", false)] {
-        let [old, new] = [then, now].map(|measured| {
-            let is_its = |line: &&String| {
-                CONFIGURING.contains(&line.split(' ').next().unwrap_or_default()) == configures
-            };
-            Vec::from_iter(measured.script.iter().filter(is_its).flat_map(|line| parts(line)))
-        });
-        let only = |own: &[String], other: &[String]| {
-            let words = BTreeSet::from_iter(own.iter().filter(|word| !other.contains(word)));
-            and(words.iter().take(3).map(|word| format!("`{word}`")).collect())
-        };
-        if old == new {
-            continue;
-        }
-        let mut details = Vec::new();
-        for (verb, words) in [("had", only(&old, &new)), ("now has", only(&new, &old))] {
-            if !words.is_empty() {
-                details.push(format!("it {verb} {words}"));
-            }
-        }
-        let mut clause = format!("the {what} changed");
-        if !details.is_empty() {
-            clause += &format!(" ({})", details.join(", and "));
-        }
-        clauses.push(clause);
-    }
+    let configures = |line: &&String| CONFIGURING.contains(&line.split(' ').next().unwrap_or(""));
+    let (old_configuration, old_rest) = then.script.iter().partition(configures);
+    let (new_configuration, new_rest) = now.script.iter().partition(configures);
+    clauses.extend(difference("configuration", old_configuration, new_configuration));
+    clauses.extend(difference("scenario", old_rest, new_rest));
     clauses
+}
+
+/// A clause on how the lines of `what` have changed, or `None` if they have not.
+fn difference(what: &str, old: Vec<&String>, new: Vec<&String>) -> Option<String> {
+    let [old, new] =
+        [old, new].map(|lines| Vec::from_iter(lines.iter().flat_map(|line| parts(line))));
+    if old == new {
+        return None;
+    }
+    let mut details = Vec::new();
+    for (verb, own, other) in [("had", &old, &new), ("now has", &new, &old)] {
+        let only = BTreeSet::from_iter(own.iter().filter(|part| !other.contains(part)));
+        if !only.is_empty() {
+            let quoted = only.iter().take(QUOTED_PARTS_MAX).map(|part| format!("`{part}`"));
+            details.push(format!("it {verb} {}", and(quoted.collect())));
+        }
+    }
+    let mut clause = format!("the {what} changed");
+    if !details.is_empty() {
+        clause += &format!(" ({})", details.join(", and "));
+    }
+    Some(clause)
 }

@@ -58,7 +58,7 @@ impl Archive {
     ///
     /// # Errors
     ///
-    /// If it cannot be created, read or locked.
+    /// If it cannot be created or read, or waiting for its lock fails.
     pub fn open(directory: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
         let fail = failure_in(directory);
         let lock = lock(directory, monitor).map_err(fail)?;
@@ -143,8 +143,8 @@ impl Archive {
         let (seed, scenario) = run.summary.key();
         let key = key(seed, scenario);
         // These fields would fill most of the archive, and only tonight's report needs them.
-        let (requests, obligations) = Default::default();
-        let mut kept = SeedResult { requests, obligations, ..run };
+        let mut kept =
+            SeedResult { requests: Default::default(), obligations: Default::default(), ..run };
         if !kept.summary.has_failed() {
             kept.script.clear();
         }
@@ -225,7 +225,8 @@ fn runs_of_seed(directory: &Path, seed: u64, monitor: &dyn Monitor) -> io::Resul
     values.map(|value| Ok(serde_json::from_slice(&value?)?)).collect()
 }
 
-/// Creates the directory and locks it, waiting for another command if needed.
+/// Creates the directory and locks it, waiting for another command if needed. If the file system
+/// cannot lock a directory, the command goes on without the lock.
 fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
     fs::create_dir_all(directory)?;
     let lock = File::open(directory)?;

@@ -189,9 +189,8 @@ pub(crate) fn merge(
     let mut earlier = archive.nights.clone();
     // The user may merge the same nightly run again, to add a shard that finished late. The
     // failures of the first merge are kept, but their files are in another directory.
-    if let Some(before) =
-        earlier.pop_if(|last| (last.number, last.first_seed) == (night.number, night.first_seed))
-    {
+    let first_merge = earlier.pop_if(|last| is_same_night(last, &night));
+    if let Some(before) = first_merge {
         for (name, failure) in before.failures {
             night.failures.entry(name).or_insert(nights::Failure {
                 html_report: None,
@@ -213,6 +212,10 @@ pub(crate) fn merge(
     Ok(end.conclude(earlier, night, recorder))
 }
 
+fn is_same_night(one: &Night, other: &Night) -> bool {
+    one.number == other.number && one.first_seed == other.first_seed
+}
+
 /// Joins the parts of a nightly run that its shards have saved. The shards' files have already been
 /// copied to the directory `into`.
 fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage> {
@@ -231,7 +234,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
             failure.command = failure.command.replacen(&from, &to, 1);
         }
         let night = joined.get_or_insert_with(|| part.clone());
-        if (part.number, part.first_seed) != (night.number, night.first_seed) {
+        if !is_same_night(&part, night) {
             return Err(Usage(format!(
                 "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: \
                  give all shards the same archive",
@@ -281,7 +284,8 @@ fn git(arguments: &[&str]) -> Option<String> {
 fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
         let scenario = Library::embedded(context.registry).one(PLANTED_BUG)?;
-        if (1..=SELF_TEST_SEEDS).any(|seed| simulate(&scenario, seed).verdict == Verdict::Safety) {
+        let mut runs = (1..=SELF_TEST_SEEDS).map(|seed| simulate(&scenario, seed));
+        if runs.any(|record| record.verdict == Verdict::Safety) {
             PLANTED_BUG.clone_into(&mut night.found_defect);
         } else {
             night.is_blind = !interrupt::is_requested();
@@ -304,6 +308,8 @@ fn save_bundles(
     night: &mut Night,
 ) {
     let directory = &recorder.directory;
+    // The sweep's failures are only copies here. When they are totalled later, each finds its bundle
+    // beside its report.
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
         let Some(stem) =
             failure.html_report.as_ref().and_then(|report| report.strip_suffix(".html"))
@@ -343,13 +349,13 @@ impl FinalPhase<'_> {
         mut night: Night,
         mut recorder: SweepRecorder,
     ) -> Nights {
-        let known = &self.context.criteria.mutes;
+        let mutes = &self.context.criteria.mutes;
         // An untested scenario always becomes a failure here. The user can mute it like any other
         // failure, so no advice on `--accept` is added.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
         tally::add_runs(&mut night, &recorder);
         night.remarks.extend(tally::other_servers(&night, &nights));
-        night.muted = known.reasons();
+        night.muted = mutes.reasons();
         performance::judge(&nights, &mut night, &recorder);
         for failure in night.failures.values_mut() {
             let is_custom = recorder
@@ -363,6 +369,8 @@ impl FinalPhase<'_> {
         }
         night.remarks.extend(self.archive.as_ref().and_then(|archive| archive.repair.clone()));
         nights.push(night);
+        // The verdict is taken before the gap of an interruption is added, so that it shows only what
+        // the runs have found.
         let exit_code = nights::verdict(&nights).exit_code();
         if interrupt::is_requested() {
             let tonight = nights.last_mut().expect("it was just added");
@@ -380,7 +388,7 @@ impl FinalPhase<'_> {
             nights,
             shard: self.shard,
             conclusion: Conclusion::default(),
-            file: shown(&known.file),
+            file: shown(&mutes.file),
             code: recorder.results.code.clone(),
         };
         let report = done.report();
@@ -393,11 +401,11 @@ impl FinalPhase<'_> {
     }
 
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
-        let known = &self.context.criteria.mutes;
-        let mut warnings = known.warnings(nights);
-        let file = shown(&known.file);
+        let mutes = &self.context.criteria.mutes;
+        let mut warnings = mutes.warnings(nights);
+        let file = shown(&mutes.file);
         if git(&["ls-files", "--", &file]).is_some_and(|listed| listed.is_empty())
-            && known.file.exists()
+            && mutes.file.exists()
         {
             warnings.push(format!("{file} is not under version control: `git add` it"));
         }

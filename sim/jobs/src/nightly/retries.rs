@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use detsim::run::planned_seed;
 use detsim_campaign::library::Form;
-use detsim_campaign::{Context, Goal, Loaded, interrupt, run_in};
+use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
     Failure, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
@@ -22,7 +22,7 @@ const REAL_TIME_SEEDS: u64 = 3;
 /// The other seeds begin at the nightly run's number times this, so each night tries new ones.
 const SEED_STRIDE: u64 = 1_000_000;
 /// If a shrunk scenario has failed with at least this many of eight seeds, then passing all retries
-/// proves that the bug is fixed.
+/// counts as a fix of the bug.
 const RELIABLE: u64 = 2;
 
 /// Retries each earlier failure that is not resolved and has not occurred in the current sweep. A
@@ -42,8 +42,7 @@ pub fn retry(
         if is_decided || known.status == FailureStatus::Resolved {
             continue;
         }
-        let Some(scripts) = scripts(context, suite, known.failure, recorder) else { continue };
-        let Some(last) = scripts.last() else {
+        let Ok(scripts) = scripts(context, suite, known.failure, recorder) else {
             night.remarks.push(format!(
                 "the earlier failure {} was not retried, because this build of detsim cannot \
                  read its scenario",
@@ -51,6 +50,7 @@ pub fn retry(
             ));
             continue;
         };
+        let Some(last) = scripts.last() else { continue };
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
         let count = if has_one_seed(last) {
             0
@@ -75,6 +75,8 @@ pub fn retry(
                 }
             }
         }
+        // A script with one seed repeats exactly, unless it runs in real time. For a saved plan,
+        // shrinking has measured the failure rate. For a user's file, earlier nightly runs have.
         let would_have_recurred = if has_one_seed(&scripts[0]) {
             is_deterministic
         } else if last.name == sweep::NAME || scripts.len() > 1 {
@@ -93,26 +95,30 @@ fn has_one_seed(scenario: &Loaded) -> bool {
     !matches!(scenario.form, Form::Drawn) && planned_seed(&scenario.script).is_some()
 }
 
-/// The scripts with which a failure is retried. The last one is also run with further seeds.
-/// Returns `None` if there is nothing to retry, and an empty list if this build cannot parse the
-/// saved plan.
+/// The scripts with which a failure is retried. The last one is also run with further seeds. The
+/// list is empty if there is nothing to retry.
+///
+/// # Errors
+///
+/// If the failure's only script is its saved plan, and this build cannot parse that.
 fn scripts(
     context: &Context,
     suite: &Suite,
     failure: &Failure,
     recorder: &SweepRecorder,
-) -> Option<Vec<Loaded>> {
+) -> Result<Vec<Loaded>, Usage> {
     if failure.verdict == Verdict::Undecided {
-        return None;
+        return Ok(Vec::new());
     }
     let is_same_test = |name: &str| suite.choice.test_name(name) == failure.test;
-    let plan = Loaded::read(&failure.test, &failure.plan, context.registry).ok();
-    let plan = plan.filter(|_| !failure.plan.is_empty()).map(|plan| plan.script);
+    let has_plan = !failure.plan.is_empty();
+    let plan = Loaded::read(&failure.test, &failure.plan, context.registry);
     let Some(scenario) = suite.scenarios.iter().find(|scenario| is_same_test(&scenario.name))
     else {
-        let has_plan = suite.generates && is_same_test(sweep::NAME) && !failure.plan.is_empty();
-        let generated = plan.map(|script| Loaded::generated(script, context.registry));
-        return has_plan.then(|| Vec::from_iter(generated));
+        if has_plan && suite.generates && is_same_test(sweep::NAME) {
+            return Ok(vec![Loaded::generated(plan?.script, context.registry)]);
+        }
+        return Ok(Vec::new());
     };
     let mut scripts = vec![if scenario.is_generator() {
         scenario.drawn(suite.draw(scenario, failure.seed).script)
@@ -122,10 +128,15 @@ fn scripts(
     // The saved scenario is a shrunk copy of the user's file. It is retried only if that file is
     // unchanged, because the change may be the fix. It is not retried for a failed expectation,
     // which is valid only in the script for which it was written.
-    if failure.source == recorder.head.digest(&scenario.name) && failure.verdict > Verdict::Unmet {
-        scripts.extend(plan.map(|script| scenario.drawn(script)));
+    let is_unchanged = failure.source == recorder.head.digest(&scenario.name);
+    if has_plan
+        && is_unchanged
+        && failure.verdict > Verdict::Unmet
+        && let Ok(plan) = plan
+    {
+        scripts.push(scenario.drawn(plan.script));
     }
-    Some(scripts)
+    Ok(scripts)
 }
 
 /// Does the runs until one shows the known failure. Returns the runs that failed, in their original

@@ -52,6 +52,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let all = recorder.coverage();
     night.limits.extend(limits(&recorder.results, &all));
     for (profile, line) in weak_profiles(&recorder.results) {
+        // Likewise, a weak profile is a remark only if the user has selected it by name.
         let mut stems =
             recorder.results.runs.iter().filter_map(|run| Path::new(&run.scenario).file_stem());
         let is_named = stems.any(|stem| stem == profile);
@@ -123,7 +124,10 @@ pub fn keep(
     summary.command = context.command(&["replay", &plan], &record.world_arguments());
     directory.note(directory.keep(&name, record, &mut summary));
     let mut failures = failures_of(&[summary], recorder);
-    failures.values_mut().for_each(|failure| failure.runs = 0);
+    // The failure rate is that of the sweep, so this run does not count towards it.
+    for failure in failures.values_mut() {
+        failure.runs = 0;
+    }
     failures
 }
 

@@ -105,7 +105,7 @@ impl Build {
     }
 
     /// The seeds whose runs had this finding. With `None`, the seeds whose runs had any failure.
-    fn failed(&self, finding: Option<&str>) -> BTreeSet<u64> {
+    fn failing_seeds(&self, finding: Option<&str>) -> BTreeSet<u64> {
         let is_meant =
             |name: &String| finding.map_or(self.primary.contains(name), |meant| meant == name);
         self.findings
@@ -165,7 +165,8 @@ impl<'a> Tester<'a> {
         Build { name: name.to_owned(), choice: choice.ok(), obstacle, ..Build::default() }
     }
 
-    /// Runs a build's next seeds, one on each thread. Returns false if it has none left.
+    /// Runs a build's next seeds, one on each thread. Returns false if the build has no seeds left,
+    /// or is unavailable.
     fn run_more(&self, build: &mut Build) -> bool {
         let workers = self.context.workers();
         // A plan's own seed is the likeliest to fail.
@@ -193,8 +194,11 @@ impl<'a> Tester<'a> {
     fn test(&self, build: &mut Build, finding: Option<&str>, needed: u64) -> Tested {
         let is_open =
             |build: &Build| build.passed < needed && build.runs - build.passed <= needed / 2;
-        while build.failed(finding).is_empty() && is_open(build) && self.run_more(build) {}
-        let failed = build.failed(finding);
+        let mut has_more = true;
+        while has_more && build.failing_seeds(finding).is_empty() && is_open(build) {
+            has_more = self.run_more(build);
+        }
+        let failed = build.failing_seeds(finding);
         let runs = counted(build.runs as usize, "runs");
         let (fails, text) = match (failed.first(), &build.obstacle) {
             (Some(seed), _) => {
@@ -219,8 +223,8 @@ impl<'a> Tester<'a> {
     /// and how many runs must pass to rule it out.
     fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
         loop {
-            // Both builds must run, so this is `&` and not `&&`.
-            let has_more = self.run_more(&mut ends[0]) & self.run_more(&mut ends[1]);
+            let has_run = ends.each_mut().map(|end| self.run_more(end));
+            let has_more = has_run == [true; 2];
             let candidates: Vec<&String> = match &self.options.finding {
                 Some(finding) => vec![finding],
                 None => ends.iter().flat_map(|end| &end.primary).collect(),
@@ -228,7 +232,7 @@ impl<'a> Tester<'a> {
             // A finding that only one of the builds has is best, and then the most frequent one.
             let rank = |finding: &String| {
                 let [one, other] =
-                    ends.each_ref().map(|end| end.failed(Some(finding)).len() as u64);
+                    ends.each_ref().map(|end| end.failing_seeds(Some(finding)).len() as u64);
                 (one.min(other) == 0, one.max(other), finding.clone())
             };
             if let Some((_, failed @ 1.., finding)) = candidates.into_iter().map(rank).max()
@@ -260,7 +264,8 @@ impl<'a> Tester<'a> {
 ///
 /// # Errors
 ///
-/// If the scenario cannot be read, the first or last build is unavailable, or neither fails.
+/// If the scenario cannot be read, a range is malformed, there are fewer than two builds, the first
+/// or last build is unavailable, neither fails, or `on_build` fails.
 pub fn bisect(
     context: &Context,
     options: &Options,
@@ -285,28 +290,34 @@ pub fn bisect(
          as passing."
     ));
     let mut avoided = BTreeMap::new();
-    let mut fails = |build: &mut Build| {
+    let mut test_and_report = |build: &mut Build| {
         let tested = tester.test(build, Some(&finding), needed);
         avoided.insert(build.name.clone(), std::mem::take(&mut build.avoided));
         on_build(&tested).map(|()| tested.fails)
     };
-    let old = fails(&mut ends[0])?;
-    let new = fails(&mut ends[1])?;
-    let new = match (old, new) {
+    let old = test_and_report(&mut ends[0])?;
+    let new = test_and_report(&mut ends[1])?;
+    let new_fails = match (old, new) {
         (Some(old), Some(new)) if old != new => new,
         _ => return Ok(None),
     };
-    let is_new =
-        |at: usize| Ok(fails(&mut tester.obtain(&names[at]))?.map(|has_failed| has_failed == new));
+    let is_new = |at: usize| {
+        let fails = test_and_report(&mut tester.obtain(&names[at]))?;
+        Ok(fails.map(|fails| fails == new_fails))
+    };
     let (before, after) = search(names.len(), is_new)?;
     let [passing, failing] =
-        if new { [before, after] } else { [after, before] }.map(|at| &names[at]);
+        if new_fails { [before, after] } else { [after, before] }.map(|at| &names[at]);
     for what in avoided[passing].difference(&avoided[failing]) {
         context
             .monitor
             .announce(&format!("{passing} may pass only because of a workaround: {what}"));
     }
-    Ok(Some(Change { finding, fails: new, first_is_among: names[before + 1..=after].to_vec() }))
+    Ok(Some(Change {
+        finding,
+        fails: new_fails,
+        first_is_among: names[before + 1..=after].to_vec(),
+    }))
 }
 
 /// Tests one build for a failure that appears with `per_10k` of 10,000 seeds on a build with the

@@ -62,7 +62,9 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
         sorted.iter().map(|(index, it)| operation(it, ids[*index], clock)).collect();
     let end = |op: &Operation| if op.completed == Time::NEVER { op.invoked } else { op.completed };
     for finding in &mut report.findings {
-        finding.operations.iter_mut().for_each(|op| *op = ids[op.0 as usize]);
+        for op in &mut finding.operations {
+            *op = ids[op.0 as usize];
+        }
         let ends = finding.operations.iter().map(|op| end(&operations[op.0 as usize]));
         finding.at = ends.max().unwrap_or_default();
     }

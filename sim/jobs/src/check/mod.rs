@@ -13,7 +13,7 @@ use detsim_campaign::{Choice, Context, Gate, OutputDirectory, USAGE, Usage, bina
 use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim_foreign::objects::{self, End, Judgement};
 use detsim_record::words::counted;
-use detsim_record::{CheckReport, Finding, Internals, RunRecord, Verdict, diagnosis};
+use detsim_record::{CheckReport, Internals, RunRecord, Verdict, diagnosis};
 use detsim_reports::run_report;
 use detsim_reports::story::{self, Detail};
 use detsim_results::run_summary::RunSummary;
@@ -106,14 +106,16 @@ impl Results<'_> {
         if !not_understood.is_empty() {
             let why = "nothing was checked: the unsupported input may affect the verdict";
             say(format!("{}: {format}", shown(path)));
-            not_understood.iter().for_each(|line| say(format!("unsupported  {line}")));
+            for line in &not_understood {
+                say(format!("unsupported  {line}"));
+            }
             say(format!("undecided    {why}\n{}", Verdict::Undecided.name()));
             self.add_undecided(path, format!("{why}: {}", not_understood.join("; ")));
             return Ok(());
         }
         let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
         say(format!("{}: {format}, {}", shown(path), counted(operations, "operations")));
-        let is_judged = parts.iter().any(|part| part.evidence.is_checkable());
+        let is_checkable = parts.iter().any(|part| part.evidence.is_checkable());
         let first = self.cases.len();
         let keys = parts.len();
         let mut failed = 0;
@@ -124,19 +126,22 @@ impl Results<'_> {
                 result_lines(&record).into_iter().for_each(say);
             }
             if !record.verdict.is_green() {
-                note.iter().for_each(|note| say(format!("note         {note}")));
+                if let Some(note) = note {
+                    say(format!("note         {note}"));
+                }
                 failed += 1;
                 binary::digest().clone_into(&mut record.binary);
-                say(shown(&self.write_report(&record, &repeat_command(context, path))?));
+                let report = self.write_report(&record, path)?;
+                say(shown(&report));
             }
-            if is_judged || !record.verdict.is_green() {
+            if is_checkable || !record.verdict.is_green() {
                 self.add(path, &record);
             }
         }
         if keys > 1 {
             say(format!("checked      {keys} keys: {} passed, {failed} did not", keys - failed));
         }
-        if !is_judged {
+        if !is_checkable {
             let why = "no operation was checked";
             say(format!("undecided    {why}"));
             self.add_undecided(path, why.to_owned());
@@ -156,15 +161,14 @@ impl Results<'_> {
         self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
     }
 
-    /// Writes the HTML report of a failed check, and returns its path. `repeat_command` is the
-    /// command that repeats the check.
-    fn write_report(&mut self, record: &RunRecord, repeat_command: &str) -> Result<PathBuf, Usage> {
+    /// Writes the HTML report of a failed check of `file`, and returns the report's path.
+    fn write_report(&mut self, record: &RunRecord, file: &Path) -> Result<PathBuf, Usage> {
         let directory = match &mut self.directory {
             Some(directory) => directory,
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
         let name = format!("{}.html", directory.reserve(report_name(record)));
-        directory.put(&name, run_report::html(record, repeat_command, None))
+        directory.put(&name, run_report::html(record, &repeat_command(self.context, file), None))
     }
 }
 
@@ -225,33 +229,27 @@ fn check_part(
             (history, None, vec![report], source)
         }
     };
-    let findings: Vec<Finding> =
-        checks.iter().flat_map(|report| report.findings.iter().cloned()).collect();
     let is_open = checks.iter().any(|report| report.undecided);
     let least = if is_open { Verdict::Undecided } else { Verdict::Passed };
-    let gather = |lines: fn(&CheckReport) -> &Vec<String>| -> Vec<String> {
-        let named = |report: &CheckReport| {
-            lines(report).iter().map(|line| report.named(line)).collect::<Vec<_>>()
-        };
-        checks.iter().flat_map(named).collect()
-    };
     let name = path.file_name().map_or_else(|| shown(path), |name| name.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
     let mut record = RunRecord {
         world: format.to_owned(),
         verdict: least,
-        findings,
         reason: if is_open { reason } else { String::new() },
         simulated_ns: history.ended.0,
         operations: history.operations.len() as u64,
-        checked: gather(|report| &report.checked),
-        not_checked: gather(|report| &report.not_checked),
-        checks,
         source: Some(source),
         history,
         internals: internals.map_or_else(Internals::default, |internals| *internals),
         ..RunRecord::of(&name, 0)
     };
+    for report in &checks {
+        record.findings.extend_from_slice(&report.findings);
+        record.checked.extend(report.checked.iter().map(|line| report.named(line)));
+        record.not_checked.extend(report.not_checked.iter().map(|line| report.named(line)));
+    }
+    record.checks = checks;
     diagnosis::rank(&mut record);
     (record, note)
 }
@@ -278,7 +276,9 @@ fn check_linearizability(history: &objects::History) -> CheckReport {
         }
         Judgement::NotLinearizable(violations) => {
             report.checked.push(format!("{operations} checked for linearizability"));
-            violations.into_iter().for_each(|violation| report.add(finding(violation)));
+            for violation in violations {
+                report.add(finding(violation));
+            }
         }
     }
     report

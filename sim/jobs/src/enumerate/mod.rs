@@ -1,7 +1,6 @@
-//! Crashes a member at each disk operation of a scenario in turn. Operations
-//! are those that modify or sync any of a member's files, in device order. A crash point is one
-//! operation of one member with one kind of crash: a kill after it, a power loss after it, or a
-//! power loss halfway through it, which may tear a write.
+//! Crashes a member at each disk operation of a scenario in turn. Operations are those that modify
+//! or sync any of a member's files, in device order. A crash point is one operation of one member
+//! with one [`CrashKind`].
 //!
 //! Each crash point runs the same script with an extra `kill-at` line, so a failure is saved as an
 //! ordinary plan. Up to the crash, the run is identical to the run without a crash. Data loss is
@@ -41,7 +40,7 @@ pub struct Options {
     /// The members or applications to crash. Naming a member also selects the applications on its
     /// host. An empty list selects all.
     pub members: Vec<String>,
-    /// The kinds of crash to try.
+    /// The kinds of crash to try. The field is named after the flag `--ending`.
     pub ending: Vec<CrashKind>,
     /// The disk operations at which a member crashes.
     pub at: Operations,
@@ -151,7 +150,7 @@ impl CrashKind {
 struct Point<'a> {
     member: &'a str,
     at: u32,
-    ending: CrashKind,
+    kind: CrashKind,
     /// The scenario with the `kill-at` line added.
     scenario: Loaded,
 }
@@ -162,7 +161,7 @@ impl Point<'_> {
         let settings = [
             ("--seed", options.seed.to_string()),
             ("--members", self.member.to_owned()),
-            ("--ending", self.ending.name().to_owned()),
+            ("--ending", self.kind.name().to_owned()),
             ("--at", self.at.to_string()),
             ("--restart", show_duration(options.restart)),
         ];
@@ -185,7 +184,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let choice = choice.of(&scenario.name).with_checkpoints();
     let scenario = draw(&choice, &scenario, seed)?.into_owned();
     let gate = Gate::of(&context.criteria, Some(&scenario))?;
-    let crash_free = uninterrupted(&scenario, options, &choice)?;
+    let crash_free = run_crash_free(&scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
     let operations = operations(&scenario, options, &choice)?;
     let listed = Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}")));
@@ -220,7 +219,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         let mut summary = RunSummary { command, ..RunSummary::of(&record) };
         if summary.has_failed() {
             if let Some(what) = scripted.describe(point.member, point.at) {
-                summary.explanation.insert_str(0, &format!("{} {what}. ", point.ending.sentence()));
+                summary.explanation.insert_str(0, &format!("{} {what}. ", point.kind.sentence()));
             }
             save(context, &campaign.directory, &record, &mut summary);
         }
@@ -270,13 +269,13 @@ fn save(
 }
 
 /// The crash point that the enumeration has added. It comes before any of the scenario's own.
-fn crash_point(record: &RunRecord) -> Option<&LastingFault> {
+fn added_fault(record: &RunRecord) -> Option<&LastingFault> {
     record.history.facts().faults.of_kind(FaultKind::CrashPoint).next()
 }
 
 /// Whether the point's crash happened.
 fn has_crashed(record: &RunRecord) -> bool {
-    crash_point(record).is_some_and(|point| point.ended_in_crash)
+    added_fault(record).is_some_and(|point| point.ended_in_crash)
 }
 
 /// Compares a point's run with the crash-free run, and adds any findings.
@@ -284,7 +283,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
         return;
     }
-    let until = crash_point(record).map_or(Time::NEVER, |point| point.to);
+    let until = added_fault(record).map_or(Time::NEVER, |point| point.to);
     let found = reference.compare(record, until);
     // The comparison counts as a check, even if the script has no `check` line.
     record.is_vacuous = false;
@@ -293,7 +292,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
 }
 
 /// Runs the unmodified scenario, which must pass.
-fn uninterrupted(
+fn run_crash_free(
     scenario: &Loaded,
     options: &Options,
     choice: &Choice,
@@ -379,31 +378,32 @@ fn points<'a>(
         let is_app = statements.any(
             |(_, statement)| matches!(statement, Statement::App { name, .. } if name == member),
         );
-        let endings = options.ending.iter().filter(|ending| is_app || **ending != CrashKind::Names);
+        let kinds = options.ending.iter().filter(|kind| is_app || **kind != CrashKind::Names);
         let is_selected = |at: &u32| match options.at {
             Operations::Every(step) => (at - 1) % step == 0,
             Operations::Only(only) => *at == only,
         };
         for at in (1..=*count as u32).filter(is_selected) {
-            points.extend(endings.clone().map(|&ending| {
-                let scenario = with_crash_point(scenario, member, at, ending, options.restart);
-                Point { member, at, ending, scenario }
-            }));
+            for &kind in kinds.clone() {
+                let scenario = with_crash_point(scenario, member, at, kind, options.restart);
+                points.push(Point { member, at, kind, scenario });
+            }
         }
     }
     points
 }
 
-/// The scenario with a point's `kill-at` line.
+/// The scenario with a point's `kill-at` line. The line follows the member's declaration, and
+/// precedes the next statement that may start a process.
 fn with_crash_point(
     scenario: &Loaded,
     member: &str,
     at: u32,
-    ending: CrashKind,
+    kind: CrashKind,
     back: Duration,
 ) -> Loaded {
     let crash_point =
-        Action::KillAt(vec![Target::Name(member.to_owned())], Some(ending.crash_point(at, back)));
+        Action::KillAt(vec![Target::Name(member.to_owned())], Some(kind.crash_point(at, back)));
     let mut script = scenario.script.clone();
     let declares = |line: &Line| {
         matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })
@@ -411,14 +411,14 @@ fn with_crash_point(
     };
     let declared = script.lines.iter().position(declares).unwrap_or(0);
     let rest = Script { lines: script.lines.split_off(declared) };
-    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_before_all(line)).lines);
+    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_declaration(line)).lines);
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
-    let name = format!("{base}@{member}-{at}-{}", ending.name());
+    let name = format!("{base}@{member}-{at}-{}", kind.name());
     Loaded { name, script, ..scenario.clone() }
 }
 
-/// Whether a line comes before any process is started.
-fn is_before_all(line: &Line) -> bool {
+/// Whether a line only describes the run, and so cannot start a process.
+fn is_declaration(line: &Line) -> bool {
     matches!(
         line.statement,
         None | Some(

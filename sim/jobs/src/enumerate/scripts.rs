@@ -26,8 +26,12 @@ impl<'a> ScriptOperations<'a> {
             for command in &app.commands {
                 let mut counts = BTreeMap::new();
                 for &(number, kind) in command.operations.iter().rev() {
-                    let later = *counts.entry(kind).and_modify(|count| *count += 1).or_insert(0);
-                    all.insert((name, number), Made { command: &command.line, kind, later });
+                    let later = counts.entry(kind).or_default();
+                    all.insert(
+                        (name, number),
+                        Made { command: &command.line, kind, later: *later },
+                    );
+                    *later += 1;
                 }
             }
         }
@@ -38,6 +42,7 @@ impl<'a> ScriptOperations<'a> {
     /// take turns, so that the many operations of one `rm -r` do not use up the time budget.
     pub fn rank(&self, host: &str, number: u32) -> (bool, usize, DiskOperation) {
         let made = self.0.get(&(host, number.into()));
+        // An operation of a server ranks after those of all scripts.
         let (later, kind) =
             made.map_or((usize::MAX, DiskOperation::Write), |made| (made.later, made.kind));
         (kind == DiskOperation::Write, later, kind)

@@ -90,7 +90,7 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
         for (what, quiet) in
             [("trigger", without_trigger(scenario)?), ("defect", without_bug(scenario)?)]
         {
-            let failure = first_finding(&quiet, seeds);
+            let failure = first_failure(&quiet, seeds);
             is_sound &= failure.is_none();
             context.monitor.announce(&control_row(scenario, what, failure.as_ref()));
         }
@@ -110,7 +110,8 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
 }
 
 /// Finds every planted bug, shrinks its failing run within the time `each`, and reports the size
-/// and the time. Returns whether every shrunk scenario passes without its bug.
+/// and the time. Returns whether every shrunk scenario passes without its bug. A bug that is not
+/// found is only reported, because [`test()`] checks that.
 pub fn shrink(
     context: &Context,
     selected: &[String],
@@ -216,6 +217,7 @@ fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
     })
 }
 
+/// Reads the claims in a scenario's header comment.
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
     let story = scenario.story.join(" ");
     let given = |what: &str| {
@@ -239,6 +241,7 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
     }
 }
 
+/// Runs the seeds from 1 on until one shows the bug, or the claimed seeds or the budget are used up.
 fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
     let began = Instant::now();
     let mut search = Search { found: None, seeds: 0, cpu: Duration::ZERO };
@@ -266,7 +269,7 @@ fn is_found(record: &RunRecord, claim: &Claim) -> bool {
 }
 
 /// The first run that does not pass, among the seeds from 1 to `seeds`.
-fn first_finding(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
+fn first_failure(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
     let mut runs = (1..=seeds).map(|seed| simulate(scenario, seed));
     runs.find(|record| record.verdict != Verdict::Passed)
 }
@@ -285,16 +288,18 @@ fn without_trigger(scenario: &Loaded) -> Result<Loaded, Usage> {
 /// Returns the scenario without its planted bug.
 fn without_bug(scenario: &Loaded) -> Result<Loaded, Usage> {
     let is_kept = |word: &&str| !word.starts_with("planted=");
-    let whole = |line: &str| {
+    let unplanted = |line: &str| {
         if line.starts_with("option ") {
             line.split(' ').filter(is_kept).collect::<Vec<_>>().join(" ")
         } else {
             line.to_owned()
         }
     };
-    changed(scenario, format!("{} without its bug", scenario.name), whole)
+    changed(scenario, format!("{} without its bug", scenario.name), unplanted)
 }
 
+/// Applies `change` to each line of a scenario. An `option` line that has lost all its options is
+/// dropped, because it would not parse.
 fn changed(
     scenario: &Loaded,
     name: String,

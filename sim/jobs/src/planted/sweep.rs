@@ -1,6 +1,6 @@
-//! Measures which deliberately planted bugs a random sweep finds. For
-//! each bug, generated scenarios are run until a seed fails with the bug and passes without it. The
-//! handwritten scenarios of the bugs only select which bugs to try.
+//! Measures which deliberately planted bugs a random sweep finds. For each bug, generated scenarios
+//! are run until a seed fails with the bug and passes without it. The handwritten scenarios of the
+//! bugs only select which bugs to try.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -33,7 +33,7 @@ impl Search {
         Search { seeds: seeds.iter(), is_found: false, runs: 0, cpu: Duration::ZERO }
     }
 
-    fn next(&mut self) -> Option<u64> {
+    fn next_seed(&mut self) -> Option<u64> {
         if self.is_found { None } else { self.seeds.next() }
     }
 
@@ -60,6 +60,10 @@ impl Search {
 
 /// Sweeps with each planted bug, or with those of the `selected` scenarios, within one total time
 /// budget. Reports which bugs were found.
+///
+/// # Errors
+///
+/// If this build has no planted bugs, or a selected scenario cannot be read or plants no bug.
 pub fn sweep(
     context: &Context,
     selected: &[String],
@@ -73,7 +77,7 @@ pub fn sweep(
     let mut turns = (0..defects.len()).cycle();
     let all = std::iter::from_fn(|| {
         let mut round = turns.by_ref().take(defects.len());
-        round.find_map(|defect| Some((defect, lock(&searches[defect]).next()?)))
+        round.find_map(|defect| Some((defect, lock(&searches[defect]).next_seed()?)))
     });
     let controls = Mutex::default();
     let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));

@@ -97,16 +97,16 @@ impl Pollers {
         }
     }
 
-    /// Whether `epoll_wait` would report something.
+    /// Whether `epoll_wait` would report something. `readiness` gives the current events of a
+    /// description.
     pub fn has_events(
         &self,
         epoll: DescriptionId,
         readiness: impl Fn(DescriptionId) -> u64,
     ) -> bool {
         self.queues[epoll].iter().any(|target| {
-            let mut own =
-                self.interests[target.id].iter().filter(|interest| interest.epoll == epoll);
-            own.any(|interest| interest.events & readiness(target.id) != 0)
+            let index = self.position(epoll, *target).expect("it is queued");
+            self.interests[target.id][index].events & readiness(target.id) != 0
         })
     }
 

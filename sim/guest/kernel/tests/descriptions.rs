@@ -70,6 +70,20 @@ fn a_wanted_event_reaches_an_outer_epoll_and_ends_with_its_description() {
 }
 
 #[test]
+fn an_epoll_instance_is_not_ready_for_an_edge_that_it_has_reported() {
+    const EPOLLET: u64 = 1 << 31;
+    let Guest { mut pollers, mut scheduler, .. } = Guest::new();
+    pollers.add_epoll(EPOLL);
+    pollers.watch(EPOLL, TARGET, Event { events: POLLOUT | EPOLLET, data: 0 });
+    let duplicate = Target { descriptor: 6, ..TARGET };
+    pollers.watch(EPOLL, duplicate, Event { events: POLLIN, data: 0 });
+    pollers.changed(&mut scheduler, TARGET.id, POLLIN | POLLOUT);
+    assert_eq!(pollers.take_first(EPOLL, POLLIN | POLLOUT).unwrap().events, POLLOUT);
+    assert!(pollers.has_events(EPOLL, |_| POLLIN | POLLOUT));
+    assert!(!pollers.has_events(EPOLL, |_| POLLOUT));
+}
+
+#[test]
 fn a_small_write_to_a_pipe_is_atomic() {
     let Guest { mut descriptions, mut pollers, mut scheduler, .. } = Guest::new();
     let mut pipes = Pipes::default();

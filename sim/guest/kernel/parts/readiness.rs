@@ -15,6 +15,7 @@ use crate::outcome::{Channel, DescriptionId, Outcome, Wait};
 
 const EPOLL_CTL_ADD: u32 = 1;
 const EPOLL_CTL_DEL: u32 = 2;
+const EPOLL_CTL_MOD: u32 = 3;
 /// The size of the packed `struct epoll_event`.
 const EVENT_BYTES: u64 = 12;
 
@@ -30,6 +31,8 @@ pub struct PollCalls<'a> {
 }
 
 impl PollCalls<'_> {
+    /// Serves `epoll_ctl`. An instance cannot watch itself, but unlike Linux, this does not detect
+    /// a longer cycle of instances.
     pub fn epoll_ctl(
         &mut self,
         epoll: u64,
@@ -39,7 +42,8 @@ impl PollCalls<'_> {
     ) -> Outcome {
         let epoll = self.find(epoll)?;
         let id = self.find(descriptor)?;
-        if !self.pollers.is_epoll(epoll) || id == epoll {
+        let is_known = matches!(operation, EPOLL_CTL_ADD..=EPOLL_CTL_MOD);
+        if !is_known || !self.pollers.is_epoll(epoll) || id == epoll {
             return Err(EINVAL.into());
         }
         match self.descriptions[id].object {
@@ -74,7 +78,7 @@ impl PollCalls<'_> {
         room: u32,
         timeout: Option<u64>,
     ) -> Outcome {
-        if !self.pollers.is_epoll(epoll) {
+        if room == 0 || !self.pollers.is_epoll(epoll) {
             return Err(EINVAL.into());
         }
         let mut count = 0;

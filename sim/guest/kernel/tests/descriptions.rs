@@ -5,7 +5,9 @@ use crate::outcome::{Action, DescriptionId, Stop};
 use crate::parts::descriptors::{Descriptor, Descriptors, Object};
 use crate::parts::pipes::Pipes;
 use crate::parts::pollers::{Event, Target};
+use crate::parts::readiness::PollCalls;
 use crate::parts::sockets::Message;
+use crate::parts::timers::Timers;
 use crate::{Guest, buffer};
 
 const EPOLL: DescriptionId = 1;
@@ -81,6 +83,30 @@ fn an_epoll_instance_is_not_ready_for_an_edge_that_it_has_reported() {
     assert_eq!(pollers.take_first(EPOLL, POLLIN | POLLOUT).unwrap().events, POLLOUT);
     assert!(pollers.has_events(EPOLL, |_| POLLIN | POLLOUT));
     assert!(!pollers.has_events(EPOLL, |_| POLLOUT));
+}
+
+#[test]
+fn epoll_rejects_an_unknown_operation_and_a_wait_without_room() {
+    let mut guest = Guest::new();
+    let [epoll, timer] = [Object::Epoll, Object::Timer].map(|object| {
+        let id = guest.descriptions.add(object, O_RDWR);
+        let table = &mut guest.processes.current_mut().descriptors;
+        table.add(Descriptor { id, closes_on_exec: false }, 0, 9).unwrap()
+    });
+    let id = guest.processes.current().descriptors.find(epoll).unwrap();
+    guest.pollers.add_epoll(id);
+    let mut calls = PollCalls {
+        pollers: &mut guest.pollers,
+        scheduler: &mut guest.scheduler,
+        descriptions: &guest.descriptions,
+        pipes: &Pipes::default(),
+        processes: &guest.processes,
+        sockets: &guest.sockets,
+        timers: &Timers::default(),
+        is_minimal: false,
+    };
+    assert_eq!(calls.epoll_ctl(epoll, 4, timer, 0), Err(EINVAL.into()));
+    assert_eq!(calls.epoll_wait(id, 0, 0, None), Err(EINVAL.into()));
 }
 
 #[test]

@@ -37,6 +37,7 @@ mod parts {
     pub mod pipes;
     pub mod pollers;
     pub mod processes;
+    pub mod readiness;
     pub mod scheduler;
     pub mod signals;
     pub mod sockets;

@@ -108,7 +108,7 @@ impl Testbed {
     pub fn tcp_timeouts(&self) -> Vec<(Time, MemberIndex)> {
         let of_clients = self.kernel.timed_out().iter().filter(|it| it.peer == CLIENTS);
         let member = |host| self.names.indices().find(|member| host_of(*member) == host);
-        of_clients.filter_map(|it| Some((it.at, member(it.host)?))).collect()
+        of_clients.filter_map(|it| Some((Time(it.at.0), member(it.host)?))).collect()
     }
 
     /// The virtual time.

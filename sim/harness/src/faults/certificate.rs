@@ -76,10 +76,14 @@ fn reissue(
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
     let host = End::Member(member);
     let now_ms = control.wall_clock_ms(End::Clients);
-    for ((end, path), issued) in control.cluster.certificates.issued.clone() {
-        if end == host && !is_current(&issued.certificate, now_ms) {
-            reissue(control, member, Some(&path), None, YEAR)?;
+    let mut expired = Vec::new();
+    for ((end, path), issued) in &control.cluster.certificates.issued {
+        if *end == host && !is_current(&issued.certificate, now_ms) {
+            expired.push(path.clone());
         }
+    }
+    for path in expired {
+        reissue(control, member, Some(&path), None, YEAR)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim::run::measure::{self, Sample};
+use detsim::run::measure;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{and, counted, cut, seconds};
 use detsim_record::{
@@ -125,8 +125,8 @@ fn began(run: &RunRecord) -> Time {
     measure::period(&run.history, run.history.ended).start
 }
 
-/// A sentence on why the run did not pass. `None` if it passed, or if [`first_exit`] already explains
-/// the failure.
+/// A sentence on why the run did not pass. `None` if it passed, or if [`first_exit`] already
+/// explains the failure.
 fn failure(run: &RunRecord) -> Option<String> {
     let Some(primary) = run.primary() else {
         return (!run.reason.is_empty())
@@ -202,7 +202,9 @@ fn connection_error(run: &RunRecord) -> Option<String> {
 
 fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a str)> {
     let mut counts = BTreeMap::<&str, usize>::new();
-    texts.for_each(|text| *counts.entry(text).or_default() += 1);
+    for text in texts {
+        *counts.entry(text).or_default() += 1;
+    }
     counts.into_iter().map(|(text, count)| (count, text)).max()
 }
 
@@ -213,13 +215,17 @@ fn request_errors(run: &RunRecord) -> Option<String> {
     let began = began(run);
     let mut samples = measure::samples(history, &[], history.ended);
     samples.retain(|sample| sample.due >= began);
-    let errors = samples.iter().filter_map(|sample| match sample.operation.outcome.as_ref()? {
-        Outcome::Ok(_) => None,
-        Outcome::Fail(error) | Outcome::Unknown(error) => Some(error.as_str()),
-    });
+    let mut errors = Vec::new();
+    let mut times = BTreeSet::new();
+    for sample in &samples {
+        if let Some(Outcome::Fail(error) | Outcome::Unknown(error)) = &sample.operation.outcome {
+            errors.push(error.as_str());
+            times.insert(sample.due);
+        }
+    }
     let all = counted(samples.len(), "requests");
-    let failed = errors.clone().count();
-    let Some((count, error)) = most_frequent(errors) else {
+    let failed = errors.len();
+    let Some((count, error)) = most_frequent(errors.into_iter()) else {
         let slowest_ns = samples.iter().map(|sample| sample.latency).max()?;
         if slowest_ns < NOTABLE_WAIT_NS {
             return Some(format!("None of {all} failed."));
@@ -228,11 +234,7 @@ fn request_errors(run: &RunRecord) -> Option<String> {
         return Some(format!("None of {all} failed, but some waited for up to {slowest} s."));
     };
     let share = if count < failed { ", most often" } else { "" };
-    let has_failed = |sample: &&Sample<'_>| {
-        sample.operation.outcome.is_some() && sample.operation.reply().is_none()
-    };
-    let times = || samples.iter().filter(has_failed).map(|sample| sample.due);
-    let span = seconds(times().max()?.since(times().min()?).as_nanos() as u64, 1);
+    let span = seconds(times.last()?.since(*times.first()?).as_nanos() as u64, 1);
     let span = if failed > 1 { format!(" within {span} s") } else { String::new() };
     Some(format!("{failed} of {all} failed{span}{share} with \"{}\".", cut(error, QUOTED_MAX)))
 }

@@ -285,7 +285,7 @@ impl<'a> Round<'a> {
         let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
             for concern in self.subject.concerns(step) {
-                // A problem in the files gets the blame for a failed run that nothing else explains.
+                // A problem in the files gets the blame for a failure that nothing else explains.
                 let mut problems = self.subject.deployment.problems.iter();
                 let explains =
                     is_unexplained && problems.any(|problem| problem.remedy == concern.remedy);

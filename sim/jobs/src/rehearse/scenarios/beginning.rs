@@ -72,11 +72,9 @@ impl Writer<'_> {
             "option recovery={patience} linger=1s fail-fast",
         );
         // CPU time matters only with a large database, so it is not simulated otherwise.
-        let is_heavy = self.subject.is_heavy(self.step);
-        self.lines.push(format!(
-            "option {}",
-            if is_heavy { "client-timeout=1m" } else { "no-cpu-model" }
-        ));
+        let speed =
+            if self.subject.is_heavy(self.step) { "client-timeout=1m" } else { "no-cpu-model" };
+        lines!(self: "option {speed}");
         // Members with the initial corruption check block each other only if they open their ports
         // at the same moment.
         if self.step == Step::FullRestart

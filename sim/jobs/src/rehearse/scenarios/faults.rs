@@ -47,7 +47,9 @@ impl Writer<'_> {
         // No probe may restart a member that waits alone for the others.
         if self.step == Step::FullRestart && has_probes && self.names.len() > 1 {
             let first = &self.names[0];
-            lines!(self: "converge", "settle", "stop all", "start {first}", "wait 30s", "start all");
+            lines!(self:
+                "converge", "settle", "stop all", "start {first}", "wait 30s", "start all",
+            );
         }
         self.end();
     }
@@ -114,7 +116,7 @@ impl Writer<'_> {
         let [majority, lagging] = self.halves();
         let [informed, lagging] = [&majority[1..], &lagging].map(|names| names.join(" "));
         if self.names.len() > 1 {
-            self.lines.push(format!("move-leader {first}"));
+            lines!(self: "move-leader {first}");
         }
         if lagging.is_empty() {
             lines!(self: "kill {first}");

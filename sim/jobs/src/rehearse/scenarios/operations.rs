@@ -18,7 +18,11 @@ impl Writer<'_> {
             for own in member.list("advertise-client-urls") {
                 if !shared.contains(url::host(&own)) {
                     let own = quoted_if_needed(&own);
-                    lines!(self: "client-url {host} url={own}", "reset {host} | clients", "wait 100ms");
+                    lines!(self:
+                        "client-url {host} url={own}",
+                        "reset {host} | clients",
+                        "wait 100ms",
+                    );
                 }
                 lines!(self: "put {KEYS}/advertised v via={host}");
             }
@@ -49,7 +53,10 @@ impl Writer<'_> {
         self.for_each_member(|name| format!("defragment via={name} timeout=30m"));
         if self.names.len() > 1 && self.subject.server().release.is_some() {
             lines!(self: "settle", "let first = leader", "let second = follower");
-            lines!(self: "# The leader hands over before it is defragmented.", "move-leader second");
+            lines!(self:
+                "# The leader hands over before it is defragmented.",
+                "move-leader second",
+            );
             self.defragment_under_lock(1, "first", "second", "count=1");
             lines!(self: "# The next leader does not.");
             self.defragment_under_lock(2, "second", "first", "any");
@@ -87,7 +94,12 @@ impl Writer<'_> {
     /// Saves a snapshot, loses all disks, and restores the cluster.
     pub(super) fn restore(&mut self) {
         let first = &self.names[0];
-        lines!(self: "get {KEYS}/saved via={first}", "save nightly via={first}", "wait 2s", "kill all");
+        lines!(self:
+            "get {KEYS}/saved via={first}",
+            "save nightly via={first}",
+            "wait 2s",
+            "kill all",
+        );
         let restore = "restore all wipe from=nightly token=restored";
         if self.subject.can_bump() {
             // Any bump beyond the revisions that were lost would do.
@@ -153,7 +165,11 @@ impl Writer<'_> {
             );
         } else {
             let file = quoted_if_needed(&runbook.snapshot());
-            lines!(self: "settle", "save nightly via={first}", "copy {file} snapshot=nightly to all");
+            lines!(self:
+                "settle",
+                "save nightly via={first}",
+                "copy {file} snapshot=nightly to all",
+            );
         }
         lines!(self: "converge", "delete {KEYS}/saved");
         // The kubelet would restart a static pod as long as its manifest exists, so the script must

@@ -189,7 +189,8 @@ pub(crate) fn merge(
     let mut earlier = archive.nights.clone();
     // The user may merge the same nightly run again, to add a shard that finished late. The
     // failures of the first merge are kept, but their files are in another directory.
-    let first_merge = earlier.pop_if(|last| is_same_night(last, &night));
+    let first_merge =
+        earlier.pop_if(|last| last.number == night.number && last.first_seed == night.first_seed);
     if let Some(before) = first_merge {
         for (name, failure) in before.failures {
             night.failures.entry(name).or_insert(nights::Failure {
@@ -212,10 +213,6 @@ pub(crate) fn merge(
     Ok(end.conclude(earlier, night, recorder))
 }
 
-fn is_same_night(one: &Night, other: &Night) -> bool {
-    one.number == other.number && one.first_seed == other.first_seed
-}
-
 /// Joins the parts of a nightly run that its shards have saved. The shards' files have already been
 /// copied to the directory `into`.
 fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage> {
@@ -234,7 +231,7 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
             failure.command = failure.command.replacen(&from, &to, 1);
         }
         let night = joined.get_or_insert_with(|| part.clone());
-        if !is_same_night(&part, night) {
+        if part.number != night.number || part.first_seed != night.first_seed {
             return Err(Usage(format!(
                 "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: \
                  give all shards the same archive",
@@ -308,8 +305,8 @@ fn save_bundles(
     night: &mut Night,
 ) {
     let directory = &recorder.directory;
-    // The sweep's failures are only copies here. When they are totalled later, each finds its bundle
-    // beside its report.
+    // The sweep's failures are only copies here. When they are totalled later, each finds its
+    // bundle beside its report.
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
         let Some(stem) =
             failure.html_report.as_ref().and_then(|report| report.strip_suffix(".html"))
@@ -369,8 +366,8 @@ impl FinalPhase<'_> {
         }
         night.remarks.extend(self.archive.as_ref().and_then(|archive| archive.repair.clone()));
         nights.push(night);
-        // The verdict is taken before the gap of an interruption is added, so that it shows only what
-        // the runs have found.
+        // The verdict is taken before the gap of an interruption is added, so that it shows only
+        // what the runs have found.
         let exit_code = nights::verdict(&nights).exit_code();
         if interrupt::is_requested() {
             let tonight = nights.last_mut().expect("it was just added");

@@ -241,7 +241,7 @@ fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
     }
 }
 
-/// Runs the seeds from 1 on until one shows the bug, or the claimed seeds or the budget are used up.
+/// Runs the seeds from 1 on, until one shows the bug, or the claimed seeds or the budget run out.
 fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
     let began = Instant::now();
     let mut search = Search { found: None, seeds: 0, cpu: Duration::ZERO };

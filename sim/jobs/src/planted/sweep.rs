@@ -92,10 +92,6 @@ pub fn sweep(
             context.monitor.announce(&row);
         }
     });
-    let searches: Vec<Search> = searches
-        .into_iter()
-        .map(|search| search.into_inner().expect("no worker has panicked"))
-        .collect();
     context.monitor.announce(&summary(&defects, &searches));
     Ok(())
 }
@@ -122,13 +118,19 @@ fn with_bug(defect: &str, scenario: &Loaded) -> Loaded {
     scenario.drawn(scenario.script.with_option("planted", Value::Text(defect.to_owned())))
 }
 
-fn summary(defects: &[String], searches: &[Search]) -> String {
+fn summary(defects: &[String], searches: &[Mutex<Search>]) -> String {
     let mut text = String::new();
-    for (defect, search) in defects.iter().zip(searches).filter(|(_, search)| !search.is_found) {
-        text += &format!("{defect:28} not found {}\n", search.effort());
+    let mut found = 0;
+    let mut cpu = Duration::ZERO;
+    for (defect, search) in defects.iter().zip(searches) {
+        let search = lock(search);
+        cpu += search.cpu;
+        if search.is_found {
+            found += 1;
+        } else {
+            text += &format!("{defect:28} not found {}\n", search.effort());
+        }
     }
-    let found = searches.iter().filter(|search| search.is_found).count();
-    let cpu: Duration = searches.iter().map(|search| search.cpu).sum();
     let share = found * 100 / defects.len().max(1);
     format!(
         "{text}a sweep alone found {found} of {}, {share} %, in {} s of CPU time",

@@ -61,13 +61,12 @@ impl From<Statement> for Line {
 
 impl Script {
     /// Returns a copy with the line `option NAME=VALUE` inserted before the `cluster` line.
-    #[must_use]
     pub fn with_option(&self, name: &str, value: Value) -> Script {
         self.before_cluster(Statement::Option(Settings(vec![(name.to_owned(), value)])))
     }
 
-    /// The index of the last line that is neither blank, a comment nor a plain `check`. The `end` of
-    /// a `repeat` counts.
+    /// The index of the last line that is neither blank, a comment nor a plain `check`. The `end`
+    /// of a `repeat` counts.
     pub fn last_step(&self) -> Option<usize> {
         self.lines.iter().rposition(|line| {
             !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
@@ -75,14 +74,12 @@ impl Script {
     }
 
     /// Returns a copy with `statement` inserted before the `cluster` line.
-    #[must_use]
     pub fn before_cluster(&self, statement: Statement) -> Script {
         self.with(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
     }
 
     /// Returns a copy with `statement` inserted above the first line that satisfies `test`, or at
     /// the end.
-    #[must_use]
     pub fn with(&self, statement: Statement, test: impl Fn(&Line) -> bool) -> Script {
         let mut script = self.clone();
         let index = script.lines.iter().take_while(|line| !test(line)).count();

@@ -70,8 +70,8 @@ pub(crate) fn either(items: &[String]) -> String {
     }
 }
 
-/// The legal word nearest to `found`, if it is a plausible correction: one edit for short words, and
-/// a third of the length for long ones, but at most three edits.
+/// The legal word nearest to `found`, if it is a plausible correction: one edit for short words,
+/// and a third of the length for long ones, but at most three edits.
 pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Option<String> {
     let bound = (found.chars().count().max(3) / 3).min(3);
     legal

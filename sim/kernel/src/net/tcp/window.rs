@@ -43,8 +43,9 @@ impl Window {
         }
     }
 
-    /// Processes the acknowledgements up to `now`, and adjusts the congestion window to them and to a
-    /// path that holds `path_bytes`. The caller has data to send, so this also ends an idle period.
+    /// Processes the acknowledgements up to `now`, and adjusts the congestion window to them and
+    /// to a path that holds `path_bytes`. The caller has data to send, so this also ends an idle
+    /// period.
     pub fn advance(&mut self, now: u64, timeout_ns: u64, path_bytes: u64) {
         // In slow start, each acknowledged byte widens the window by one byte.
         while let Some((_, bytes)) = self.flight.pop_front_if(|(at, _)| *at <= now) {

@@ -136,20 +136,30 @@ impl Template {
     /// Returns script number `nth` of a series whose scripts cover pairs of alternatives: see
     /// [`Pairs`]. Script 0 has all optional lines. `size` is an index into [`Template::sizes`].
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
-        let mut coverage = Coverage {
-            pairs: Pairs::new(series.stream("pairs")),
-            numbers: BTreeMap::new(),
-            made: BTreeSet::new(),
-        };
+        let mut pairs = Pairs::new(series.stream("pairs"));
         let mut random = series.stream("repeats");
+        let mut numbers = BTreeMap::new();
+        // The decisions that each row has made. A row is one script of the series.
+        let mut made = BTreeSet::<(u32, Decision)>::new();
         let mut pick = |row: u32, decision, count: usize| match decision {
             Decision::Size => size % count,
             // If a group is repeated, only its first round takes part in the coverage of pairs.
-            Decision::At(line, column) if !coverage.made.contains(&(row, decision)) => {
+            Decision::At(line, column) if !made.contains(&(row, decision)) => {
+                if made.last().is_none_or(|(last_row, _)| *last_row < row) {
+                    pairs.next_row();
+                }
+                made.insert((row, decision));
                 let mark = self.source.lines[line as usize - 1].mark;
                 let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
-                let all = coverage.alternatives(decision, count);
-                coverage.choose(row, decision, if is_forced { &all[..1] } else { &all })
+                // `Pairs` needs one number for each alternative of the whole file. Those of one
+                // choice are consecutive, and have the same weight.
+                let mut all = Vec::new();
+                for index in 0..count {
+                    let next = numbers.len();
+                    all.push((*numbers.entry((decision, index)).or_insert(next), 1));
+                }
+                let chosen = pairs.choose(if is_forced { &all[..1] } else { &all });
+                chosen - numbers[&(decision, 0)]
             }
             _ => random.below(count as u64) as usize,
         };
@@ -274,37 +284,6 @@ impl Template {
             lines.push(chosen);
         }
         if is_left_out { Vec::new() } else { lines }
-    }
-}
-
-/// Makes the decisions of a series with `Pairs`. A row is one script of the series.
-struct Coverage {
-    pairs: Pairs,
-    /// The number by which `pairs` knows each alternative of each decision.
-    numbers: BTreeMap<(Decision, usize), usize>,
-    /// The decisions that each row has made.
-    made: BTreeSet<(u32, Decision)>,
-}
-
-impl Coverage {
-    /// A decision's alternatives for `Pairs`: consecutive numbers, all with the same weight.
-    fn alternatives(&mut self, decision: Decision, count: usize) -> Vec<(usize, u32)> {
-        let mut all = Vec::new();
-        for index in 0..count {
-            let next = self.numbers.len();
-            all.push((*self.numbers.entry((decision, index)).or_insert(next), 1));
-        }
-        all
-    }
-
-    /// Chooses among the first alternatives of a decision, and returns the index of the chosen one.
-    /// The rows must come in ascending order.
-    fn choose(&mut self, row: u32, decision: Decision, among: &[(usize, u32)]) -> usize {
-        if self.made.last().is_none_or(|(last, _)| *last < row) {
-            self.pairs.next_row();
-        }
-        self.made.insert((row, decision));
-        self.pairs.choose(among) - self.numbers[&(decision, 0)]
     }
 }
 

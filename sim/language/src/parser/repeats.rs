@@ -22,37 +22,34 @@ impl Reader {
     /// Parses `repeat N` or `end`, if the line is one of them.
     pub(super) fn repeat(&mut self, line: u32) -> Parsed<Option<Repeat>> {
         let column = self.parser.column();
+        let statements = self.statements;
         let outer: u64 = self.repeats.iter().map(|open| open.rounds).product();
-        // A loop is opened even if its count is invalid, so that its `end` causes no second error.
-        let mut open = OpenRepeat { line, rounds: 1, statements: self.statements };
-        let parsed = match self.parser.optional(&REPEAT) {
-            Ok(None) => return Ok(None),
-            Ok(Some(Repeat::End)) => return self.end_repeat(column),
+        let parsed = self.parser.optional(&REPEAT);
+        match parsed {
+            Ok(None) => {}
+            Ok(Some(Repeat::End)) => match self.repeats.pop() {
+                None => return invalid(column, "`end` has no `repeat N` above it"),
+                Some(OpenRepeat { line, statements: before, .. }) if before == statements => {
+                    return invalid(column, format!("the `repeat` in line {line} repeats nothing"));
+                }
+                Some(_) => {}
+            },
             Ok(Some(Repeat::Begin(rounds))) if (1..=ROUNDS_MAX / outer).contains(&rounds) => {
-                open.rounds = rounds;
-                Ok(Some(Repeat::Begin(rounds)))
+                self.repeats.push(OpenRepeat { line, rounds, statements });
             }
-            Ok(Some(_)) => {
+            // The count is out of range, or is no number.
+            Ok(Some(_)) | Err(_) => {
+                // The loop is opened anyway, so that its `end` causes no second error.
+                self.repeats.push(OpenRepeat { line, rounds: 1, statements });
+                // A count that is no number has its own error.
+                parsed?;
                 let what = format!(
                     "`repeat` needs 1 to {ROUNDS_MAX} rounds; the rounds of nested loops multiply"
                 );
-                invalid(column, what)
+                return invalid(column, what);
             }
-            Err(failure) => Err(failure),
-        };
-        self.repeats.push(open);
-        parsed
-    }
-
-    /// Closes the innermost loop, for an `end` at `column`.
-    fn end_repeat(&mut self, column: u32) -> Parsed<Option<Repeat>> {
-        match self.repeats.pop() {
-            None => invalid(column, "`end` has no `repeat N` above it"),
-            Some(OpenRepeat { line, statements, .. }) if statements == self.statements => {
-                invalid(column, format!("the `repeat` in line {line} repeats nothing"))
-            }
-            Some(_) => Ok(Some(Repeat::End)),
         }
+        parsed
     }
 
     /// Parses a statement that mentions `${round}` at the byte `at`, once for each round.

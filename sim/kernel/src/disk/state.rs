@@ -39,22 +39,6 @@ pub(super) struct User {
     pub changes: u64,
 }
 
-impl User {
-    /// Counts an operation of this user, and keeps its times if it is the awaited one.
-    fn count(&mut self, kind: Kind, slot: Slot) {
-        self.changes += u64::from(kind != Kind::Read);
-        if let Some((kinds, left)) = &mut self.awaited
-            && kinds.contains(&kind)
-        {
-            *left -= 1;
-            if *left == 0 {
-                self.awaited = None;
-                self.seen = Some((slot.begun, slot.end));
-            }
-        }
-    }
-}
-
 /// The faults that are armed or in effect. `Fault` says what each does, and when it ends. The three
 /// `next_` fields are `SyncError`, `WriteError` and `ReadError`.
 #[derive(Clone, Copy, Debug, Default)]
@@ -190,22 +174,32 @@ impl State {
         };
         self.syncs += u64::from(kind == Kind::Sync);
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
-        let slot = self.queue.add(kind, content.len(), wait_ns);
-        if let Some(shift) = slot.delays {
+        let Slot { begun, end, delays } = self.queue.add(kind, content.len(), wait_ns);
+        if let Some(shift) = delays {
             self.shift(shift);
         }
-        self.users[self.queue.user()].count(kind, slot);
+        let user = &mut self.users[self.queue.user()];
+        user.changes += u64::from(kind != Kind::Read);
+        if let Some((awaited, left)) = &mut user.awaited
+            && awaited.contains(&kind)
+        {
+            *left -= 1;
+            if *left == 0 {
+                user.awaited = None;
+                user.seen = Some((begun, end));
+            }
+        }
         let trace = operands.iter().copied().fold(mix(self.trace, code as u64), mix);
-        self.trace = mix(mix(trace, slot.end), digest(content));
+        self.trace = mix(mix(trace, end), digest(content));
         if let Some((index, lines)) = &self.trace_sink {
             let what = code.describe(operands, content);
             lines.push(format!(
                 "{} {index} disk {what} until {}",
-                seconds(slot.begun),
-                seconds(slot.end).trim_start()
+                seconds(begun),
+                seconds(end).trim_start()
             ));
         }
-        slot.end
+        end
     }
 
     /// Counts an injected I/O error, and returns it.

@@ -1,9 +1,9 @@
 //! Defines nemeses. A nemesis generates one random fault at a time, as a list of actions with time
 //! offsets.
 //!
-//! Faults are bounded so that etcd's guarantees still apply. `targets=` selects only healthy members
-//! or applications, and synced data is destroyed on at most a minority of members, which then count
-//! as failed.
+//! Faults are bounded so that etcd's guarantees still apply. `targets=` selects only healthy
+//! members or applications. Synced data is destroyed on at most a minority of members, which then
+//! count as failed.
 
 pub mod feasibility;
 pub mod view;

@@ -68,6 +68,50 @@ pub struct Function {
 }
 
 impl Function {
+    /// Finds the stall sites and the fingerprint of the function with these instructions.
+    fn new(name: &str, body: &[Instruction], symbols: &Symbols) -> Function {
+        let mut steps = Vec::new();
+        let mut unlocks = Vec::new();
+        let mut hasher = DefaultHasher::new();
+        // These say whether the next instruction belongs in `steps` and in `unlocks`.
+        let mut is_step = true;
+        let mut is_unlocked = false;
+        let mut last_branch_target = None;
+        for instruction in body {
+            if is_step {
+                steps.push(instruction.ip());
+            }
+            if is_unlocked {
+                unlocks.push(instruction.ip());
+            }
+            let is_call = instruction.mnemonic() == Mnemonic::Call;
+            let destination = target(instruction);
+            // `Symbols::name` takes a return address, which is never a function's first byte.
+            let callee = destination.filter(|_| is_call).and_then(|entry| symbols.name(entry + 1));
+            let callee = callee.unwrap_or_default();
+            // An inlined unlock jumps over its call of `unlockSlow` or `rUnlockSlow` unless a
+            // goroutine waits, so the target of that jump also follows an unlock.
+            let is_slow_path = callee.ends_with("nlockSlow");
+            if is_slow_path {
+                unlocks.extend(last_branch_target);
+            }
+            is_unlocked = is_slow_path || callee.ends_with("Unlock");
+            if !always_branches(instruction) {
+                last_branch_target = destination.or(last_branch_target);
+            }
+            is_step = is_call && may_touch_shared_state(callee);
+            hash(instruction, callee, &mut hasher);
+        }
+        Function {
+            name: name.to_owned(),
+            fingerprint: hasher.finish(),
+            key: digest(short(name).as_bytes()),
+            is_concurrent: CONCURRENT.iter().any(|package| name.contains(package)),
+            steps,
+            unlocks,
+        }
+    }
+
     /// Whether its full name ends with a text. A text that ends with a dot may be anywhere in it,
     /// and so names a package or a type.
     pub fn is_within(&self, text: &str) -> bool {
@@ -122,7 +166,7 @@ impl Code {
                 let linked = address - symbols.bias;
                 Some((pclntab::at(&files, linked)??, pclntab::at(&lines, linked)?))
             };
-            code.add(function.name, &Vec::from_iter(decoder), symbols, source);
+            code.add(function.name, Vec::from_iter(decoder), symbols, source);
         }
         code.blocks.sort_unstable();
         code.blocks.dedup();
@@ -131,84 +175,48 @@ impl Code {
     }
 
     /// Adds a function with its lines, basic blocks and stall sites, unless it has no line of etcd.
-    /// `all` has its instructions, and `source` maps an address to a file and a line.
+    /// `source` maps an address to a file and a line.
     fn add<'a>(
         &mut self,
         name: &str,
-        all: &[Instruction],
+        mut body: Vec<Instruction>,
         symbols: &Symbols,
         source: impl Fn(u64) -> Option<(&'a Arc<str>, u32)>,
     ) {
-        let body = &all[stack_check(all)..];
+        body.drain(..stack_check(&body));
+        // `int3` is only padding.
+        body.retain(|instruction| instruction.mnemonic() != Mnemonic::Int3);
         let targets = BTreeSet::from_iter(body.iter().filter_map(target));
-        let mut function = Function {
-            name: name.to_owned(),
-            key: digest(short(name).as_bytes()),
-            is_concurrent: CONCURRENT.iter().any(|package| name.contains(package)),
-            ..Function::default()
-        };
         let mut lines = BTreeMap::new();
-        let mut hasher = DefaultHasher::new();
         // Code that was inlined from a library belongs to the last line of etcd before it.
         let mut last_line = None;
         let mut line_at = Vec::new();
-        // These describe the instruction that comes next: the start of its block unless it begins
-        // one, and whether it follows an entry or a call, or an unlock.
+        // The start of the block that the previous instruction has left open.
         let mut block = None;
-        let mut is_step = true;
-        let mut is_unlocked = false;
-        let mut last_branch_target = None;
-        for instruction in
-            body.iter().filter(|instruction| instruction.mnemonic() != Mnemonic::Int3)
-        {
+        for instruction in &body {
             let ip = instruction.ip();
             let block_start = block.filter(|_| !targets.contains(&ip)).unwrap_or(ip);
             if let Some((file, number)) = source(ip) {
-                let line = lines.entry((number, file)).or_insert_with(|| {
+                let line = *lines.entry((number, file)).or_insert(self.lines.len());
+                if line == self.lines.len() {
                     let function = self.functions.len();
-                    let file = Arc::clone(file);
-                    self.lines.push(Line { function, file, number });
-                    self.lines.len() - 1
-                });
-                self.blocks.push(Location { address: block_start, line: *line });
-                last_line = Some(*line);
+                    self.lines.push(Line { function, file: Arc::clone(file), number });
+                }
+                self.blocks.push(Location { address: block_start, line });
+                last_line = Some(line);
             }
             line_at.extend(last_line.map(|line| Location { address: ip, line }));
-            if is_step {
-                function.steps.push(ip);
-            }
-            if is_unlocked {
-                function.unlocks.push(ip);
-            }
-            // The rest sets up the state for the next instruction.
-            let is_call = instruction.mnemonic() == Mnemonic::Call;
-            let is_unconditional =
-                is_call || matches!(instruction.mnemonic(), Mnemonic::Jmp | Mnemonic::Ret);
-            let destination = target(instruction);
-            block = (!is_unconditional && destination.is_none()).then_some(block_start);
-            let callee =
-                destination.filter(|_| is_call).and_then(|address| symbols.name(address + 1));
-            let callee = callee.unwrap_or_default();
-            // An inlined `Unlock` jumps over this call unless a goroutine waits, so the target of
-            // that jump also follows an unlock.
-            let is_slow_path = callee.ends_with("nlockSlow");
-            if is_slow_path {
-                function.unlocks.extend(last_branch_target);
-            }
-            is_unlocked = is_slow_path || callee.ends_with("Unlock");
-            if !is_unconditional {
-                last_branch_target = destination.or(last_branch_target);
-            }
-            is_step = is_call && may_touch_shared_state(callee);
-            hash(instruction, callee, &mut hasher);
+            let ends_block = always_branches(instruction) || target(instruction).is_some();
+            block = (!ends_block).then_some(block_start);
         }
-        self.outcomes.extend(outcomes(body, &line_at));
+        if lines.is_empty() {
+            return;
+        }
+        let function = Function::new(name, &body, symbols);
+        self.outcomes.extend(outcomes(&body, &line_at));
         let sites = BTreeSet::from_iter(function.steps.iter().chain(&function.unlocks));
         self.sites.extend(line_at.into_iter().filter(|location| sites.contains(&location.address)));
-        function.fingerprint = hasher.finish();
-        if !lines.is_empty() {
-            self.functions.push(function);
-        }
+        self.functions.push(function);
     }
 
     /// Returns the given lines, and the first line of each branch that their conditions can take,
@@ -261,6 +269,11 @@ fn may_touch_shared_state(callee: &str) -> bool {
     }
 }
 
+/// Whether an instruction is a call, a return or an unconditional jump.
+fn always_branches(instruction: &Instruction) -> bool {
+    matches!(instruction.mnemonic(), Mnemonic::Call | Mnemonic::Jmp | Mnemonic::Ret)
+}
+
 /// The target of a direct jump or call.
 fn target(instruction: &Instruction) -> Option<u64> {
     (instruction.op0_kind() == OpKind::NearBranch64).then(|| instruction.near_branch64())
@@ -270,9 +283,7 @@ fn target(instruction: &Instruction) -> Option<u64> {
 fn outcomes(body: &[Instruction], line_at: &[Location]) -> Vec<(usize, usize)> {
     let line_of = |address| from_address(line_at, address).first().map(|location| location.line);
     let mut all = Vec::new();
-    for jump in
-        body.iter().filter(|jump| !matches!(jump.mnemonic(), Mnemonic::Jmp | Mnemonic::Call))
-    {
+    for jump in body.iter().filter(|jump| !always_branches(jump)) {
         let Some(taken) = target(jump) else { continue };
         let Some(own) = line_of(jump.ip()) else { continue };
         for line in [taken, jump.next_ip()].into_iter().filter_map(line_of) {

@@ -36,6 +36,11 @@ struct LineTables {
     values: u64,
 }
 
+/// How the table of Go 1.20 and later begins on x86-64.
+const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
+/// The offset of `text` in the runtime's `moduledata`.
+const TEXT_OFFSET: usize = 22 * 8;
+
 /// The offsets of `pcfile`, `pcln` and `cuOffset` in a function's record, after its address.
 const PC_FILE: u64 = 16;
 const PC_LINE: u64 = 20;
@@ -58,30 +63,37 @@ pub fn at<T: Copy>(spans: &Spans<T>, address: u64) -> Option<T> {
     spans.get(spans.partition_point(|(end, _)| *end <= address)).map(|(_, value)| *value)
 }
 
+/// The address and the bytes of a file's table, which a C linker may merge into another section.
+fn locate<'a>(file: &object::File<'a>) -> Option<(u64, &'a [u8])> {
+    match file.sections().find(|it| it.name().is_ok_and(|name| name.ends_with(".gopclntab"))) {
+        Some(section) => Some((section.address(), section.data().ok()?)),
+        None => find(file, ".data.rel.ro", HEADER),
+    }
+}
+
+/// The first address in a section that holds `start`, and the section's bytes from there on.
+fn find<'a>(file: &object::File<'a>, section: &str, start: [u8; 8]) -> Option<(u64, &'a [u8])> {
+    let section = file.section_by_name(section)?;
+    let bytes = section.data().ok()?;
+    let at = memmem::find(bytes, &start)?;
+    Some((section.address() + at as u64, &bytes[at..]))
+}
+
 impl<'a> Table<'a> {
-    /// `None` if the file is no Go program.
+    /// `None` if the file is no Go program, or its table has an unknown layout.
     pub fn of(file: &object::File<'a>) -> Option<Table<'a>> {
-        /// How the table of Go 1.20 and later begins on x86-64.
-        const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
-        /// Where `text` is in the runtime's `moduledata`, which begins with the table's address.
-        const TEXT_OFFSET: usize = 22 * 8;
-        let find = |section: &str, start: [u8; 8]| {
-            let section = file.section_by_name(section)?;
-            let at = memmem::find(section.data().ok()?, &start)?;
-            Some((section.address() + at as u64, &section.data().ok()?[at..]))
-        };
-        // A C linker may merge the table into another section, and put its own code before Go's.
-        let is_table = |name: &str| name.ends_with(".gopclntab");
-        let section = file.sections().find(|section| section.name().is_ok_and(is_table));
-        let own = section.and_then(|section| Some((section.address(), section.data().ok()?)));
-        let (address, bytes) = own.or_else(|| find(".data.rel.ro", HEADER))?;
-        let text = find(".go.module", address.to_le_bytes())
+        let (address, bytes) = locate(file)?;
+        // A C linker may put its own code before Go's. The runtime's `moduledata`, which begins
+        // with the table's address, then says where Go's begins.
+        let text = find(file, ".go.module", address.to_le_bytes())
             .and_then(|(_, module)| module.get(TEXT_OFFSET..)?.first_chunk().copied())
             .map_or(file.section_by_name(".text")?.address(), u64::from_le_bytes);
+        // The header consists of words of eight bytes. The first begins with the magic number, and
+        // the second counts the functions. In Go 1.2, the index follows them directly.
         let oldest = Table { bytes, width: 8, index: 16, ..Table::default() };
         let word = |index: u64| oldest.number(8 * index, 8);
         // The magic numbers are those of Go 1.2, 1.16, 1.18 and 1.20. `first` is the index of the
-        // header word at which the offsets begin.
+        // header word at which the offsets begin. From 1.18 on, word 3 may hold the base address.
         let (width, text, first) = match oldest.number(0, 4)? {
             0xffff_fffb => return Some(oldest),
             0xffff_fffa => (8, 0, 3),

@@ -531,7 +531,7 @@ impl Process {
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
             // The guest kernel has granted the lock already, and does not wait for an answer.
-            Call::Locked { handle } => _ = self.files.lock(handle, Some(true)),
+            Call::Locked { handle } => _ = self.files.lock(handle),
             Call::Cloned { .. } | Call::Executed { .. } | Call::Ended { .. } => {}
             Call::Release { handle } => self.files.release(handle),
             Call::Bind { address, .. }

@@ -3,7 +3,7 @@
 use std::io::Read;
 use std::path::Path;
 
-use detsim_guest::abi::{EACCES, ELOOP, ENOEXEC, S_IFREG, X_OK};
+use detsim_guest::abi::{EACCES, ELOOP, ENOENT, ENOEXEC, S_IFREG, X_OK};
 use detsim_guest::protocol::{self, Executable};
 
 use super::layout::{COMMANDS, WORK};
@@ -22,6 +22,7 @@ impl Files {
         let path = program.display().to_string();
         let image = instructions::in_file(program, protocol::LOAD_BIAS, self.patched);
         let executable = Executable { real_path: path.clone(), path, ..Executable::default() };
+        // Only applications get hooks in the functions that poll channels.
         self.link(executable, Image { polls: Vec::new(), ..image })
     }
 
@@ -50,7 +51,7 @@ impl Files {
         name: &str,
         depth: usize,
     ) -> Result<Executable, Failure> {
-        let (canonical, node) = self.tree.find(path, true)?;
+        let (canonical, node) = self.tree.follow(path)?;
         if node.status.kind() != S_IFREG {
             return Err(EACCES.into());
         }
@@ -70,9 +71,10 @@ impl Files {
         head.extend(executable.content.iter().take(LINE_BYTES));
         // Scripts and Python's virtual environments find their files by the path under which they
         // were started. So a command that was found in `PATH` gets its installed path.
-        let (link, command) = self.tree.find(path, false)?;
-        let is_command = split(&link).0 == COMMANDS && !command.target.is_empty();
-        let installed = is_command.then_some(command.target);
+        let entry = self.tree.resolve_entry(path)?;
+        let target = entry.node.ok_or(ENOENT)?.target;
+        let is_command = split(&entry.path).0 == COMMANDS && !target.is_empty();
+        let installed = is_command.then_some(target);
         if let Some(line) = head.strip_prefix(b"#!") {
             let mut interpreter = self.interpreter(line, &node.source, depth)?;
             interpreter.prefix.push(installed.unwrap_or_else(|| name.to_owned()));
@@ -139,7 +141,7 @@ impl Files {
         }
         if let Some(name) = &image.linker {
             self.tree.show(name);
-            let Ok((_, Node { source: Source::Machine(input), .. })) = self.tree.find(name, true)
+            let Ok((_, Node { source: Source::Machine(input), .. })) = self.tree.follow(name)
             else {
                 return Err(Failure::Unsupported(format!(
                     "run {path}: its dynamic linker {name} is missing; install that, or link \

@@ -111,7 +111,9 @@ impl Files {
                 Err(Failure::Errno(ENOENT)),
                 Open { path, .. } | Stat { path, .. } | Execute { path, .. },
             ) => {
-                if self.tree.handle_missing(path, matches!(operation, Execute { .. })) {
+                let access = if let Execute { .. } = operation { X_OK } else { R_OK };
+                let has_appeared = self.tree.handle_missing(path, access);
+                if has_appeared {
                     return self.answer(operation);
                 }
                 ENOENT
@@ -149,6 +151,7 @@ impl Process {
 
     /// Starts waiting operations as long as the disk has free lanes.
     pub(super) fn begin_operations(&mut self, kernel: &mut Kernel) {
+        // `begin_io` comes last, because it takes the lane unless the disk hangs.
         while !self.files.waiting.is_empty()
             && let Some(lane) = self.files.lanes.iter().position(Option::is_none)
             && kernel.begin_io(self.host, lane)

@@ -21,7 +21,7 @@ impl Files {
             Operation::Open { path, .. }
             | Operation::Stat { path, .. }
             | Operation::List { path } => {
-                self.tree.find(path, true).is_ok_and(|(_, node)| node.status.is_read_only)
+                self.tree.follow(path).is_ok_and(|(_, node)| node.status.is_read_only)
             }
             Operation::Read { handle, .. }
             | Operation::Load { handle }
@@ -45,7 +45,7 @@ impl Files {
             Operation::StatOpen { handle } => reply.status = Some(self.status(handle)?),
             Operation::List { ref path } => reply.entries = self.list(path)?,
             Operation::Make { ref path, mode, ref target } => {
-                let path = self.vacancy(path, mode & S_IFMT == S_IFDIR)?;
+                let path = self.vacancy(path, mode & S_IFMT)?;
                 self.make(&path, mode, target)?;
                 reply.status = self.tree.node(&path).map(|node| node.status);
             }
@@ -70,12 +70,21 @@ impl Files {
                 result?;
             }
             Operation::SyncDirectory { ref path } => {
-                let (path, _) = self.tree.find(path, true)?;
+                let (path, _) = self.tree.follow(path)?;
                 if self.tree.disk.metadata(&path).is_ok() {
                     self.tree.disk.sync_dir(&path)?;
                 }
             }
-            Operation::Lock { handle, is_exclusive } => self.lock(handle, is_exclusive)?,
+            Operation::Lock { handle, is_exclusive } => {
+                // The disk has only exclusive locks, so a shared lock only checks that no other
+                // open file holds one.
+                if is_exclusive.is_some() {
+                    self.lock(handle)?;
+                }
+                if is_exclusive != Some(true) {
+                    self.unlock(handle)?;
+                }
+            }
             Operation::SyncAll {} => self.tree.disk.sync_all()?,
             Operation::Execute { ref path, ref name } => {
                 reply.executable = Some(self.executable(path, name, 0)?)
@@ -101,7 +110,7 @@ impl Files {
     }
 
     fn list(&mut self, path: &str) -> Result<Vec<Entry>, Failure> {
-        let (path, node) = self.tree.find(path, true)?;
+        let (path, node) = self.tree.follow(path)?;
         if let Source::Disk = node.source {
             // The disk only charges the time. The tree knows more entries than it does.
             self.tree.disk.list(&path)?;
@@ -118,16 +127,15 @@ impl Files {
         }
     }
 
-    /// Takes an exclusive or a shared lock, or releases the lock if `is_exclusive` is `None`. The
-    /// disk has only exclusive locks, so a shared lock only checks that no other open file holds
-    /// one.
-    pub fn lock(&mut self, handle: u32, is_exclusive: Option<bool>) -> Result<(), Failure> {
-        // A file that is not on the disk is shared with no other process, so nothing conflicts.
+    /// Takes a file's exclusive lock. A file that is not on the disk is shared with no other
+    /// process, so it needs none.
+    pub fn lock(&mut self, handle: u32) -> Result<(), Errno> {
         let Ok(file) = self.file(handle) else { return Ok(()) };
-        if is_exclusive.is_some() {
-            file.try_lock().or(Err(EAGAIN))?;
-        }
-        if is_exclusive != Some(true) {
+        file.try_lock().or(Err(EAGAIN))
+    }
+
+    fn unlock(&mut self, handle: u32) -> Result<(), Failure> {
+        if let Ok(file) = self.file(handle) {
             // Replacing the open file releases its lock.
             *file = file.duplicate()?;
         }
@@ -199,7 +207,7 @@ impl Files {
                 // The program may have expected existing content, which is hidden on the real
                 // machine.
                 if flags & (O_TRUNC | O_EXCL) == 0 {
-                    self.tree.handle_missing(&path, false);
+                    self.tree.handle_missing(&path, W_OK);
                 }
                 self.make(&path, S_IFREG | mode, "")?.expect("it is no directory")
             }
@@ -225,8 +233,11 @@ impl Files {
             }
         };
         let handle = self.hold(Open::OnDisk(file));
-        if has(O_TRUNC) && self.modify(handle)?.len()? > 0 {
-            self.file(handle)?.set_len(0)?;
+        if has(O_TRUNC) {
+            let file = self.modify(handle)?;
+            if file.len()? > 0 {
+                file.set_len(0)?;
+            }
         }
         Ok(Reply { handle, ..found(&path, self.tree.node(&path).expect("it was opened")) })
     }
@@ -291,18 +302,18 @@ impl Files {
         Ok(())
     }
 
-    /// The canonical path of something that is to be created.
-    fn vacancy(&mut self, path: &str, is_directory: bool) -> Result<String, Failure> {
-        match self.tree.resolve(path.trim_end_matches('/'), false)? {
+    /// The canonical path of a node of this kind that is to be created.
+    fn vacancy(&mut self, path: &str, kind: u64) -> Result<String, Failure> {
+        match self.tree.resolve_entry(path)? {
             Place { node: Some(_), .. } => Err(EEXIST.into()),
-            _ if path.ends_with('/') && !is_directory => Err(ENOENT.into()),
+            _ if path.ends_with('/') && kind != S_IFDIR => Err(ENOENT.into()),
             place => Ok(place.path),
         }
     }
 
     /// Resolves a path that is to be removed or renamed.
     fn entry(&mut self, path: &str) -> Result<Place, Failure> {
-        let place = self.tree.resolve(path.trim_end_matches('/'), false)?;
+        let place = self.tree.resolve_entry(path)?;
         match (split(path.trim_end_matches('/')).1, &place.node) {
             ("" | "." | "..", _) => Err(EINVAL.into()),
             (_, Some(node)) if path.ends_with('/') && node.status.kind() != S_IFDIR => {
@@ -334,7 +345,7 @@ impl Files {
 
     fn hard_link(&mut self, from: &str, to: &str, follows: bool) -> Result<(), Failure> {
         let (from, node) = self.tree.find(from, follows)?;
-        let to = self.vacancy(to, false)?;
+        let to = self.vacancy(to, S_IFREG)?;
         if node.status.is_read_only {
             return Err(EXDEV.into());
         }

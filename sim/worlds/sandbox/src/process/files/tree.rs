@@ -29,11 +29,13 @@ const PACKAGE_DEPTH_MAX: u32 = 4;
 /// The time of files that are not on the disk, in seconds: 2020-01-01.
 const INSTALLED: i64 = 1_577_836_800;
 
+/// Where the content of a node comes from.
 #[derive(Clone, Debug)]
 pub enum Source {
     Disk,
     /// A directory that the disk gets when something is created in it.
     Implied,
+    /// A read-only file with this content.
     Fixed(Bytes),
     /// The input with this name.
     Machine(String),
@@ -73,6 +75,7 @@ pub struct Tree {
     pub refusals: Vec<String>,
 }
 
+/// The directory and the last name of a path.
 pub fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
@@ -91,6 +94,7 @@ fn beside(input: &str, path: &str) -> String {
     Path::new(input).parent().unwrap_or(Path::new("")).join(path).display().to_string()
 }
 
+/// Whether a path looks like that of a program, a script or a package of Node.js.
 pub fn is_code(path: &str) -> bool {
     let (directory, name) = split(path);
     name.rsplit_once('.').is_some_and(|(_, ending)| layout::CODE.contains(&ending))
@@ -140,6 +144,7 @@ impl Tree {
         if self.is_sidecar() { 0 } else { layout::USER }
     }
 
+    /// Creates or replaces a read-only file at a canonical path.
     pub fn put(&mut self, path: String, content: Bytes) {
         self.imply(split(&path).0);
         self.fixed.insert(path, content);
@@ -161,6 +166,8 @@ impl Tree {
         path == "etc" || layout::SKELETON.iter().any(|own| Path::new(own).starts_with(path))
     }
 
+    /// Shows an input at a canonical path. Does nothing if the input is missing, or if the path
+    /// belongs to the skeleton, to another mount or to the guest kernel.
     fn mount(&mut self, path: &str, input: &str) {
         let is_taken = Tree::is_skeleton(path) || self.input_at(path).is_some();
         let is_live = ["dev", "proc", "sys"].iter().any(|live| Path::new(path).starts_with(live));
@@ -254,10 +261,10 @@ impl Tree {
         (input.ends_with(".py") || is_package()) && self.inputs.look_up(input).is_some()
     }
 
-    /// Handles a path that the guest has not found. If the real machine has code there, it becomes
-    /// visible, and this returns true. Any other file that the machine has there is recorded as a
-    /// refusal.
-    pub fn handle_missing(&mut self, path: &str, is_executed: bool) -> bool {
+    /// Handles a path that the guest has not found. If the real machine has code there, or `access`
+    /// is `X_OK`, the file becomes visible, and this returns true. Any other file that the machine
+    /// has there is recorded as a refusal, unless it is `OPTIONAL`.
+    pub fn handle_missing(&mut self, path: &str, access: u64) -> bool {
         let path = lexical("", path);
         let is_optional = layout::OPTIONAL.iter().any(|prefix| path.starts_with(prefix))
             || path.contains("__pycache__");
@@ -266,7 +273,7 @@ impl Tree {
         }
         let Some(name) = self.hidden_input(&path) else { return false };
         // Files in the real `/tmp` are leftovers, and not the program's code.
-        if is_executed || (is_code(&name) && split(&path).0 != "tmp") {
+        if access == X_OK || (is_code(&name) && split(&path).0 != "tmp") {
             self.show_script(&name);
             self.show(&name);
             return self.input_at(&path).is_some();
@@ -399,7 +406,9 @@ impl Tree {
         }
     }
 
-    /// Resolves an absolute path, of which only the last part may be missing.
+    /// Resolves an absolute path, of which only the last part may be missing. `follows` says
+    /// whether a symbolic link in the last part is followed. The real machine's links mount their
+    /// targets on the way.
     pub fn resolve(&mut self, path: &str, follows: bool) -> Result<Place, Failure> {
         let parts = |path: &str| Vec::from_iter(path.rsplit('/').map(str::to_owned));
         // `rest` is a stack of the components that remain, with the next one on top.
@@ -446,6 +455,17 @@ impl Tree {
     pub fn find(&mut self, path: &str, follows: bool) -> Result<(String, Node), Failure> {
         let place = self.resolve(path, follows)?;
         Ok((place.path, place.node.ok_or(ENOENT)?))
+    }
+
+    /// Like `find`, and follows a symbolic link at the end of the path.
+    pub fn follow(&mut self, path: &str) -> Result<(String, Node), Failure> {
+        self.find(path, true)
+    }
+
+    /// Resolves the directory entry that a path names, even if that is a symbolic link. Trailing
+    /// slashes are ignored.
+    pub fn resolve_entry(&mut self, path: &str) -> Result<Place, Failure> {
+        self.resolve(path.trim_end_matches('/'), false)
     }
 
     /// The entries of a directory, in the order of their names.

@@ -11,8 +11,7 @@ use std::time::Duration;
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
 use detsim_guest::protocol::{CLAIMS, STDOUT};
-use detsim_hosts::{Event, OnKernel, host_of};
-use detsim_kernel::HostId;
+use detsim_hosts::{Event, OnKernel, host_of, member_on};
 use detsim_language::capability::Capability;
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
@@ -95,6 +94,7 @@ impl<W: OnKernel> WithApps<W> {
         }
     }
 
+    /// The state of a host, which must be an application's.
     fn app(&mut self, host: MemberIndex) -> &mut AppHost {
         self.apps.get_mut(&host).expect("it is an application's host")
     }
@@ -148,12 +148,12 @@ impl<W: OnKernel> WithApps<W> {
         &mut self,
         host: MemberIndex,
         program: &Program,
-        wipes: bool,
+        wipes_disk: bool,
     ) -> Result<(), WorldError> {
         assert!(self.app(host).process.is_none(), "the runner starts one process at a time");
-        let mut command = self.command(program)?;
+        let mut command = Command { wipes_disk, ..self.command(program)? };
         self.equip_sidecar(host, &mut command);
-        let process = Process::launch(self.testbed_mut(), host, command, wipes);
+        let process = Process::launch(self.testbed_mut(), host, command);
         let process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
         self.testbed_mut().hosts[host].exit = None;
         let app = self.app(host);
@@ -219,8 +219,8 @@ impl<W: OnKernel> WithApps<W> {
     /// application's host, and the guest's number for the socket.
     fn decode_traffic(&mut self, name: (MemberIndex, u32), traffic: Traffic) -> Vec<AppEvent> {
         let mut events = match traffic {
-            Traffic::Connected(HostId(peer)) => {
-                let member = MemberIndex(peer - 1);
+            Traffic::Connected(peer) => {
+                let member = member_on(peer);
                 if !self.apps.contains_key(&member) {
                     self.taps.open(name, member);
                 } else if member != name.0 {

@@ -16,12 +16,6 @@ use detsim_world::{
 use super::WithApps;
 use crate::process::Process;
 
-impl<W> WithApps<W> {
-    fn hosts(&self) -> Vec<MemberIndex> {
-        self.apps.keys().copied().collect()
-    }
-}
-
 detsim_hosts::implement_world!(WithApps<W>);
 
 impl<W: OnKernel> OnKernel for WithApps<W> {
@@ -35,13 +29,13 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
 
     fn dispatch(&mut self, id: HostId, event: Event) {
         let has_crashed = matches!(event, Event::Crashed);
-        // Host 0 runs the clients, so a host's ID is its index plus one.
-        match id.0.checked_sub(1).map(MemberIndex) {
-            Some(host) if self.apps.contains_key(&host) => self.handle(host, event),
-            _ => self.inner.dispatch(id, event),
+        if id != CLIENTS && self.apps.contains_key(&member_on(id)) {
+            self.handle(member_on(id), event);
+        } else {
+            self.inner.dispatch(id, event);
         }
         if has_crashed {
-            self.reap_powerless(MemberIndex(id.0 - 1));
+            self.reap_powerless(member_on(id));
         }
     }
 
@@ -63,7 +57,7 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         }
         if let Fault::PowerLoss(hosts) = fault {
             // Applications end before members, whatever the order of the hosts.
-            for host in self.hosts() {
+            for host in Vec::from_iter(self.apps.keys().copied()) {
                 if hosts.contains(&host) {
                     self.killed(host, killed(POWER_LOSS));
                 }
@@ -160,7 +154,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.apps.entry(host).or_default();
         self.testbed_mut().hosts[host].is_app = true;
         // Applications rely on the journal of ext4, so they get it beside simulated members too.
-        self.testbed().kernel.disk(detsim_hosts::host_of(host)).enable_journal();
+        self.testbed().kernel.disk(host_of(host)).enable_journal();
         Ok(host)
     }
 
@@ -194,7 +188,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     }
 
     fn free_members(&mut self) {
-        for host in self.hosts() {
+        for host in Vec::from_iter(self.apps.keys().copied()) {
             self.reap(host);
         }
         self.inner.free_members();

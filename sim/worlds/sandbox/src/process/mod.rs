@@ -22,7 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use detsim_guest::abi::ENOENT;
 use detsim_guest::protocol::{self, Call, Clocks, NEVER, Program, QUANTUM_NS, STDERR};
-use detsim_hosts::{Event, Kernel, Task, Testbed, host_of};
+use detsim_hosts::{Event, Kernel, Task, Testbed, host_of, member_on};
 use detsim_kernel::{HostId, Monotonic, Time};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
@@ -53,7 +53,7 @@ const QUIT_TURNS: u64 = 20_000;
 const HOST_NAME_MAX: usize = 64;
 
 /// etcd's client port. A sidecar that binds it is starting an etcd of its own.
-const CLIENT_PORT: u16 = 2379;
+pub const CLIENT_PORT: u16 = 2379;
 
 /// How many processors a program sees by default.
 const CPUS: u32 = 2;
@@ -71,6 +71,8 @@ pub struct Command {
     pub arguments: Vec<String>,
     /// The name of its host, if that is not the one in the scenario.
     pub hostname: Option<String>,
+    /// Whether `Process::launch` empties the host's disk first.
+    pub wipes_disk: bool,
     /// Each is `NAME=VALUE`.
     pub environment: Vec<String>,
     /// Read-only files that it sees besides its disk, by their paths from the root.
@@ -261,8 +263,8 @@ pub struct Process {
     /// Whether the guest is an application with several processors, so that `cpus=1` may help if it
     /// spins.
     may_have_fewer_cpus: bool,
-    /// It has a writable shared mapping of a file.
-    stores: bool,
+    /// It has written to a file through a shared mapping.
+    has_mapped_writes: bool,
 }
 
 impl Process {
@@ -305,7 +307,7 @@ impl Process {
             refused: BTreeSet::new(),
             has_executed: false,
             may_have_fewer_cpus,
-            stores: false,
+            has_mapped_writes: false,
         };
         process.arm(kernel);
         Ok(process)
@@ -316,14 +318,13 @@ impl Process {
         testbed: &mut Testbed,
         member: MemberIndex,
         mut command: Command,
-        wipes: bool,
     ) -> Result<Process, Unavailable> {
         let host = host_of(member);
         command
             .hostname
             .get_or_insert_with(|| testbed.names[member].0.chars().take(HOST_NAME_MAX).collect());
-        testbed.fact(("start", member, &command.arguments, wipes));
-        if wipes {
+        testbed.fact(("start", member, &command.arguments, command.wipes_disk));
+        if command.wipes_disk {
             testbed.kernel.wipe_disk(host);
         }
         let seed = testbed.entropy(member, testbed.kernel.incarnation(host) + 1).next_u64();
@@ -362,7 +363,7 @@ impl Process {
     /// Writes what an ended process has stored through shared mappings to the disk. Those stores
     /// survive in the page cache, unless the host has lost power.
     pub fn write_back(&mut self, kernel: &Kernel) {
-        if self.stores && kernel.is_powered(self.host) {
+        if self.has_mapped_writes && kernel.is_powered(self.host) {
             let collected = self.guest.exchange(&protocol::Event::Collect {});
             for (_, call) in self.calls.drain(..).chain(collected) {
                 if let Call::WriteBack { inode, offset, bytes } = call {
@@ -376,7 +377,7 @@ impl Process {
         self.guest.cpu_time()
     }
 
-    /// A hash of the program's writable memory.
+    /// A hash of the program's writable memory; `None` if the guest has given up or died.
     pub fn memory_hash(&mut self) -> Option<u64> {
         match self.guest.exchange(&protocol::Event::HashMemory {}).pop()? {
             (_, Call::Yield { hash, .. }) => Some(hash),
@@ -463,7 +464,11 @@ impl Process {
             // `Spins` stays out of the trace, because its stack depends on the real machine's
             // timing.
             if !matches!(call, Call::Spins { .. }) {
-                kernel.trace.record(now, |hasher| call.hash(hasher), || describe(self.host, &call));
+                kernel.trace.record(
+                    now,
+                    |hasher| call.hash(hasher),
+                    || trace_line(self.host, &call),
+                );
             }
             self.perform(kernel, call, reports);
         }
@@ -515,8 +520,8 @@ impl Process {
             Call::Exit { code, signal: 0 } => reports.push(Report::Exited(Ending::Code(code))),
             Call::Exit { signal, .. } => reports.push(Report::Exited(Ending::Signal(signal))),
             Call::Unsupported { what, stack } => {
-                // A guest that has given up answers no more.
-                self.stores = false;
+                // A guest that has given up answers no more, so `write_back` must not ask it.
+                self.has_mapped_writes = false;
                 let stack = if self.has_executed { Vec::new() } else { stack };
                 reports.push(Report::Unsupported(what, stack));
             }
@@ -526,7 +531,7 @@ impl Process {
             }
             Call::Refused { what } => self.files.tree.refusals.push(what),
             Call::WriteBack { inode, offset, bytes } => {
-                self.stores = true;
+                self.has_mapped_writes = true;
                 kernel.disk(self.host).write_mapped(inode, offset, &bytes);
             }
             Call::File { thread, operation } => self.request(kernel, thread, operation),
@@ -567,8 +572,8 @@ impl Process {
 }
 
 /// A call as a line of the trace. Bytes that go to a socket or a disk have lines of their own.
-fn describe(HostId(host): HostId, call: &Call) -> String {
-    let member = host - 1;
+fn trace_line(host: HostId, call: &Call) -> String {
+    let member = member_on(host).0;
     match call {
         Call::Print { bytes, .. } => {
             format!("{member} prints {:?}", String::from_utf8_lossy(bytes))

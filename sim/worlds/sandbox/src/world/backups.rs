@@ -19,6 +19,7 @@ use crate::process::Command;
 /// A tool that only reads a snapshot is given up after this much virtual time.
 const STATUS_LIMIT: Duration = Duration::from_secs(600);
 
+/// The path at which a tool finds the snapshot with this name.
 fn path(name: &str) -> String {
     format!("backups/{name}.db")
 }
@@ -32,7 +33,7 @@ impl Backups for SandboxWorld {
         let arguments =
             tool::restore_arguments(&self.servers[0], Path::new(&path(&restore.from)), &restore);
         let command = self.tool(arguments.map_err(failed)?, Some(&restore.from))?;
-        self.spawn(member, command, restore.wipe, None)?;
+        self.spawn(member, Command { wipes_disk: restore.wipe, ..command }, None)?;
         // The tool will copy the snapshot, which may be large. Sharing its pages with the disk
         // saves memory.
         let snapshot = self.testbed.snapshots.get(&restore.from)?;
@@ -48,7 +49,7 @@ impl Backups for SandboxWorld {
         data_dir: &str,
     ) -> Result<(), WorldError> {
         let command = self.tool(tool::defragment_arguments(data_dir), None)?;
-        self.spawn(member, command, false, None)
+        self.spawn(member, command, None)
     }
 
     /// Reads the snapshot directly, without the tool.
@@ -59,6 +60,8 @@ impl Backups for SandboxWorld {
     /// Runs the tool in a world of its own, so that no time passes in this one.
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let command = self.tool(tool::status_arguments(Path::new(&path(name))), Some(name))?;
+        // The tool has no clients, and its result does not depend on the seed. So both the seed and
+        // the clients' window are 0.
         let mut tool_world = SandboxWorld::empty(
             &self.servers,
             detsim_kernel::Settings::new(0),
@@ -67,7 +70,7 @@ impl Backups for SandboxWorld {
         );
         tool_world.inputs = self.inputs.clone();
         let member = tool_world.add_member(&MemberName("snapshot status".to_owned()))?;
-        tool_world.spawn(member, command, false, None)?;
+        tool_world.spawn(member, command, None)?;
         let ended = tool_world.advance(Time::ZERO.after(STATUS_LIMIT));
         self.cpu_time += tool_world.guest_cpu_time();
         match ended {

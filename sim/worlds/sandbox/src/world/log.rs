@@ -17,13 +17,13 @@ pub struct HostLog {
 }
 
 impl HostLog {
-    /// All that the last process has printed.
+    /// The lines of the last process that are still kept.
     pub fn last_output(&self) -> String {
         Vec::from_iter(self.lines.of_last_process().map(String::as_str)).join("\n")
     }
 
     /// Appends printed bytes, and returns the non-empty lines that they complete.
-    pub fn split(&mut self, bytes: &[u8]) -> Vec<String> {
+    pub fn complete_lines(&mut self, bytes: &[u8]) -> Vec<String> {
         self.partial.extend(bytes);
         let end = self.partial.iter().rposition(|byte| *byte == b'\n').map_or(0, |at| at + 1);
         let whole: Vec<u8> = self.partial.drain(..end).collect();
@@ -40,7 +40,7 @@ impl HostLog {
 
     /// Logs the unfinished last line of a server or a tool that has ended.
     pub fn end_process(&mut self, at: Time) {
-        for line in self.split(b"\n") {
+        for line in self.complete_lines(b"\n") {
             self.lines.write(at, line);
         }
     }

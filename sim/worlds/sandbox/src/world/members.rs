@@ -22,11 +22,16 @@ use litemap::LiteMap;
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
 use super::{LOOPBACK, SandboxWorld, failed};
-use crate::process::{CERTIFICATES, Command, Ending, Process, Report};
+use crate::process::{CERTIFICATES, CLIENT_PORT, Command, Ending, Process, Report};
 use crate::{cannot, symbols};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
+/// What a server logs when clients begin to see a leader's snapshot. A slow member finishes
+/// installing it much later.
+const RESTORED: &str = "\"restored mvcc store\"";
+
+const PEER_PORT: u16 = 2380;
 
 /// The cores of a host unless the script says otherwise: the fewest in etcd's hardware guide.
 pub(super) const CORES: u32 = 2;
@@ -53,6 +58,12 @@ pub struct Member {
     pub output: Vec<u8>,
 }
 
+impl Member {
+    pub fn runs_tool(&self) -> bool {
+        matches!(self.running, Some(Running { monitor: None, .. }))
+    }
+}
+
 /// The parts of a PEM file. One file may hold a certificate, its key and trusted authorities.
 #[derive(Debug, Default)]
 pub struct PemFile {
@@ -77,11 +88,11 @@ impl Hosts for SandboxWorld {
     }
 
     fn peer_url(&self, member: MemberIndex) -> String {
-        self.url(member, 2380)
+        self.url(member, PEER_PORT)
     }
 
     fn client_url(&self, member: MemberIndex) -> String {
-        self.url(member, 2379)
+        self.url(member, CLIENT_PORT)
     }
 
     fn releases(&self) -> Vec<Option<Release>> {
@@ -129,7 +140,6 @@ impl Hosts for SandboxWorld {
         let delay = self.start_delay(member, flag("heartbeat-interval"));
         let processor = self.processor(member, &server.program);
         let program = server.program.clone();
-        let arguments = detsim_servers::arguments(&flags);
         self.dial_at(member, &endpoint);
         let mut monitor = Monitor::new(host_of(member), endpoint, self.tls);
         monitor.use_certificates(self.monitor_certificates());
@@ -137,10 +147,17 @@ impl Hosts for SandboxWorld {
             format!("{name}={}", self.testbed.with_scheme(value))
         };
         let environment = launch.variables().map(variable).collect();
-        let files = Command::certificates(self.tls);
-        let plain = Command::default();
-        let command = Command { program, arguments, environment, files, delay, processor, ..plain };
-        self.spawn(member, command, launch.wipe, Some(monitor))?;
+        let command = Command {
+            program,
+            arguments: detsim_servers::arguments(&flags),
+            environment,
+            files: Command::certificates(self.tls),
+            wipes_disk: launch.wipe,
+            delay,
+            processor,
+            ..Command::default()
+        };
+        self.spawn(member, command, Some(monitor))?;
         let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
         self.observer.started(member, incarnation, &settled.flags);
         self.apply_stall(member)
@@ -280,11 +297,10 @@ impl SandboxWorld {
         &mut self,
         member: MemberIndex,
         command: Command,
-        wipes: bool,
         monitor: Option<Monitor>,
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
-        if wipes {
+        if command.wipes_disk {
             self.testbed.need_unmounted(member)?;
         }
         let synced_renames = self.synced_renames.clone();
@@ -295,7 +311,7 @@ impl SandboxWorld {
         command.coverage =
             self.coverage.clone().filter(|coverage| coverage.is_of(&command.program));
         command.files.extend(self.members[member].files.clone());
-        let process = Process::launch(&mut self.testbed, member, command, wipes);
+        let process = Process::launch(&mut self.testbed, member, command);
         let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;
         for &(ref name, value) in &self.variables {
             // The variables are meant for servers, and another server than this may have them.
@@ -319,8 +335,7 @@ impl SandboxWorld {
         let Some(running) = &mut host.running else { return };
         if let Event::Crashed = event {
             self.testbed.hosts[member].exit = Some(self.testbed.crashed(member));
-            self.reap(member);
-            return;
+            return self.reap(member);
         }
         if let Event::Task(Task::Crash) = event {
             return self.crash_at_stall(member);
@@ -349,7 +364,7 @@ impl SandboxWorld {
         match (report, &mut running.monitor) {
             (Report::Printed(STDOUT, bytes), None) => host.output.extend(bytes),
             (Report::Printed(_, bytes), _) => {
-                for line in host.log.split(&bytes) {
+                for line in host.log.complete_lines(&bytes) {
                     self.logged(member, line);
                 }
             }
@@ -382,20 +397,16 @@ impl SandboxWorld {
                 monitor.changed(&mut self.testbed.kernel);
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
-            } else if line.contains("\"restored mvcc store\"") {
-                // Clients see a snapshot from here on, long before a slow member has finished.
+            } else if line.contains(RESTORED) {
                 self.observer.installed(now, member);
             } else if log::is_own_removal(&line) {
                 monitor.seen.is_removed = true;
             } else if let Some(change) = log::transfer_change(&line) {
-                monitor.seen.transfers += change;
-                self.observer.transfers.push(SnapshotTransfer {
-                    at: now,
-                    sender: member,
-                    begins: change > 0,
-                });
+                let begins = change == log::Transfer::Begun;
+                monitor.seen.transfers += if begins { 1 } else { -1 };
+                self.observer.transfers.push(SnapshotTransfer { at: now, sender: member, begins });
             } else if log::may_tell_role(&line)
-                && let Some(next) = log::role(&log::parse(&line), *role, (member, incarnation))
+                && let Some(next) = log::role(&log::parse(&line), *role, member, incarnation)
             {
                 let next = role.insert(RaftState { at: now, ..next });
                 monitor.logged(next);
@@ -408,7 +419,8 @@ impl SandboxWorld {
 
     fn exited(&mut self, member: MemberIndex, status: Ending) {
         self.testbed.kernel.kill(host_of(member));
-        let is_tool = self.reap(member);
+        let is_tool = self.members[member].runs_tool();
+        self.reap(member);
         let printed = self.members[member].log.last_output();
         let exit = status.into_exit(|| {
             if is_tool { tool::exit_reason(printed.as_bytes()) } else { log::exit_reason(&printed) }
@@ -422,18 +434,17 @@ impl SandboxWorld {
         self.testbed.happened.push_back(event);
     }
 
-    /// Ends a guest's real process, if there is one. Returns whether that was a tool.
-    pub(super) fn reap(&mut self, member: MemberIndex) -> bool {
+    /// Ends a guest's real process, if there is one, after recording what it leaves behind.
+    pub(super) fn reap(&mut self, member: MemberIndex) {
         self.trace_memory(member);
         self.read_wal(member);
         let now = self.now();
         self.observer.ended(now, member);
         let host = &mut self.members[member];
         host.log.end_process(now);
-        let Some(mut running) = host.running.take() else { return false };
+        let Some(mut running) = host.running.take() else { return };
         running.process.write_back(&self.testbed.kernel);
         self.cpu_time += running.process.cpu_time();
-        running.monitor.is_none()
     }
 
     /// Adds a guest's memory to the trace, if that is asked for.

@@ -14,7 +14,8 @@ use std::time::Duration;
 
 use detsim_hosts::clients::{Connections, Encoding};
 use detsim_hosts::{
-    CLIENTS, CpuUsage, Event, Installation, OnKernel, Testbed, host_of, with_kernel_capabilities,
+    CLIENTS, CpuUsage, Event, Installation, OnKernel, Testbed, host_of, member_on,
+    with_kernel_capabilities,
 };
 use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
@@ -129,6 +130,7 @@ impl SandboxWorld {
         Ok(world)
     }
 
+    /// A world without members or options. `window_bytes` is its clients' flow-control window.
     fn empty(
         servers: &[Server],
         settings: Settings,
@@ -169,7 +171,7 @@ impl SandboxWorld {
     fn read_wal(&mut self, member: MemberIndex) {
         let disk = self.testbed.kernel.disk(host_of(member));
         let dir = &self.testbed.hosts[member].wal_dir;
-        self.observer.read_wal(self.now(), member, disk, dir);
+        self.observer.read_wal(self.now(), member, disk, wal_dir);
     }
 }
 
@@ -187,7 +189,7 @@ impl OnKernel for SandboxWorld {
     fn dispatch(&mut self, host: HostId, event: Event) {
         match host {
             CLIENTS => _ = self.testbed.dispatch_to_clients(event),
-            HostId(number) => self.handle(MemberIndex(number - 1), event),
+            _ => self.handle(member_on(host), event),
         }
     }
 
@@ -221,7 +223,9 @@ impl OnKernel for SandboxWorld {
     }
 
     fn killed(&mut self, member: MemberIndex, exit: Exit) {
-        if self.reap(member) {
+        let is_tool = self.members[member].runs_tool();
+        self.reap(member);
+        if is_tool {
             self.testbed.happened.push_back(WorldEvent::Restored { member, result: Err(exit) });
         } else {
             self.testbed.hosts[member].exit = Some(exit);
@@ -247,6 +251,7 @@ impl OnKernel for SandboxWorld {
             self.trace_memory(member);
             self.read_wal(member);
         }
+        // No member has the ID 0, so it stands for an unknown one.
         let identities = self.members.iter().map(|member| member.identity.unwrap_or(0)).collect();
         std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
     }

@@ -44,6 +44,16 @@ pub struct Seen {
     pub revision: i64,
 }
 
+/// The state of the last Status call.
+#[derive(Debug, PartialEq, Eq)]
+enum LastCall {
+    Completed,
+    Pending,
+    /// It is pending, and the server has logged a role since it was made. So the leader and the
+    /// term in its response may be outdated.
+    Overtaken,
+}
+
 #[derive(Debug)]
 pub struct Monitor {
     pub seen: Seen,
@@ -53,15 +63,11 @@ pub struct Monitor {
     calls: u32,
     /// The server has changed since the last call was made.
     is_due: bool,
-    /// The last call has no response yet.
-    is_calling: bool,
-    /// The server has logged a role since the last call was made, so the leader and the term in the
-    /// response may be outdated.
-    has_newer_role: bool,
+    last_call: LastCall,
     has_timer: bool,
     /// Whether the server has refused the last call, and the other way of authenticating is yet to
     /// be tried.
-    has_failed: bool,
+    was_refused: bool,
     /// Whether the next call sends the clients' credentials. Each failure toggles it.
     uses_token: bool,
 }
@@ -80,10 +86,9 @@ impl Monitor {
             connections,
             calls: 0,
             is_due: false,
-            is_calling: false,
-            has_newer_role: false,
+            last_call: LastCall::Completed,
             has_timer: false,
-            has_failed: false,
+            was_refused: false,
             uses_token: false,
         }
     }
@@ -96,7 +101,7 @@ impl Monitor {
     /// Whether the server may have changed since its last response, so that another one is expected
     /// soon.
     pub fn is_stale(&self) -> bool {
-        self.is_due || self.is_calling
+        self.is_due || self.last_call != LastCall::Completed
     }
 
     /// Notes a role that the server has logged.
@@ -104,7 +109,9 @@ impl Monitor {
         self.seen.identity = Some(state.identity);
         self.seen.leader = state.leader;
         self.seen.term = state.term;
-        self.has_newer_role = true;
+        if self.last_call == LastCall::Pending {
+            self.last_call = LastCall::Overtaken;
+        }
     }
 
     /// Notes that the server has installed a snapshot. etcd's Status goes on telling the old
@@ -120,7 +127,8 @@ impl Monitor {
     }
 
     fn arm(&mut self, kernel: &mut Kernel) {
-        if !std::mem::replace(&mut self.has_timer, true) {
+        if !self.has_timer {
+            self.has_timer = true;
             kernel.schedule(self.host, DELAY, Task::Probe);
         }
     }
@@ -137,10 +145,10 @@ impl Monitor {
             has_status |= matches!(outcome, Outcome::Ok(_));
         }
         self.is_due &= !self.seen.is_removed;
-        if is_timer && !self.is_calling && std::mem::take(&mut self.is_due) {
+        if is_timer && self.is_due && self.last_call == LastCall::Completed {
+            self.is_due = false;
             self.calls += 1;
-            self.is_calling = true;
-            self.has_newer_role = false;
+            self.last_call = LastCall::Pending;
             let op = OpId(self.calls);
             self.client.credentials =
                 if self.uses_token { credentials.clone() } else { Credentials::None };
@@ -154,21 +162,23 @@ impl Monitor {
     }
 
     fn answered(&mut self, outcome: &Outcome) {
-        let is_latest = std::mem::take(&mut self.is_calling) && !self.has_newer_role;
+        let is_latest = self.last_call == LastCall::Pending;
+        self.last_call = LastCall::Completed;
         let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
             outcome
         else {
             // etcd 3.6 reports its status only to root, and a token may be out of date. So the call
             // is tried both with and without credentials. A server that refuses both is not polled
             // until it changes again.
+            // An outcome has only the error's text, and the prefix marks the server's own errors.
             let is_refused =
                 matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
-            self.is_due |= !(is_refused && self.has_failed);
-            self.has_failed = is_refused && !self.has_failed;
+            self.is_due |= !(is_refused && self.was_refused);
+            self.was_refused = is_refused && !self.was_refused;
             self.uses_token = !self.uses_token;
             return;
         };
-        self.has_failed = false;
+        self.was_refused = false;
         let seen = &mut self.seen;
         seen.is_ready = true;
         seen.identity = Some(header.member_id);

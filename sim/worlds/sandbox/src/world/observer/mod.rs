@@ -25,7 +25,6 @@ struct Host {
     generation: usize,
     /// The incarnation and the WAL reader of the server that runs on the host.
     server: Option<(u32, WalReader)>,
-    is_ready: bool,
 }
 
 #[derive(Debug, Default)]
@@ -35,7 +34,7 @@ pub struct Observer {
     logs: BTreeMap<(usize, u64), RaftLog>,
     /// The generations in which a server had a flag of `UNRELIABLE_WAL_FLAGS`.
     unreliable: BTreeSet<usize>,
-    /// The cluster ID of each process, by member and restart count.
+    /// The cluster ID of each process, by member and incarnation.
     clusters: BTreeMap<(MemberIndex, u32), u64>,
     ready: Vec<Ready>,
     statuses: Vec<StatusSample>,
@@ -56,7 +55,6 @@ impl Observer {
     pub fn started(&mut self, member: MemberIndex, incarnation: u32, flags: &[(String, String)]) {
         let host = member.entry_in(&mut self.hosts);
         host.server = Some((incarnation, WalReader::default()));
-        host.is_ready = false;
         if flags
             .iter()
             .any(|(name, value)| UNRELIABLE_WAL_FLAGS.contains(&&**name) && value != "false")
@@ -91,10 +89,10 @@ impl Observer {
 
     /// Notes that a member's server is serving. Only the first call for each process counts.
     pub fn serves(&mut self, at: Time, member: MemberIndex) {
-        let host = member.entry_in(&mut self.hosts);
-        if !std::mem::replace(&mut host.is_ready, true) {
+        let Some((incarnation, _)) = member.entry_in(&mut self.hosts).server else { return };
+        let is_first = self.served.insert((member, incarnation));
+        if is_first {
             self.ready.push(Ready { at, member });
-            self.served.extend(host.server.as_ref().map(|(incarnation, _)| (member, *incarnation)));
         }
     }
 

@@ -96,6 +96,7 @@ impl Simulator for Turmoil {
 
     fn step(&mut self) -> std::result::Result<(), String> {
         if self.is_poisoned {
+            // The panic was returned once. The caller's own clock goes on until the run ends.
             return Ok(());
         }
         let stepped = catch_unwind(AssertUnwindSafe(|| self.sim.step()));

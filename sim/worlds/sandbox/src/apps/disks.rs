@@ -36,9 +36,11 @@ impl Databases {
             disk.peek(&path, 0, &mut meta);
             if meta[HEADER_BYTES..].starts_with(&MAGIC)
                 && let Some(length) = disk.extent(&path).map(|it| it.len)
-                && self.0.insert((length, digest(&meta)))
             {
-                found.extend(database(disk, &path).map(|database| (path, database)));
+                let is_new = self.0.insert((length, digest(&meta)));
+                if is_new && let Some(database) = database(disk, &path) {
+                    found.push((path, database));
+                }
             } else if in_use != Some(&path) {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
             }
@@ -48,6 +50,7 @@ impl Databases {
     }
 }
 
+/// Identifies the database in a file; `None` if the file is missing or is not one of etcd's.
 fn database(disk: &Disk, path: &str) -> Option<Database> {
     identify(&disk.read_file(path).ok()?.into())
 }
@@ -79,11 +82,13 @@ pub fn put(disk: &Disk, path: &str, content: &[u8]) -> io::Result<()> {
     put_file(&VirtualDisk::over(disk.clone(), PageCache::default()), path, content)
 }
 
-/// Copies a file or a directory to the same path of another disk, as `cp -a` does.
+/// Copies a file or a directory to the same path of another disk, as `cp -a` does. The path must
+/// exist.
 pub fn copy(from: &Disk, to: &Disk, at: &str) -> io::Result<()> {
     if let Ok(content) = from.read_file(at) {
         put(to, at, &content)?;
     } else {
+        // An existing path that cannot be read is a directory.
         to.create_dir_all(at)?;
         for name in from.names(at) {
             copy(from, to, &path(&format!("{at}/{name}")))?;

@@ -29,7 +29,8 @@ pub fn answer(received: &mut Vec<u8>, names: &BTreeMap<String, IpAddr>) -> Vec<u
     responses
 }
 
-/// The response to an A, AAAA or PTR query, or `None` if the query is malformed.
+/// The response to an A, AAAA or PTR query, or `None` if the query is malformed. Only IPv4
+/// addresses have PTR records.
 pub fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>> {
     let query = Packet::parse(query).ok()?;
     let question = query.questions.first()?;
@@ -39,11 +40,11 @@ pub fn respond(query: &[u8], names: &BTreeMap<String, IpAddr>) -> Option<Vec<u8>
     let asked = question.qname.to_string().to_lowercase();
     // etcd makes a reverse lookup of a peer's address, to match a wildcard name in the peer's
     // certificate.
-    let is_of = |ip: &IpAddr| {
+    let is_asked_in_reverse = |ip: &IpAddr| {
         let reversed: Vec<String> = ip.to_string().rsplit('.').map(str::to_owned).collect();
         asked == reversed.join(".") + ".in-addr.arpa"
     };
-    let owners = names.iter().filter(|(_, ip)| is_of(ip));
+    let owners = names.iter().filter(|(_, ip)| is_asked_in_reverse(ip));
     let owners = owners.filter_map(|(name, _)| Some(RData::PTR(Name::new(name).ok()?.into())));
     let owners = Vec::from_iter(owners);
     let data = match (names.get(&asked), question.qtype) {

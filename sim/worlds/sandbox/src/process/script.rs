@@ -69,7 +69,8 @@ impl Script {
     }
 }
 
-/// A command line, without the values of the options that may hold a credential.
+/// A command line, without the words that look like credentials. This is a heuristic: it misses a
+/// secret that is a positional argument, or is joined to a short option as in `-uroot:secret`.
 fn shown(arguments: &[String]) -> String {
     let is_secret = |name: &str| {
         let name = name.to_ascii_lowercase();
@@ -80,7 +81,8 @@ fn shown(arguments: &[String]) -> String {
     let mut is_value_of_secret = false;
     for word in arguments {
         // A URL with an `@` has a user, and perhaps a password.
-        if std::mem::take(&mut is_value_of_secret) || word.contains('@') {
+        if is_value_of_secret || word.contains('@') {
+            is_value_of_secret = false;
             shown.push("...".to_owned());
         } else if let Some((name, _)) = word.split_once('=')
             && is_secret(name)

@@ -13,8 +13,12 @@ use detsim_kernel::net::{CloseReason, KeepAlive, SocketId, Timeouts};
 
 use super::{Process, Report, Traffic, dns};
 
-/// The prefix that distinguishes UDP addresses from TCP addresses in the kernel.
+/// The prefixes that distinguish TCP addresses from UDP addresses in the kernel.
+const TCP: &str = "";
 const UDP: &str = "udp/";
+
+/// The token with which `bind` tests an address. No socket has this number.
+const TRIAL: u32 = 0;
 
 #[derive(Debug)]
 enum Socket {
@@ -43,12 +47,16 @@ impl Sockets {
         let is_connected = self.dialed.as_mut()?.get_mut(&socket)?;
         let traffic = traffic();
         // A socket is writable first when it is connected, and again whenever its window opens.
-        if matches!(traffic, Traffic::Connected(_)) && std::mem::replace(is_connected, true) {
-            return None;
+        if let Traffic::Connected(_) = traffic {
+            if *is_connected {
+                return None;
+            }
+            *is_connected = true;
         }
         Some(Report::Traffic(socket, traffic))
     }
 
+    /// Acts on the kernel's connection behind a socket. The name server's sockets have none.
     pub fn on_connection(&self, socket: u32, act: impl FnOnce(SocketId)) {
         if let Some(Socket::Connection(id)) = self.open.get(&socket) {
             act(*id);
@@ -92,7 +100,8 @@ impl Process {
     }
 
     /// Listens at an address in the kernel, and at each of the host's addresses if it is 0.0.0.0.
-    /// Returns whether all of them were free. `prefix` is `UDP` or empty.
+    /// Returns false at the first address that is taken, and keeps the earlier ones. `prefix` is
+    /// `TCP` or `UDP`.
     fn claim(&self, kernel: &mut Kernel, socket: u32, at: Address, prefix: &str) -> bool {
         let mut all = vec![self.on_network(standard(at))];
         if at.ip == 0 {
@@ -104,14 +113,14 @@ impl Process {
 
     /// Tells a thread whether a TCP address is free, without keeping the address.
     pub(super) fn bind(&mut self, kernel: &mut Kernel, thread: u32, at: Address) {
-        // The address is tested by listening with the token 0, which no socket has. A port of this
-        // guest counts as free, because the guest kernel checks conflicts among its own sockets.
+        // The address is tested by listening at it. A port of this guest counts as free, because
+        // the guest kernel checks conflicts among its own sockets.
         let is_own = |socket: &Socket| match socket {
             Socket::Listener(listener) => listener.port() == at.port,
             _ => false,
         };
-        let is_free = self.sockets.open.values().any(is_own) || self.claim(kernel, 0, at, "");
-        kernel.stop_listening(self.host, 0);
+        let is_free = self.sockets.open.values().any(is_own) || self.claim(kernel, TRIAL, at, TCP);
+        kernel.stop_listening(self.host, TRIAL);
         let reply = Reply { errno: if is_free { 0 } else { EADDRINUSE.0 }, ..Reply::default() };
         self.notify(kernel, &protocol::Event::Answer { thread, reply });
     }
@@ -119,7 +128,7 @@ impl Process {
     pub(super) fn listen(&mut self, kernel: &mut Kernel, socket: u32, at: Address, is_udp: bool) {
         // The guest expects no answer. If another process of the host has taken the address since
         // `bind`, or has the same UDP port, this socket receives nothing.
-        self.claim(kernel, socket, at, if is_udp { UDP } else { "" });
+        self.claim(kernel, socket, at, if is_udp { UDP } else { TCP });
         self.sockets
             .open
             .insert(socket, if is_udp { Socket::Udp } else { Socket::Listener(standard(at)) });

@@ -43,7 +43,7 @@ fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u6
     all.into_iter().collect()
 }
 
-/// Fails if a stall names a function that none of the servers has.
+/// Fails unless one of the servers has all the functions and places that a stall names.
 pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError> {
     let results = servers.iter().map(|server| translate(stall, &server.program).map(drop));
     results.reduce(Result::or).unwrap_or(Ok(()))
@@ -151,6 +151,7 @@ impl SandboxWorld {
         // Go's runtime and libraries say little about what the thread was doing.
         let mut names: Vec<&str> = symbols.names(stack).collect();
         names.drain(..names.iter().position(|name| is_etcds(name)).unwrap_or(0));
+        // Three frames fit a line of the log.
         let names: Vec<&str> = names.into_iter().take(3).map(short).collect();
         let mut place =
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };

@@ -7,6 +7,7 @@ use detcd::api::ApiError;
 use detcd::member::io::Credentials;
 use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
 use detsim_servers::log;
+use detsim_spec::outcomes::TIMED_OUT;
 use detsim_world::{MemberStatus, WorldEvent};
 
 use crate::{Member, ProcessWorld, direct_endpoint};
@@ -60,7 +61,7 @@ impl ProcessWorld {
             return None;
         }
         let mut outcome = self.call_status(member);
-        let has_timed_out = outcome == Outcome::Fail("context deadline exceeded".to_owned());
+        let has_timed_out = outcome == Outcome::Fail(TIMED_OUT.to_owned());
         if has_timed_out && matches!(self.clients.credentials, Credentials::Token(_)) {
             // A request with an outdated token may hang, so try once more without the token.
             let token = std::mem::replace(&mut self.clients.credentials, Credentials::None);

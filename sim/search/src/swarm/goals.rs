@@ -441,7 +441,7 @@ fn lease_takes_keys(run: &Evidence<'_>) -> Option<Time> {
         .iter()
         .filter(|entry| matches!(entry.command, Command::LeaseExpired { .. }));
     let expiries = Vec::from_iter(expiries.map(|entry| entry.index));
-    run.application(|before, after| {
+    run.apply_step(|before, after| {
         after.index == before.index + 1
             && after.revision > before.revision
             && expiries.binary_search(&after.index).is_ok()

@@ -18,11 +18,11 @@ pub struct Evidence<'a> {
 
 impl<'a> Evidence<'a> {
     /// Extracts the facts from a record.
-    pub fn new(run: &'a RunRecord) -> Evidence<'a> {
-        let committed = run.internals.committed.iter();
+    pub fn new(record: &'a RunRecord) -> Evidence<'a> {
+        let committed = record.internals.committed.iter();
         let committed = committed.filter_map(|entry| Some((entry.op?, entry.at)));
-        let leaderships = run.history.facts().leaderships(run.raft_states());
-        Evidence { record: run, leaderships, committed: committed.collect() }
+        let leaderships = record.history.facts().leaderships(record.raft_states());
+        Evidence { record, leaderships, committed: committed.collect() }
     }
 
     /// What happened to the hosts.
@@ -31,7 +31,7 @@ impl<'a> Evidence<'a> {
     }
 
     /// The operations of clients.
-    pub fn operations(&self) -> impl Iterator<Item = &'a Operation> + use<'a> {
+    pub fn operations(&self) -> impl Iterator<Item = &'a Operation> + Clone + use<'a> {
         self.record.history.operations.iter()
     }
 
@@ -96,14 +96,15 @@ impl<'a> Evidence<'a> {
             .map(|(_, after)| after.at)
     }
 
-    /// For each restart, the member's last Raft state before it and its first state after it.
+    /// For each restart, the member's last Raft state before it and its first state after it. This
+    /// ignores the states from the logs of real servers, which lack the index of the last entry.
     pub fn restarts(&self) -> impl Iterator<Item = (&'a RaftState, &'a RaftState)> + use<'a> {
         pairs(&self.record.internals.raft, |state| state.member)
             .filter(|(before, after)| before.incarnation < after.incarnation)
     }
 
     /// The time of the first matching pair of consecutive `Applied` records of a member.
-    pub fn application(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
+    pub fn apply_step(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
         pairs(&self.record.internals.applied, |applied| applied.member)
             .find(|(before, after)| predicate(before, after))
             .map(|(_, after)| after.at)
@@ -113,5 +114,8 @@ impl<'a> Evidence<'a> {
 /// Pairs of consecutive items of the same member.
 fn pairs<T>(all: &[T], whose: fn(&T) -> MemberIndex) -> impl Iterator<Item = (&T, &T)> {
     let mut last: BTreeMap<MemberIndex, &T> = BTreeMap::new();
-    all.iter().filter_map(move |item| Some((last.insert(whose(item), item)?, item)))
+    all.iter().filter_map(move |item| {
+        let previous = last.insert(whose(item), item)?;
+        Some((previous, item))
+    })
 }

@@ -36,18 +36,19 @@ pub fn member_replaced(run: &Evidence<'_>) -> Option<Time> {
 }
 
 pub fn changes_in_a_second(run: &Evidence<'_>) -> Option<Time> {
-    let mut last: Option<Time> = None;
-    run.success(|operation, _| {
-        if !matches!(
-            operation.call,
-            Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
-        ) {
-            return false;
-        }
-        let previous = last.replace(operation.completed);
-        previous
-            .is_some_and(|previous| operation.completed.since(previous) < Duration::from_secs(1))
-    })
+    let is_change = |operation: &&Operation| {
+        operation.reply().is_some()
+            && matches!(
+                operation.call,
+                Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }
+            )
+    };
+    let changes = run.operations().filter(is_change);
+    let (_, second) = changes
+        .clone()
+        .zip(changes.skip(1))
+        .find(|(first, second)| second.completed.since(first.completed) < Duration::from_secs(1))?;
+    Some(second.invoked)
 }
 
 pub fn single_voter_left(run: &Evidence<'_>) -> Option<Time> {
@@ -60,8 +61,8 @@ pub fn single_voter_left(run: &Evidence<'_>) -> Option<Time> {
     Some(facts.find(|fact| fact.at > removed && is_single(&fact.event))?.at)
 }
 
-pub fn messages_reordered(evidence: &Evidence<'_>) -> Option<Time> {
-    let faults = evidence.facts().faults.lasting.iter();
+pub fn messages_reordered(run: &Evidence<'_>) -> Option<Time> {
+    let faults = run.facts().faults.lasting.iter();
     let overtaken = FaultEffect::MessageOvertaken.name();
     faults.filter(|fault| fault.effect.contains_key(overtaken)).map(|fault| fault.to).min()
 }
@@ -73,15 +74,25 @@ pub fn right_revoked(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
+/// Whether a matching call was invoked while `operation` was in flight.
+fn is_invoked_during(
+    run: &Evidence<'_>,
+    operation: &Operation,
+    is_meant: fn(&Call) -> bool,
+) -> bool {
+    // An operation's ID is its index, and operations are in the order of their invocation.
+    let later = run.operations().skip(operation.id.0 as usize);
+    later.take_while(|other| other.invoked < operation.completed).any(|other| is_meant(&other.call))
+}
+
+/// This is an approximation, because the release may be that of another lock or election.
 pub fn lock_handed_over(run: &Evidence<'_>) -> Option<Time> {
+    let releases = |call: &Call| {
+        let Call::Concurrency(call) = call else { return false };
+        matches!(**call, ConcurrencyCall::Unlock(_) | ConcurrencyCall::Resign { .. })
+    };
     run.success(|operation, reply| {
-        let releases = |other: &Operation| {
-            let Call::Concurrency(call) = &other.call else { return false };
-            matches!(**call, ConcurrencyCall::Unlock(_) | ConcurrencyCall::Resign { .. })
-        };
-        let later = run.operations().skip(operation.id.0 as usize);
-        matches!(reply.body, Body::Acquired { .. })
-            && later.take_while(|other| other.invoked < operation.completed).any(releases)
+        matches!(reply.body, Body::Acquired { .. }) && is_invoked_during(run, operation, releases)
     })
 }
 
@@ -100,34 +111,33 @@ pub fn downgraded(run: &Evidence<'_>) -> Option<Time> {
     run.commit(|entry| entry.at > enabled && matches!(entry.command, Command::Attributes { .. }))
 }
 
-pub fn forced(evidence: &Evidence<'_>) -> Option<Time> {
-    let forced = evidence.facts().processes.forced().next()?;
-    evidence.success(|operation, _| operation.invoked > forced.from)
+pub fn forced(run: &Evidence<'_>) -> Option<Time> {
+    let forced = run.facts().processes.forced().next()?;
+    run.success(|operation, _| operation.invoked > forced.from)
 }
 
 pub fn hash_beside_write(run: &Evidence<'_>) -> Option<Time> {
     run.success(|operation, reply| {
-        let later = run.operations().skip(operation.id.0 as usize);
         matches!(reply.body, Body::HashKv { .. })
-            && later
-                .take_while(|other| other.invoked < operation.completed)
-                .any(|other| other.call.is_write())
+            && is_invoked_during(run, operation, Call::is_write)
     })
 }
 
 pub fn pre_vote_tied(run: &Evidence<'_>) -> Option<Time> {
     let mut asking = BTreeSet::new();
-    let mut states = run.record.raft_states().iter();
-    let tied = states.find(|state| {
+    for state in run.record.raft_states() {
         match state.role {
             RaftRole::PreCandidate => asking.insert(state.member),
             _ => asking.remove(&state.member),
         };
-        asking.len() > 1
-    });
-    Some(tied?.at)
+        if asking.len() > 1 {
+            return Some(state.at);
+        }
+    }
+    None
 }
 
+/// This notices only a member that installs no snapshot in the whole run.
 pub fn snapshot_unused(run: &Evidence<'_>) -> Option<Time> {
     let jobs = || run.record.internals.transitions.iter();
     let is_installed =
@@ -136,19 +146,24 @@ pub fn snapshot_unused(run: &Evidence<'_>) -> Option<Time> {
 }
 
 pub fn lease_asked_at_once(run: &Evidence<'_>) -> Option<Time> {
-    let mut granted = BTreeMap::new();
-    run.success(|operation, reply| match reply.body {
-        Body::LeaseGrant { id, .. } => {
-            granted.insert(id, operation.completed);
-            false
+    let mut just_granted = BTreeMap::new();
+    for operation in run.operations() {
+        match operation.body() {
+            Some(Body::LeaseGrant { id, .. }) => {
+                let at = operation.completed;
+                just_granted.insert(id, at..at.after(Duration::from_millis(100)));
+            }
+            Some(Body::LeaseKeepAlive { id, .. } | Body::LeaseTimeToLive { id, .. })
+                if just_granted
+                    .get(id)
+                    .is_some_and(|period| period.contains(&operation.invoked)) =>
+            {
+                return Some(operation.invoked);
+            }
+            _ => {}
         }
-        Body::LeaseKeepAlive { id, .. } | Body::LeaseTimeToLive { id, .. } => {
-            granted.get(&id).is_some_and(|at| {
-                (*at..at.after(Duration::from_millis(100))).contains(&operation.invoked)
-            })
-        }
-        _ => false,
-    })
+    }
+    None
 }
 
 pub fn restored(run: &Evidence<'_>) -> Option<Time> {

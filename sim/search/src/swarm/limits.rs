@@ -27,13 +27,17 @@ pub const LIMITS: &[(&str, &[u64])] = &[
 /// servers. A third of the seeds lower none, and the others lower each variable with a probability
 /// of two thirds.
 pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
-    let drawn =
-        LIMITS.iter().filter(|(name, _)| present.contains(name)).filter_map(|(name, values)| {
-            let mut stream = streams.stream(&format!("swarm/limit/{name}"));
-            (stream.below(3) > 0).then(|| format!("{name}={}", stream.pick(values)))
-        });
-    let drawn = Vec::from_iter(drawn).join(",");
-    (streams.stream("swarm/limits").below(3) > 0 && !drawn.is_empty()).then_some(drawn)
+    if streams.stream("swarm/limits").below(3) == 0 {
+        return None;
+    }
+    let mut lowered = Vec::new();
+    for (name, values) in LIMITS.iter().filter(|(name, _)| present.contains(name)) {
+        let mut stream = streams.stream(&format!("swarm/limit/{name}"));
+        if stream.below(3) > 0 {
+            lowered.push(format!("{name}={}", stream.pick(values)));
+        }
+    }
+    (!lowered.is_empty()).then(|| lowered.join(","))
 }
 
 /// Merges several values of `option go-variables`. The first value that sets a variable wins.

@@ -87,7 +87,10 @@ impl<'a> Lineup<'a> {
         let pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
         let mut rota = Rota { scale, pairs, series };
         // A choice depends on the earlier ones of its series, so those are repeated first.
-        let mut lineup = (0..=nth).fold(Lineup::default(), |_, row| rota.next(kind(row)));
+        for row in 0..nth {
+            rota.next(kind(row));
+        }
+        let mut lineup = rota.next(kind(nth));
 
         let streams = Streams::new(seed);
         // Of two features that exclude each other, the rarer one wins.
@@ -148,15 +151,16 @@ struct Rota<'a> {
 }
 
 impl<'a> Rota<'a> {
+    /// The lineup of the series' next seed, without its features and its families of faults.
     fn next(&mut self, kind: Kind) -> Lineup<'a> {
         let no_start = self.scale.profiles.len();
         let mut lineup = Lineup::default();
         self.pairs.next_row();
         match kind {
-            Kind::Whole => self.add(&mut lineup, None, None),
+            Kind::Whole => self.add(&mut lineup, None),
             Kind::Procedure => {
-                self.add(&mut lineup, Some(Part::Procedure), None);
-                self.add(&mut lineup, Some(Part::Start), Some((no_start, 1)));
+                self.add(&mut lineup, Some(Part::Procedure));
+                self.add(&mut lineup, Some(Part::Start));
             }
             Kind::Chaos | Kind::OtherSize => {
                 let sizes =
@@ -166,20 +170,22 @@ impl<'a> Rota<'a> {
                 lineup.members = self.pairs.choose(&sizes) - no_start;
             }
         }
-        self.add(&mut lineup, Some(Part::Workload), None);
+        self.add(&mut lineup, Some(Part::Workload));
         lineup
     }
 
-    /// Adds the profile of this part whose turn it is. If adding none is an option, `none` has that
-    /// option's number and weight.
-    fn add(&mut self, lineup: &mut Lineup<'a>, part: Option<Part>, none: Option<(usize, u32)>) {
+    /// Adds the profile of this part whose turn it is, or a whole profile for `None`. A start is
+    /// optional: having none takes turns like a profile of weight 1.
+    fn add(&mut self, lineup: &mut Lineup<'a>, part: Option<Part>) {
         let all = self.scale.profiles().enumerate();
         let fitting = all.filter(|(_, profile)| profile.part == part && lineup.admits(profile));
         let mut candidates = Vec::from_iter(fitting.map(|(index, profile)| (index, profile.turns)));
         if candidates.is_empty() {
             return;
         }
-        candidates.extend(none);
+        if part == Some(Part::Start) {
+            candidates.push((self.scale.profiles.len(), 1));
+        }
         let index = self.pairs.choose(&candidates);
         let Some(profile) = self.scale.profiles.get(index) else { return };
         let nth = self.pairs.count(index) - 1;

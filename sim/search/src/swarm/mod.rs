@@ -35,7 +35,7 @@ use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Flag, Line, Named, StartAction, Statement, Target};
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::value::{Entry, Settings, Value};
+use detsim_language::value::{Entry, Settings, Value, meant};
 use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
@@ -44,7 +44,7 @@ use self::fit::{Stage, compares_hashes, without_power_loss};
 use self::flags::{enables_initial_check, has_old_flags};
 pub use self::limits::LIMITS;
 use self::lineup::{Lineup, Turn};
-use self::options::options;
+use self::options::{client_options, options};
 use self::profiles::{ProfileLines, Subject, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::timing::Timing;
@@ -63,6 +63,7 @@ const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
 const FAMILY_ATTEMPTS: u64 = 8;
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
+
 /// The scenario generated from a seed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Drawn {
@@ -199,18 +200,18 @@ impl Swarm {
         if has_parts {
             self.adapt(&mut given, &stage, timing.election_ms);
         }
-        let (mut workloads, nemeses) = self.workloads_and_nemeses(streams, &given, &stage);
+        let mut workloads = self.draw_workloads(streams, &given);
+        let nemeses = self.draw_nemeses(streams, &given, &stage);
         let phases = if given.has_fault_phase() { phases } else { 0 };
         flags.extend(self.verification(&flags, &nemeses, &given, streams));
         // With its default, Go collects etcd's small heap so often that a seed costs 5 % more.
         if self.has_sandboxed_etcd() {
             flags.push(Flag::new("GOGC", "400"));
         }
-        let build = self.build(streams, &given);
+        let build = self.build_options(streams, &given);
         let has_bytes = self.has_bytes(streams, &build, &given);
-        let (habits, monitor) = if has_bytes { self.over_bytes(streams) } else { (None, None) };
-        if phases > 0 {
-            workloads.extend(monitor);
+        if has_bytes && phases > 0 {
+            workloads.extend(self.monitor(streams));
         }
 
         let mut statements = vec![Statement::Seed(seed)];
@@ -218,23 +219,11 @@ impl Swarm {
         statements.extend(self.fit(Statement::Option(build)));
         statements.extend(self.small_tcp_window(streams, has_bytes));
         let servers = self.server_options(streams, &given);
-        statements.extend(given.options.into_iter().chain(habits).chain(servers));
+        let clients = if has_bytes { client_options(streams) } else { None };
+        statements.extend(given.options.into_iter().chain(clients).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
-        let spares =
-            if nemeses.iter().any(|nemesis| nemesis.kind == "membership") { SPARE } else { 0 };
-        if flags.iter().any(enables_initial_check) {
-            // etcd does not answer its peers during its own check. If all members start at once,
-            // each waits for all the others, so recovery needs more time.
-            let is_detcd = self.capabilities.has(Capability::Detcd);
-            let silent = if is_detcd { size / 2 } else { size + spares - 1 };
-            let recovery = timing.recovery() + timing.corruption_check_delay(silent);
-            statements.push(option("recovery", Value::Duration(recovery)));
-        }
-        // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
-        let spare = |name| Statement::Member { name, flags: flags.clone() };
-        let hosts = Vec::from_iter(names(size + 1..=size + spares).into_iter().map(spare));
-        statements.push(Statement::Cluster { members: given.members, sizes: Vec::new(), flags });
-        statements.extend(hosts.into_iter().chain(given.preload));
+        statements.extend(self.hosts(given.members, flags, &nemeses, &timing));
+        statements.extend(given.preload);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let within = Some(Duration::from_secs(60));
         let anchor = self.anchor().filter(|_| compares_hashes(&flag_features, &nemeses));
@@ -265,60 +254,88 @@ impl Swarm {
         Drawn { script, features, profiles: profiles.collect() }
     }
 
-    /// The profile's workloads and nemeses, together with some that are chosen at random.
-    fn workloads_and_nemeses(
+    /// Declares the members and the spare hosts, after the recovery deadline that they need.
+    fn hosts(
         &self,
-        streams: &Streams,
-        given: &ProfileLines,
-        stage: &Stage,
-    ) -> (Vec<Named>, Vec<Named>) {
-        let without = &given.without;
-        let is_quiet =
-            !given.has_fault_phase() || given.faults.is_some_and(|faults| !BUSY.contains(&faults));
-        let beside = |named: &[Named], alone: &[(u64, usize)], of: &str| {
-            let weights: &[(u64, usize)] = match (is_quiet, named.is_empty()) {
-                (true, _) => &[(1, 0)],
-                (false, true) => alone,
-                (false, false) => &ADDITIONS,
-            };
-            *streams.stream(&format!("swarm/{of}")).weigh(weights)
-        };
-        let join = |mut drawn: Vec<Named>, named: &[Named]| {
-            drawn.retain(|drawn| named.iter().all(|own| own.kind != drawn.kind));
-            drawn.extend(named.iter().cloned());
-            drawn
-        };
-        let count = beside(&given.workloads, self.scale.workloads, "workloads");
-        let workloads =
-            VOCABULARY.workloads.iter().filter(|entry| !SET_APART.contains(&entry.name));
-        let workloads =
-            self.named(workloads, streams, "swarm/workload").map(|load| self.fit_workload(load));
-        let workloads = first(workloads, count);
-        let share =
-            |entry: &Entry| self.scale.background.iter().find(|(name, _)| *name == entry.name);
-        let is_on = |entry: &&Entry| {
-            let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
-            !is_quiet && share(entry).is_some_and(|(_, per_10k)| stream.chance_per_10k(*per_10k))
-        };
-        let is_left_out = |entry: &&Entry| {
-            without.contains(&entry.name)
-                || entry.name == "reconfigure" && has_old_flags(&given.flags)
-        };
-        let all = VOCABULARY
-            .nemeses
-            .iter()
-            .filter(|entry| !is_left_out(entry) && !entry.needs.contains(&Capability::Apps));
-        let path = "swarm/nemesis";
-        let count = beside(&given.nemeses, &NEMESES, "nemeses");
-        let fit = |nemesis| self.fit_stage(nemesis, stage);
-        let drawn = self.named(all.clone().filter(|entry| share(entry).is_none()), streams, path);
-        let mut nemeses = first(drawn.filter_map(fit), count);
-        nemeses.extend(self.named(all.filter(is_on), streams, path).filter_map(fit));
-        let mut nemeses = join(nemeses, &given.nemeses);
-        if without.contains(&"power-loss") {
+        members: Vec<String>,
+        flags: Vec<Flag>,
+        nemeses: &[Named],
+        timing: &Timing,
+    ) -> Vec<Statement> {
+        let mut statements = Vec::new();
+        let size = members.len();
+        let spares =
+            if nemeses.iter().any(|nemesis| nemesis.kind == "membership") { SPARE } else { 0 };
+        if flags.iter().any(enables_initial_check) {
+            // etcd does not answer its peers during its own check. If all members start at once,
+            // each waits for all the others, so recovery needs more time.
+            let is_detcd = self.capabilities.has(Capability::Detcd);
+            let silent = if is_detcd { size / 2 } else { size + spares - 1 };
+            let recovery = timing.recovery() + timing.corruption_check_delay(silent);
+            statements.push(option("recovery", Value::Duration(recovery)));
+        }
+        statements.push(Statement::Cluster { members, sizes: Vec::new(), flags: flags.clone() });
+        // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
+        for name in names(size + 1..=size + spares) {
+            statements.push(Statement::Member { name, flags: flags.clone() });
+        }
+        statements
+    }
+
+    /// The profiles' workloads, together with some that are chosen at random.
+    fn draw_workloads(&self, streams: &Streams, given: &ProfileLines) -> Vec<Named> {
+        if is_quiet(given) {
+            return given.workloads.clone();
+        }
+        let counts = if given.workloads.is_empty() { self.scale.workloads } else { &ADDITIONS };
+        let count = *streams.stream("swarm/workloads").weigh(counts);
+        let all = VOCABULARY.workloads.iter().filter(|entry| !SET_APART.contains(&entry.name));
+        let drawn = self.named(all, streams, "swarm/workload").map(|load| self.fit_workload(load));
+        overridden(first(drawn, count), &given.workloads)
+    }
+
+    /// The profiles' nemeses, together with some that are chosen at random.
+    fn draw_nemeses(&self, streams: &Streams, given: &ProfileLines, stage: &Stage) -> Vec<Named> {
+        let added =
+            if is_quiet(given) { Vec::new() } else { self.added_nemeses(streams, given, stage) };
+        let mut nemeses = overridden(added, &given.nemeses);
+        if given.without.contains(&"power-loss") {
             nemeses.iter_mut().for_each(without_power_loss);
         }
-        (join(workloads, &given.workloads), nemeses)
+        nemeses
+    }
+
+    /// Chooses a few of the nemeses that the profiles allow, and then those of the scale's
+    /// `background`, each of which has its own chance.
+    fn added_nemeses(&self, streams: &Streams, given: &ProfileLines, stage: &Stage) -> Vec<Named> {
+        let mut ordinary = Vec::new();
+        let mut background = Vec::new();
+        for entry in VOCABULARY.nemeses {
+            let is_left_out = given.without.contains(&entry.name)
+                || entry.name == "reconfigure" && has_old_flags(&given.flags)
+                || entry.needs.contains(&Capability::Apps);
+            if is_left_out {
+                continue;
+            }
+            match meant(self.scale.background, entry.name) {
+                None => ordinary.push(entry),
+                Some(per_10k) => {
+                    let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));
+                    if stream.chance_per_10k(per_10k) {
+                        background.push(entry);
+                    }
+                }
+            }
+        }
+        let fitted = |entries: Vec<&'static Entry>| {
+            let all = self.named(entries.into_iter(), streams, "swarm/nemesis");
+            all.filter_map(|nemesis| self.fit_stage(nemesis, stage))
+        };
+        let counts: &[_] = if given.nemeses.is_empty() { &NEMESES } else { &ADDITIONS };
+        let count = *streams.stream("swarm/nemeses").weigh(counts);
+        let mut nemeses = first(fitted(ordinary), count);
+        nemeses.extend(fitted(background));
+        nemeses
     }
 
     /// The entries that the world supports, in a random order and with random parameters. Each
@@ -340,6 +357,18 @@ impl Swarm {
             settings: ranges::settings(entry, self.scale, streams, &own(entry)),
         })
     }
+}
+
+/// Whether the profiles leave no room for workloads and nemeses other than their own.
+fn is_quiet(given: &ProfileLines) -> bool {
+    !given.has_fault_phase() || given.faults.is_some_and(|faults| !BUSY.contains(&faults))
+}
+
+/// Appends the profiles' `own` workloads or nemeses, which replace `drawn` ones of the same kind.
+fn overridden(mut drawn: Vec<Named>, own: &[Named]) -> Vec<Named> {
+    drawn.retain(|drawn| own.iter().all(|own| own.kind != drawn.kind));
+    drawn.extend_from_slice(own);
+    drawn
 }
 
 /// The first `count` workloads or nemeses, sorted by name.

@@ -42,11 +42,10 @@ impl Swarm {
         all.into_iter().filter_map(|(name, value)| Some(option(name, value?))).collect()
     }
 
-    /// The features among a run's options.
+    /// The names under which a sweep's statistics count these options of a run.
     pub(super) fn features_of(&self, options: &Settings) -> Vec<String> {
-        let valued =
-            ["wire", "client-window", "tcp-window", "follower-reads", "read-rounds"].into_iter();
-        let valued = valued.filter(|option| self.has_option(option));
+        let valued = ["wire", "client-window", "tcp-window", "follower-reads", "read-rounds"];
+        let valued = valued.into_iter().filter(|option| self.has_option(option));
         let valued = valued.filter_map(|name| Some(format!("{name} {}", options.get(name)?)));
         let switches = [
             ("production", "production configuration"),
@@ -60,7 +59,7 @@ impl Swarm {
 
     /// The options that say how simulated members are built. Either they are built as in
     /// production, or sizes are scaled down so that small workloads reach the code for large ones.
-    pub(super) fn build(&self, streams: &Streams, given: &ProfileLines) -> Settings {
+    pub(super) fn build_options(&self, streams: &Streams, given: &ProfileLines) -> Settings {
         let stream = |name: &str| streams.stream(&format!("swarm/{name}"));
         let production = Options::production();
         let allows_production = given.settings().all(|setting @ (name, _)| {
@@ -71,7 +70,7 @@ impl Swarm {
             return Settings(vec![("production".to_owned(), Value::Switch)]);
         }
         let word = |word: &str| Value::Words(vec![word.to_owned()]);
-        let switch = |name, one_in| (name, (stream(name).one_in(one_in)).then_some(Value::Switch));
+        let switch = |name, one_in| (name, stream(name).one_in(one_in).then_some(Value::Switch));
         let one_of = |name, words: &[Option<&str>]| (name, stream(name).pick(words).map(word));
         let drawn = [
             ("wire", Some(word(Options::draw_wire(streams)))),
@@ -106,20 +105,22 @@ impl Swarm {
         all.words("wire").first().is_none_or(|word| word == "bytes")
     }
 
-    /// The client options and the `monitor` workload for a seed whose links carry bytes. Such seeds
-    /// are expensive, so they should test all that needs bytes.
-    pub(super) fn over_bytes(&self, streams: &Streams) -> (Option<Statement>, Option<Named>) {
-        let is_on = |(name, per_10k): &(&str, u32)| {
-            streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
-        };
-        let switches = CLIENT_OPTIONS.into_iter().filter(is_on);
-        let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
+    /// The `monitor` workload for a seed whose links carry bytes, if the world supports it.
+    pub(super) fn monitor(&self, streams: &Streams) -> Option<Named> {
         let monitor = VOCABULARY.workloads.iter().filter(|entry| entry.name == "monitor");
-        (
-            (!switches.is_empty()).then_some(Statement::Option(Settings(switches))),
-            self.named(monitor, streams, "swarm/workload").next(),
-        )
+        self.named(monitor, streams, "swarm/workload").next()
     }
+}
+
+/// The client options for a seed whose links carry bytes. Such seeds are expensive, so they should
+/// test all that needs bytes.
+pub(super) fn client_options(streams: &Streams) -> Option<Statement> {
+    let is_on = |(name, per_10k): &(&str, u32)| {
+        streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
+    };
+    let switches = CLIENT_OPTIONS.into_iter().filter(is_on);
+    let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
+    (!switches.is_empty()).then_some(Statement::Option(Settings(switches)))
 }
 
 /// The options that every generated scenario has.

@@ -211,7 +211,8 @@ impl SwarmProfile {
         Ok(profile)
     }
 
-    /// Whether this profile can be combined with another part.
+    /// Whether this profile allows another part beside it. `without` applies in one direction, so
+    /// a caller must ask both profiles. A flag is a conflict only if they share none of its values.
     pub(super) fn admits(&self, other: &SwarmProfile) -> bool {
         let excludes = |word: &&str| match meant(&PARTS, word) {
             // Workloads and features belong to the fault phase, so excluding faults excludes them
@@ -247,16 +248,17 @@ impl SwarmProfile {
                     .iter()
                     .filter_map(|(path, _)| path.rsplit('/').next())
                     .chain(PARTS.map(|(word, _)| word));
-                let nemeses = VOCABULARY
+                let words = VOCABULARY
                     .nemeses
                     .iter()
                     .map(|entry| entry.name)
                     .chain([MEMBER_LOSS])
                     .chain(parts);
+                // Profiles that no longer exist need not be excluded, but remain valid names.
                 for name in list.split(',').filter(|name| successor(name).is_none()) {
-                    match known("nemesis", current_name(name), nemeses.clone())? {
+                    match known("nemesis", current_name(name), words.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
-                        nemesis => self.without.push(nemesis),
+                        word => self.without.push(word),
                     }
                 }
             }
@@ -272,7 +274,7 @@ impl SwarmProfile {
             _ => {
                 return Err(format!(
                     "expected goal=, enters=, without=, part=, turns=, scale=, restore or \
-                 real-limits, found `{setting}`"
+                     real-limits, found `{setting}`"
                 ));
             }
         }
@@ -325,7 +327,9 @@ pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
 
 impl ProfileLines {
     /// Adds the lines of another part, which has lower precedence for flags and options. That
-    /// part's procedure runs first.
+    /// part's procedure runs first, and its `members`, `needs` and `apps` are ignored. Of two
+    /// workloads with the same kind and prefix, the other part's is kept. Of two nemeses of a kind,
+    /// this part's is kept, except for `stall` and `calls`.
     pub(super) fn combine(&mut self, mut other: ProfileLines) {
         // A member can have only one `stall` nemesis. One with `within=` is preferred, because it
         // aims at the code of a particular race.
@@ -439,6 +443,36 @@ fn ends_faults(statement: &Statement) -> bool {
     )
 }
 
+/// Why a statement cannot follow the statements `given` in a profile, if it cannot.
+fn objection(
+    statement: &Statement,
+    given: &ProfileLines,
+    part: Option<Part>,
+) -> Option<&'static str> {
+    Some(match statement {
+        Statement::Seed(_) | Statement::From(_) => {
+            "a sweep profile cannot set a seed: the sweep chooses the seeds"
+        }
+        Statement::Cluster { members, .. } if *members != names(1..=members.len()) => {
+            "the members of a profile must be named n1, n2, n3 and so on"
+        }
+        Statement::Member { name, .. } if names(1..=99).contains(name) => {
+            "the sweep reserves the names n1 to n99 for members and spare hosts: choose \
+             another name"
+        }
+        Statement::Do(Action::Start(start))
+            if !given.is_set_up()
+                && part != Some(Part::Feature)
+                && given.procedure.is_empty()
+                && (given.apps.is_empty() || start.targets.contains(&Target::All)) =>
+        {
+            "the sweep starts the cluster of a profile: remove this line"
+        }
+        Statement::Run(Duration::ZERO) => "a `run` of a profile must be longer than 0s",
+        _ => return None,
+    })
+}
+
 /// Rejects statements that conflict with generated ones, or that can never take effect.
 fn validate(
     file: &str,
@@ -449,35 +483,13 @@ fn validate(
     let mut given = ProfileLines::default();
     let mut first_act = None;
     for (line, statement) in sample.statements() {
-        let what = match statement {
-            Statement::Seed(_) | Statement::From(_) => {
-                "a sweep profile cannot set a seed: the sweep chooses the seeds"
-            }
-            Statement::Cluster { members, .. } if *members != names(1..=members.len()) => {
-                "the members of a profile must be named n1, n2, n3 and so on"
-            }
-            Statement::Member { name, .. } if names(1..=99).contains(name) => {
-                "the sweep reserves the names n1 to n99 for members and spare hosts: choose \
-                 another name"
-            }
-            Statement::Do(Action::Start(start))
-                if !given.is_set_up()
-                    && part != Some(Part::Feature)
-                    && given.procedure.is_empty()
-                    && (given.apps.is_empty() || start.targets.contains(&Target::All)) =>
-            {
-                "the sweep starts the cluster of a profile: remove this line"
-            }
-            Statement::Run(Duration::ZERO) => "a `run` of a profile must be longer than 0s",
-            _ => {
-                given.add(statement.clone(), part);
-                if !given.acts.is_empty() {
-                    first_act.get_or_insert(line);
-                }
-                continue;
-            }
-        };
-        return Err(invalid(file, line, what));
+        if let Some(what) = objection(statement, &given, part) {
+            return Err(invalid(file, line, what));
+        }
+        given.add(statement.clone(), part);
+        if !given.acts.is_empty() {
+            first_act.get_or_insert(line);
+        }
     }
     if given.members.is_empty() {
         return Err(invalid(file, 1, "a profile needs a line like `cluster n1 n2 n3`"));

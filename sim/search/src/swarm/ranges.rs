@@ -67,19 +67,20 @@ const RANGES: &[(&str, Range)] = &[
 /// Draws some of the parameters of a workload or nemesis. Each has its own random stream, so adding
 /// a parameter does not affect the others.
 pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> Settings {
-    let drawn = entry.parameters.iter().filter_map(|parameter| {
+    let mut drawn = Vec::new();
+    for parameter in entry.parameters {
         let mut stream = streams.stream(&format!("{path}/{}", parameter.name));
-        let fixed = find(scale.parameters, entry.name, parameter);
-        let fixed = fixed.and_then(|choices| parameter.kind.read(stream.pick::<&str>(choices)));
-        let is_drawn = fixed.is_some() || stream.one_in(2);
-        let value = fixed.or_else(|| value(entry.name, parameter, &mut stream));
-        let is_default = value == parameter.kind.read(parameter.default);
-        if !is_drawn || is_default {
-            return None;
+        let choices = find(scale.parameters, entry.name, parameter);
+        let mut chosen = choices.and_then(|all| parameter.kind.read(stream.pick::<&str>(all)));
+        if chosen.is_none() && stream.one_in(2) {
+            chosen = value(entry.name, parameter, &mut stream);
         }
-        Some((parameter.name.to_owned(), value?))
-    });
-    Settings(drawn.collect())
+        // A scenario does not spell out defaults.
+        if chosen != parameter.kind.read(parameter.default) {
+            drawn.extend(chosen.map(|value| (parameter.name.to_owned(), value)));
+        }
+    }
+    Settings(drawn)
 }
 
 /// Looks a parameter up in a table, first as `entry.name` and then by its name alone.
@@ -118,8 +119,8 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Count(count) => Some(Value::Count(scaled(count).max(1.min(count)))),
         Value::Rate(rate) => Some(Value::Rate(scaled(rate).max(1))),
         Value::Size(bytes) => Some(Value::Size(scaled(bytes))),
-        // Percentages are in hundredths of a percent.
-        // Scaling would never enable a feature that is off by default.
+        // Scaling would never enable a feature that is off by default, so it gets 10 % or 50 %. The
+        // unit is a hundredth of a percent.
         Value::Percent(0) => Some(Value::Percent(*stream.pick(&[1_000, 5_000]))),
         Value::Percent(rate) => Some(Value::Percent((scaled(u64::from(rate)) as u32).min(10_000))),
         Value::Duration(time) => Some(Value::Duration(stretched(time))),

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use super::profiles::{Part, SwarmProfile, built_in};
 
-/// The durations, rates and sizes from which generated scenarios are chosen.
+/// The durations, rates and sizes from which generated scenarios are chosen. In a list of
+/// weighted choices, each pair has the weight first.
 #[derive(Debug)]
 pub struct Scale {
     /// The default duration of the fault phase.
@@ -33,9 +34,9 @@ pub struct Scale {
     pub(super) other_sizes: &'static [(u32, usize)],
     /// The possible numbers of workloads, each with its weight.
     pub(super) workloads: &'static [(u64, usize)],
-    /// The possible heartbeat intervals, and election timeouts as multiples of them. etcd requires
-    /// a multiple of at least 5.
+    /// The possible heartbeat intervals in milliseconds.
     pub(super) heartbeats_ms: &'static [u64],
+    /// The possible election timeouts in heartbeat intervals. etcd requires at least 5.
     pub(super) elections: &'static [u64],
     /// One seed in this many keeps etcd's default timeouts.
     pub(super) usual_one_in: u64,

@@ -21,6 +21,14 @@ const LAG: Duration = Duration::from_millis(100);
 
 type Periods = Vec<Range<Time>>;
 
+/// A moment at which a condition was seen to hold, or not to hold.
+struct Observation {
+    at: Time,
+    /// The member that was observed. `None` stands for the whole cluster.
+    member: Option<MemberIndex>,
+    holds: bool,
+}
+
 /// A condition that some member of a cluster is in for a while.
 #[derive(Clone, Copy, Debug)]
 pub struct State {
@@ -62,20 +70,20 @@ pub const STATES: &[State] = &[
         uncommitted_tails,
     ),
     state("learner", "the cluster has a learner", &[], |run| {
-        let lists = member_lists(run).into_iter();
-        during(
-            run,
-            lists.map(|(at, members)| (at, None, members.iter().any(|member| member.is_learner))),
-        )
+        let seen = member_lists(run).into_iter().map(|(at, members)| Observation {
+            at,
+            member: None,
+            holds: members.iter().any(|member| member.is_learner),
+        });
+        during(run, seen)
     }),
     state("snapshot-transfer", "a leader sends its snapshot to a member", &[VirtualTime], |run| {
-        during(
-            run,
-            run.internals
-                .transfers
-                .iter()
-                .map(|transfer| (transfer.at, Some(transfer.sender), transfer.begins)),
-        )
+        let seen = run.internals.transfers.iter().map(|transfer| Observation {
+            at: transfer.at,
+            member: Some(transfer.sender),
+            holds: transfer.begins,
+        });
+        during(run, seen)
     }),
     state("backup", "a member streams a snapshot to a client", &[Backups], |run| {
         served(run, |call| matches!(call, Call::Snapshot { .. }))
@@ -152,16 +160,13 @@ fn common(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Ra
     })
 }
 
-/// The periods in which a condition holds. `seen` lists in time order when it was observed to hold
-/// or not, for a member or for the whole cluster. A member's condition also ends with its process.
-fn during(
-    run: &RunRecord,
-    seen: impl DoubleEndedIterator<Item = (Time, Option<MemberIndex>, bool)>,
-) -> Periods {
+/// The periods in which a condition holds. `seen` must be in time order. A member's condition
+/// also ends with its process.
+fn during(run: &RunRecord, seen: impl DoubleEndedIterator<Item = Observation>) -> Periods {
     let processes = &run.history.facts().processes;
     let mut next = BTreeMap::new();
     let mut periods = Vec::new();
-    for (at, member, holds) in seen.rev() {
+    for Observation { at, member, holds } in seen.rev() {
         let until = next.insert(member, at).unwrap_or(Time::NEVER);
         if holds {
             let ended = member.and_then(|member| processes.ends(member).find(|end| at <= *end));
@@ -233,11 +238,12 @@ fn minority_leaders(run: &RunRecord) -> Periods {
 }
 
 fn elections(run: &RunRecord) -> Periods {
-    let campaigns = |role| matches!(role, RaftRole::PreCandidate | RaftRole::Candidate);
-    during(
-        run,
-        run.raft_states().iter().map(|state| (state.at, Some(state.member), campaigns(state.role))),
-    )
+    let seen = run.raft_states().iter().map(|state| Observation {
+        at: state.at,
+        member: Some(state.member),
+        holds: matches!(state.role, RaftRole::PreCandidate | RaftRole::Candidate),
+    });
+    during(run, seen)
 }
 
 fn restarts(run: &RunRecord) -> Periods {
@@ -267,7 +273,7 @@ fn uncommitted_tails(run: &RunRecord) -> Periods {
     let syncs = internals.syncs.iter().map(|sync| {
         let (term, index) = sync.last;
         let is_lost = terms.get(&(sync.cluster, index)).is_some_and(|committed| *committed != term);
-        (sync.at, Some(sync.member), is_lost)
+        Observation { at: sync.at, member: Some(sync.member), holds: is_lost }
     });
     let mut periods = during(run, syncs);
     // For a simulated member, the record has the moment at which uncommitted entries are

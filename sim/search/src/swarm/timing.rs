@@ -5,6 +5,7 @@ use std::time::Duration;
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::Flag;
 use detsim_language::value::{Settings, Value};
+use detsim_spec::deadlines::REQUEST_TIMEOUT_MIN;
 
 use super::Scale;
 
@@ -27,8 +28,8 @@ pub struct Timing {
     pub latency_us: (u64, u64),
     pub heartbeat_ms: u64,
     pub election_ms: u64,
-    /// Whether the heartbeat interval and the election timeout are etcd's defaults, so that no
-    /// flags are needed.
+    /// Whether the seed keeps etcd's defaults for the timeouts that no profile sets, so that it
+    /// needs no flags of its own.
     is_usual: bool,
     /// The clients' timeout.
     pub timeout_ms: u64,
@@ -36,20 +37,11 @@ pub struct Timing {
 
 impl Timing {
     /// Chooses the latency and the timeouts at random, except for those that a profile's flags set.
+    /// A profile's values are taken as they are, even if they do not fit the latency.
     pub fn draw(streams: &Streams, scale: &Scale, given: &[Flag]) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
-        let fits = |heartbeat: u64, election: u64| {
-            // etcd's tuning guide asks for a heartbeat interval of about one round trip, and for an
-            // election timeout of at least ten.
-            let (_, slowest_us) = latency_us;
-            let round_us = 2 * slowest_us;
-            let is_calm = heartbeat * 1_000 >= round_us && election * 1_000 >= 10 * round_us;
-            is_calm && election <= ELECTION_MS_MAX
-        };
-        let with = |beat: u64| scale.elections.iter().map(move |count| (beat, beat * count));
-        let pairs = scale.heartbeats_ms.iter().copied().flat_map(with);
-        let pairs: Vec<(u64, u64)> =
-            pairs.filter(|(beat, election)| fits(*beat, *election)).collect();
+        let (_, slowest_us) = latency_us;
+        let pairs = stable_timeouts_ms(scale, 2 * slowest_us);
         let mut stream = streams.stream("swarm/timeouts");
         let is_usual = stream.one_in(scale.usual_one_in);
         let drawn = *stream.pick(&pairs);
@@ -82,7 +74,7 @@ impl Timing {
     /// each unresponsive peer in turn.
     pub fn corruption_check_delay(&self, unresponsive: usize) -> Duration {
         // This is etcd's request timeout.
-        let each = Duration::from_secs(5) + Duration::from_millis(2 * self.election_ms);
+        let each = REQUEST_TIMEOUT_MIN + Duration::from_millis(2 * self.election_ms);
         each * unresponsive as u32
     }
 
@@ -97,4 +89,23 @@ impl Timing {
             ("recovery".to_owned(), Value::Duration(self.recovery())),
         ])
     }
+}
+
+/// The scale's pairs of a heartbeat interval and an election timeout that suit a round trip. etcd's
+/// tuning guide asks for a heartbeat interval of about one round trip, and for an election timeout
+/// of at least ten.
+fn stable_timeouts_ms(scale: &Scale, round_trip_us: u64) -> Vec<(u64, u64)> {
+    let mut pairs = Vec::new();
+    for &heartbeat in scale.heartbeats_ms {
+        for multiple in scale.elections {
+            let election = heartbeat * multiple;
+            if heartbeat * 1_000 >= round_trip_us
+                && election * 1_000 >= 10 * round_trip_us
+                && election <= ELECTION_MS_MAX
+            {
+                pairs.push((heartbeat, election));
+            }
+        }
+    }
+    pairs
 }

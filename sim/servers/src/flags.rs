@@ -72,7 +72,8 @@ pub fn arguments(flags: &[(String, String)]) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// Fails if there is no such server, or if it lacks a flag.
+/// Fails if there is no such server, or if [`Server::flags`] fails. Flags that are not translated
+/// are not probed, and are left for the server to reject.
 pub fn check_flags(servers: &[Server], launch: &Launch) -> Result<(), ServerError> {
     choose(servers, launch)?.flags(launch).map(drop)
 }
@@ -83,7 +84,7 @@ impl Server {
     /// # Errors
     ///
     /// Fails if `compat-version` names another version of etcd, or if flags are translated and this
-    /// release has no equivalent of one.
+    /// release has no equivalent of one, or its binary cannot be run.
     pub fn flags(&self, launch: &Launch) -> Result<Flags, ServerError> {
         let mut given = self.versioned(&launch.flags)?;
         given.retain(|(name, _)| name != SERVER && !flags::is_variable(name));

@@ -7,8 +7,9 @@ use detsim_record::{Goroutines, Stack};
 /// A function and its `file:line`.
 type Frame = (String, String);
 
-/// Groups a host's goroutines by state and stack. The likeliest causes of a hang come first: waits
-/// for locks and system calls, then other waits in etcd's code. Go's own goroutines are left out.
+/// Groups a host's goroutines by state and stack. The likeliest causes of a hang come first: those
+/// in etcd's code, and among them those that run, or wait for a lock or a system call. Frames of
+/// Go's runtime are left out, and so are goroutines that have no others.
 pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     let mut counts: BTreeMap<(String, Vec<Frame>), u64> = BTreeMap::new();
     for stack in dump.split("\ngoroutine ").skip(1).filter_map(goroutine) {
@@ -20,16 +21,18 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
         Goroutines { host: host.to_owned(), count, state, frames, place }
     };
     let mut groups: Vec<Goroutines> = counts.into_iter().map(group).collect();
-    groups.sort_by_key(|group| {
-        // `runn` matches both `running` and `runnable`.
-        let is_held =
-            ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| group.state.contains(how));
-        let is_central = ["etcdserver.", "mvcc.", "lease."]
-            .iter()
-            .any(|package| group.place.starts_with(package));
-        (!group.frames.iter().any(is_in_etcd), !is_held, !is_central)
-    });
+    groups.sort_by_key(rank);
     groups
+}
+
+/// A sort key that is lowest for the likeliest causes of a hang. Earlier criteria weigh more.
+fn rank(group: &Goroutines) -> [bool; 3] {
+    // `runn` matches both `running` and `runnable`.
+    let is_held =
+        ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| group.state.contains(how));
+    let is_central =
+        ["etcdserver.", "mvcc.", "lease."].iter().any(|package| group.place.starts_with(package));
+    [!group.frames.iter().any(is_in_etcd), !is_held, !is_central]
 }
 
 /// Returns the function names of each distinct stack in a process's output. Frames that only

@@ -38,30 +38,32 @@ pub fn exit_reason(log: &str) -> String {
     let field = |line: &Value, names: &[&str]| {
         names.iter().find_map(|name| line[name].as_str()).map(str::to_owned)
     };
-    let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
-    // Go reports an unrecoverable error as "fatal error". For an invalid memory access, that
-    // message is only "fault", so prefer the line with the address.
-    let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
-    let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
-    let panicked = || {
-        let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
-        // A message of the Go runtime does not say where it occurred, so add the package.
-        if message.starts_with("runtime error: ")
-            && let Some(package) = panicking_package(&lines)
-        {
-            return Some(format!("{message}, in {package}"));
-        }
-        Some(message.to_owned())
-    };
     // etcd's job scheduler recovers from a panic, and logs it in a fatal line of its own.
     at_level(&["fatal", "panic"])
         .find_map(|line| field(line, &["error", "panic", "msg"]))
-        .or_else(panicked)
+        .or_else(|| panic_message(&lines))
         .or_else(|| at_level(&["error"]).rev().find_map(|line| field(line, &["error", "msg"])))
         .or_else(|| at_level(&["warn"]).rev().find_map(|line| field(line, &["error"])))
         .or_else(|| lines.windows(2).find(|two| two[1] == "Usage:").map(|two| two[0].to_owned()))
         .or_else(|| lines.last().map(|line| (*line).to_owned()))
         .unwrap_or_default()
+}
+
+/// The message of a panic of Go or Rust, or of a fatal error of the Go runtime.
+fn panic_message(lines: &[&str]) -> Option<String> {
+    let after = |prefix| lines.iter().rev().find_map(|line| line.strip_prefix(prefix));
+    // Go reports an unrecoverable error as "fatal error". For an invalid memory access, that
+    // message is only "fault", so prefer the line with the address.
+    let fault = lines.iter().copied().find(|line| line.starts_with("unexpected fault address"));
+    let of_rust = lines.windows(2).find(|two| two[0].contains(" panicked at ")).map(|two| two[1]);
+    let message = after("panic: ").or(of_rust).or(fault).or(after("fatal error: "))?;
+    // A message of the Go runtime does not say where it occurred, so add the package.
+    if message.starts_with("runtime error: ")
+        && let Some(package) = panicking_package(lines)
+    {
+        return Some(format!("{message}, in {package}"));
+    }
+    Some(message.to_owned())
 }
 
 /// The Go package of the innermost function in the stack trace of the last panic: `bbolt`.
@@ -127,12 +129,20 @@ fn time_of_day(text: &str) -> Option<i64> {
     Some((seconds * 1e9).round() as i64)
 }
 
-/// Returns 1 if the line says that a snapshot transfer to a peer has begun, and -1 if it says that
-/// one has ended.
-pub fn transfer_change(line: &str) -> Option<i32> {
+/// What has happened to a transfer of a snapshot to a peer.
+#[derive(Debug, PartialEq)]
+pub enum Transfer {
+    /// The member has begun to send.
+    Begun,
+    /// The peer has answered, or the transfer has failed.
+    Ended,
+}
+
+/// What the line says about a transfer of a snapshot to a peer, if anything.
+pub fn transfer_change(line: &str) -> Option<Transfer> {
     match line.split_once(" database snapshot\"")?.0.rsplit('"').next()? {
-        "sending" => Some(1),
-        "sent" | "failed to send" => Some(-1),
+        "sending" => Some(Transfer::Begun),
+        "sent" | "failed to send" => Some(Transfer::Ended),
         _ => None,
     }
 }
@@ -159,7 +169,7 @@ pub fn is_own_removal(line: &str) -> bool {
 /// The last Raft state that the log of one process reports.
 pub fn last_role(log: &str, member: MemberIndex) -> Option<RaftState> {
     let changes = log.lines().filter(|line| may_tell_role(line));
-    changes.fold(None, |before, line| role(&parse(line), before, (member, 0)).or(before))
+    changes.fold(None, |before, line| role(&parse(line), before, member, 0).or(before))
 }
 
 /// A cheap test for whether [`role`] could find a change in a line, which avoids parsing most
@@ -169,11 +179,13 @@ pub fn may_tell_role(line: &str) -> bool {
 }
 
 /// Returns the Raft state after a log line that reports a change of role or leader, and `None` for
-/// any other line.
+/// any other line. A line about the leader does not give the whole state, so it counts only if
+/// there is a state `before` it.
 pub fn role(
     line: &LogEvent,
     before: Option<RaftState>,
-    (member, incarnation): (MemberIndex, u32),
+    member: MemberIndex,
+    incarnation: u32,
 ) -> Option<RaftState> {
     let text = &line.message;
     let (change, term) = text.rsplit_once(" at term ").or_else(|| text.rsplit_once(" [term: "))?;
@@ -305,11 +317,11 @@ mod tests {
     #[test]
     fn a_transfer_lasts_until_the_peer_has_answered() {
         let change = |message| transfer_change(&format!(r#"{{"msg":"{message}","bytes":1}}"#));
-        assert_eq!(change("sending database snapshot"), Some(1));
+        assert_eq!(change("sending database snapshot"), Some(Transfer::Begun));
         assert_eq!(change("sent database snapshot to writer"), None);
         assert_eq!(change("receiving database snapshot"), None);
-        assert_eq!(change("sent database snapshot"), Some(-1));
-        assert_eq!(change("failed to send database snapshot"), Some(-1));
+        assert_eq!(change("sent database snapshot"), Some(Transfer::Ended));
+        assert_eq!(change("failed to send database snapshot"), Some(Transfer::Ended));
     }
 
     #[test]
@@ -329,7 +341,7 @@ mod tests {
                    raft2024/10/03 23:59:59 INFO: a became leader at term 4";
         let mut states: Vec<RaftState> = Vec::new();
         for line in log.lines().map(parse) {
-            states.extend(role(&line, states.last().copied(), (MemberIndex(0), 0)));
+            states.extend(role(&line, states.last().copied(), MemberIndex(0), 0));
         }
         let seen: Vec<_> = states.iter().map(|it| (it.role, it.term, it.leader)).collect();
         let follows = |term, leader| (RaftRole::Follower, term, leader);

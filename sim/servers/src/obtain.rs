@@ -32,17 +32,17 @@ pub fn is_release(text: &str) -> bool {
 ///
 /// Fails if the release is not installed, and cannot be built or downloaded.
 pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
-    let (cached, code) = script(release, "--no-build", Stdio::null())?;
-    if let Some(found) = cached {
+    let cached = script(release, "--no-build", Stdio::null())?;
+    if let Some(found) = cached.server {
         return Ok(found);
     }
     let failed = |why| ServerError::Unusable(format!("etcd {release} is not installed, and {why}"));
-    if code == Some(USAGE) {
+    if cached.exit_code == Some(USAGE) {
         return on_path(release).ok_or_else(|| failed("only 3.4 to 3.7 can be built"));
     }
     // Ignore the exit code, because the server is usable even if its tools could not be obtained.
-    let (built, _) = script(release, "--tools", Stdio::inherit())?;
-    built.or_else(|| on_path(release)).ok_or_else(|| {
+    let built = script(release, "--tools", Stdio::inherit())?;
+    built.server.or_else(|| on_path(release)).ok_or_else(|| {
         failed("it could not be built or downloaded. Offline, pass --server etcd=PATH")
     })
 }
@@ -56,12 +56,15 @@ pub fn obtain_tools(release: &str) -> Result<(), ServerError> {
     script(release, "--tools", Stdio::inherit()).map(drop)
 }
 
-/// Runs the script. Returns the server's path, if the script printed one, and the exit code.
-fn script(
-    release: &str,
-    switch: &str,
-    progress: Stdio,
-) -> Result<(Option<PathBuf>, Option<i32>), ServerError> {
+/// The result of a run of the script.
+struct Search {
+    /// The server's path, if the script has printed one.
+    server: Option<PathBuf>,
+    exit_code: Option<i32>,
+}
+
+/// Runs the script with one `switch`, and sends its standard error to `progress`.
+fn script(release: &str, switch: &str, progress: Stdio) -> Result<Search, ServerError> {
     let mut bash = Command::new("bash");
     bash.args(["-c", SCRIPT, "peers.sh", switch]);
     if release.ends_with(OFFICIAL) {
@@ -75,7 +78,7 @@ fn script(
     let printed = String::from_utf8_lossy(&output.stdout);
     let label = format!("etcd-{release}=");
     let server = printed.lines().find_map(|line| line.strip_prefix(&label));
-    Ok((server.map(PathBuf::from), output.status.code()))
+    Ok(Search { server: server.map(PathBuf::from), exit_code: output.status.code() })
 }
 
 /// Finds an etcd of this release on the `PATH`, and warns that its build is unknown.
@@ -86,14 +89,12 @@ fn on_path(release: &str) -> Option<PathBuf> {
             installed.to_string() == release || format!("3.{}", installed.minor) == release
         })
     };
-    std::env::split_paths(&std::env::var_os("PATH")?)
+    let path = std::env::split_paths(&std::env::var_os("PATH")?)
         .map(|directory| directory.join("etcd"))
-        .find(is_meant)
-        .inspect(|path| {
-            eprintln!(
-                "using {} from the PATH; a seed may run differently with another build of this \
-                 release",
-                path.display()
-            )
-        })
+        .find(is_meant)?;
+    eprintln!(
+        "using {} from the PATH; a seed may run differently with another build of this release",
+        path.display()
+    );
+    Some(path)
 }

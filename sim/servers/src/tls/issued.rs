@@ -21,14 +21,23 @@ use time::OffsetDateTime;
 use super::session::{Session, key, provider};
 use super::trust::AcceptAnyCertificate;
 
+/// A certificate with its private key.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The certificate as PEM.
+    pub certificate: String,
+    /// The private key as PEM.
+    pub key: String,
+}
+
 /// Returns a certificate and its private key as PEM. `began_s` is the start of the run as a Unix
 /// time in seconds, from which the validity is counted.
 ///
 /// # Panics
 ///
-/// Panics if a name is not ASCII.
-pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
-    let encode = || -> Result<(String, String), Box<dyn Error>> {
+/// Panics if a name is not ASCII, or if the validity is outside the years that X.509 can express.
+pub fn pem(certificate: &Certificate, began_s: i64) -> Identity {
+    let encode = || -> Result<Identity, Box<dyn Error>> {
         let subject = parameters(certificate, began_s)?;
         let own = key(&certificate.key)?;
         let signed = match &certificate.issuer {
@@ -37,7 +46,7 @@ pub fn pem(certificate: &Certificate, began_s: i64) -> (String, String) {
                 subject.signed_by(&own, &Issuer::new(parameters(by, began_s)?, key(&by.key)?))?
             }
         };
-        Ok((signed.pem(), own.serialize_pem()))
+        Ok(Identity { certificate: signed.pem(), key: own.serialize_pem() })
     };
     encode().expect("the parser has checked its names")
 }
@@ -66,7 +75,7 @@ fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<d
 #[derive(Clone, Debug, Default)]
 pub struct Client {
     /// The certificate that clients present, and its key.
-    pub identity: Option<(String, String)>,
+    pub identity: Option<Identity>,
     /// The authorities that clients trust. If this is empty, they accept every certificate.
     pub trusted: String,
 }
@@ -98,7 +107,7 @@ impl Client {
         let builder = ClientConfig::builder_with_details(provider(), Arc::new(StoppedClock(now)));
         let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
         let mut config = match &self.identity {
-            Some((certificate, key)) => builder.with_client_auth_cert(
+            Some(Identity { certificate, key }) => builder.with_client_auth_cert(
                 vec![CertificateDer::from_pem_slice(certificate.as_bytes())?],
                 PrivateKeyDer::from_pem_slice(key.as_bytes())?,
             )?,

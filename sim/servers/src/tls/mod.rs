@@ -5,7 +5,7 @@ mod issued;
 mod session;
 mod trust;
 
-pub use issued::{Client, pem};
+pub use issued::{Client, Identity, pem};
 pub use session::{Session, Tls};
 
 /// Why a world with TLS lacks the capability `http`.

@@ -1,6 +1,7 @@
 //! A certificate authority for tests, and the client side of its sessions.
 //!
-//! Nothing here is secret or random, so that a handshake has the same bytes in every run.
+//! Nothing here is secret or random, so that a handshake has the same bytes in every run. The one
+//! exception is [`Tls::of_client`], which is for clusters that detsim did not start.
 
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
@@ -31,8 +32,7 @@ const HOSTS: usize = 64;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
-/// One certificate for all members and clients. It has no common name, so etcd does not
-/// authenticate a user by it.
+/// The TLS settings of clients, with the files that members need to accept them.
 #[derive(Debug)]
 pub struct Tls {
     files: Vec<(&'static str, String)>,
@@ -108,7 +108,9 @@ impl ActiveKeyExchange for Exchange {
 }
 
 impl Tls {
-    /// The shared certificate and client configuration, which are generated on first use.
+    /// The shared certificate and client configuration, which are generated on first use. All
+    /// members and clients use that certificate. It has no common name, so etcd does not
+    /// authenticate a user by it.
     pub fn get() -> &'static Tls {
         static TLS: LazyLock<Tls> =
             LazyLock::new(|| Tls::generate().expect("the inputs are valid constants"));
@@ -170,7 +172,8 @@ impl Tls {
 }
 
 impl Connector for Tls {
-    /// All members have the same certificate, so the host is ignored.
+    /// All members have the same certificate, so the host is ignored. The session uses the real
+    /// clock, and offers only HTTP/2: see [`NO_HTTP`](super::NO_HTTP).
     fn connect(&self, _host: &str, _now: Duration, _protocol: &str) -> Box<dyn Encryption> {
         Box::new(self.session())
     }
@@ -182,8 +185,7 @@ impl Session {
     pub(super) fn new(config: Arc<ClientConfig>, host: &str) -> Session {
         let name = ServerName::try_from(host.to_owned());
         let name = name.unwrap_or_else(|_| IpAddr::V4(Ipv4Addr::UNSPECIFIED).into());
-        let session = ClientConnection::new(config, name);
-        let mut session = session.expect("the configuration is valid");
+        let mut session = ClientConnection::new(config, name).expect("the configuration is valid");
         session.set_buffer_limit(None);
         Session(Box::new(session))
     }

@@ -22,11 +22,12 @@ fn certificates(flag: &str, file: &Path) -> Result<Vec<CertificateDer<'static>>,
     Ok(all)
 }
 
-/// Builds the configuration of a gRPC client. The error is a message that names the wrong file.
+/// Builds the configuration of a gRPC client. The error is a message that names the invalid file.
 pub fn config(files: &ClientFiles) -> Result<ClientConfig, String> {
     let mut roots = RootCertStore::empty();
     // An authority that rustls cannot use is left out, because a bundle of many may well have one.
-    // If it was needed, the handshake fails with an unknown issuer.
+    // The same goes for unreadable parts of the system's store. If such an authority was needed,
+    // the handshake fails with an unknown issuer.
     roots.add_parsable_certificates(match &files.cacert {
         Some(file) => certificates("--cacert", file)?,
         None => rustls_native_certs::load_native_certs().certs,

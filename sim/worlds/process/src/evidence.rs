@@ -40,7 +40,7 @@ impl ProcessWorld {
                 let span = (time(process.started), time(process.ended.unwrap_or(process.started)));
                 let mut state = None;
                 for line in events(&text, span, self.began_unix_ns) {
-                    if let Some(next) = role(&line, state, (index, incarnation)) {
+                    if let Some(next) = role(&line, state, index, incarnation) {
                         state = Some(next);
                         evidence.roles.push(next);
                     }

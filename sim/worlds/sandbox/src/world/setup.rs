@@ -49,7 +49,7 @@ impl SandboxWorld {
         // clock, which no fault changes.
         let began_s = (kernel.clocks(CLIENTS).wall.0 - kernel.now().0 as i64) / 1_000_000_000;
         let bundle = |all: &[Certificate]| {
-            all.iter().map(|certificate| pem(certificate, began_s).0).collect()
+            all.iter().map(|certificate| pem(certificate, began_s).certificate).collect()
         };
         let End::Member(member) = end else {
             let own = &mut self.certificates;
@@ -82,7 +82,7 @@ impl SandboxWorld {
                 self.put_pem(member, path, |file| file.authorities = bundle(authorities))
             }
             Installed::Certificate { path, key_path, certificate } => {
-                let (certificate, key) = pem(certificate, began_s);
+                let tls::Identity { certificate, key } = pem(certificate, began_s);
                 self.put_pem(member, path, |file| file.certificate = certificate);
                 self.put_pem(member, key_path, |file| file.key = key);
             }

@@ -14,7 +14,11 @@ pub type Flags = Vec<(String, String)>;
 const CLIENT_SECTION: &str = "client-transport-security.";
 const PEER_SECTION: &str = "peer-transport-security.";
 
-/// The value of a flag in a list.
+/// etcd's default URLs.
+const CLIENT_URL: &str = "http://localhost:2379";
+const PEER_URL: &str = "http://localhost:2380";
+
+/// The first value of a flag in a list.
 pub fn value_of<'a>(flags: &'a [(String, String)], name: &str) -> Option<&'a str> {
     flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
 }
@@ -66,22 +70,24 @@ pub fn effective(
 
 /// Adds etcd's defaults for the name, the data directory and the URLs that are unset or empty.
 fn add_defaults(settings: &mut Flags) {
-    let mut ensure = |name: &str, default: String| {
-        settings.retain(|(known, value)| known != name || !value.is_empty());
-        value_of(settings, name).map(str::to_owned).unwrap_or_else(|| {
-            settings.push((name.to_owned(), default.clone()));
-            default
-        })
-    };
-    let name = ensure("name", "default".to_owned());
-    ensure("data-dir", format!("{name}.etcd"));
-    let [client, peer] = [2379, 2380].map(|port| format!("http://localhost:{port}"));
-    ensure("listen-client-urls", client.clone());
-    ensure("advertise-client-urls", client);
-    ensure("listen-peer-urls", peer.clone());
-    let peers = ensure("initial-advertise-peer-urls", peer);
+    let name = get_or_insert(settings, "name", "default");
+    get_or_insert(settings, "data-dir", &format!("{name}.etcd"));
+    get_or_insert(settings, "listen-client-urls", CLIENT_URL);
+    get_or_insert(settings, "advertise-client-urls", CLIENT_URL);
+    get_or_insert(settings, "listen-peer-urls", PEER_URL);
+    let peers = get_or_insert(settings, "initial-advertise-peer-urls", PEER_URL);
     let entries: Vec<String> = peers.split(',').map(|url| format!("{name}={url}")).collect();
-    ensure("initial-cluster", entries.join(","));
+    get_or_insert(settings, "initial-cluster", &entries.join(","));
+}
+
+/// Returns a setting's value, after setting it to `default` if it is unset or empty.
+fn get_or_insert(settings: &mut Flags, name: &str, default: &str) -> String {
+    settings.retain(|(known, value)| known != name || !value.is_empty());
+    if let Some(value) = value_of(settings, name) {
+        return value.to_owned();
+    }
+    settings.push((name.to_owned(), default.to_owned()));
+    default.to_owned()
 }
 
 /// Reads YAML as etcd does: of two equal keys, the last one counts.

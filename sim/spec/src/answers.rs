@@ -80,129 +80,135 @@ impl Answer {
         // The reply to a compaction has the revision at the time when the reply is sent, so writes
         // that followed the compaction may have raised it.
         let is_later = matches!(call, Call::Compact { .. }) && got.header.revision > self.revision;
-        let header = if is_later { Ok(()) } else { revision(got.header.revision, self.revision) };
-        header.and_then(|()| self.body(call, &got.body)).err()
+        let header =
+            if is_later { Ok(()) } else { compare_revisions(got.header.revision, self.revision) };
+        header.and_then(|()| self.compare_body(call, &got.body)).err()
     }
 
-    fn body(&self, call: &Call, got: &Body) -> Agreement {
+    fn compare_body(&self, call: &Call, got: &Body) -> Agreement {
         let sorted = &mut self.sorted.iter();
         match (call, got, &self.body) {
-            (Call::Range(range), Body::Range(got), Body::Range(usual)) => {
-                ranges(range, got, usual, sorted)
+            (Call::Range(range), Body::Range(got), Body::Range(expected)) => {
+                compare_ranges(range, got, expected, sorted)
             }
-            (Call::Txn(txn), Body::Txn(got), Body::Txn(usual)) => txns(txn, got, usual, sorted),
-            (_, Body::Put { prev_kv: got }, Body::Put { prev_kv: usual }) => {
-                pairs(got.as_slice(), usual.as_slice())
+            (Call::Txn(txn), Body::Txn(got), Body::Txn(expected)) => {
+                compare_txns(txn, got, expected, sorted)
+            }
+            (_, Body::Put { prev_kv: got }, Body::Put { prev_kv: expected }) => {
+                compare_pairs(got.as_slice(), expected.as_slice())
             }
             (
                 _,
                 Body::DeleteRange { deleted: count, prev_kvs: got },
                 Body::DeleteRange { deleted, prev_kvs },
             ) => {
-                field("deleted", count, deleted)?;
-                pairs(got, prev_kvs)
+                compare_field("deleted", count, deleted)?;
+                compare_pairs(got, prev_kvs)
             }
-            (_, got, usual) => field("the reply", got, usual),
+            (_, got, expected) => compare_field("the reply", got, expected),
         }
     }
 }
 
-/// Compares the reply that a client `got` with the model's `usual` reply, whose ties are in the
+/// Compares the reply that a client `got` with the `expected` reply, whose ties are in the
 /// order of their keys. `sorted` yields the lists of `Answer::sorted` that no range has used.
-fn txns(
+fn compare_txns(
     txn: &Txn,
     got: &TxnReply,
-    usual: &TxnReply,
+    expected: &TxnReply,
     sorted: &mut Iter<'_, Vec<KeyValue>>,
 ) -> Agreement {
-    field("succeeded", got.succeeded, usual.succeeded)?;
-    field("the number of responses", got.responses.len(), usual.responses.len())?;
-    let responses = got.responses.iter().zip(&usual.responses);
-    branch(txn, usual.succeeded).iter().zip(responses).try_for_each(|step| match step {
-        (TxnOp::Txn(txn), (TxnOpReply::Txn(got), TxnOpReply::Txn(usual))) => {
-            txns(txn, got, usual, sorted)
+    compare_field("succeeded", got.succeeded, expected.succeeded)?;
+    compare_field("the number of responses", got.responses.len(), expected.responses.len())?;
+    let responses = got.responses.iter().zip(&expected.responses);
+    branch(txn, expected.succeeded).iter().zip(responses).try_for_each(|step| match step {
+        (TxnOp::Txn(txn), (TxnOpReply::Txn(got), TxnOpReply::Txn(expected))) => {
+            compare_txns(txn, got, expected, sorted)
         }
         (
             TxnOp::Range(range),
             (
-                TxnOpReply::Range { revision: at, reply: got },
-                TxnOpReply::Range { revision: due, reply },
+                TxnOpReply::Range { revision: got_revision, reply: got },
+                TxnOpReply::Range { revision: expected, reply },
             ),
         ) => {
-            revision(*at, *due)?;
-            ranges(range, got, reply, sorted)
+            compare_revisions(*got_revision, *expected)?;
+            compare_ranges(range, got, reply, sorted)
         }
         (
             _,
             (
-                TxnOpReply::Put { revision: at, prev_kv: got },
-                TxnOpReply::Put { revision: due, prev_kv },
+                TxnOpReply::Put { revision: got_revision, prev_kv: got },
+                TxnOpReply::Put { revision: expected, prev_kv },
             ),
         ) => {
-            revision(*at, *due)?;
-            pairs(got.as_slice(), prev_kv.as_slice())
+            compare_revisions(*got_revision, *expected)?;
+            compare_pairs(got.as_slice(), prev_kv.as_slice())
         }
         (
             _,
             (
-                TxnOpReply::DeleteRange { revision: at, deleted: count, prev_kvs: got },
-                TxnOpReply::DeleteRange { revision: due, deleted, prev_kvs },
+                TxnOpReply::DeleteRange { revision: got_revision, deleted: count, prev_kvs: got },
+                TxnOpReply::DeleteRange { revision: expected, deleted, prev_kvs },
             ),
         ) => {
-            revision(*at, *due)?;
-            field("deleted", count, deleted)?;
-            pairs(got, prev_kvs)
+            compare_revisions(*got_revision, *expected)?;
+            compare_field("deleted", count, deleted)?;
+            compare_pairs(got, prev_kvs)
         }
-        (_, (got, usual)) => field("a response", got, usual),
+        (_, (got, expected)) => compare_field("a response", got, expected),
     })
 }
 
-/// Like [`txns`], for one range.
-fn ranges(
+/// Like [`compare_txns`], for one range.
+fn compare_ranges(
     range: &Range,
     got: &RangeReply,
-    usual: &RangeReply,
+    expected: &RangeReply,
     sorted: &mut Iter<'_, Vec<KeyValue>>,
 ) -> Agreement {
     let candidates = if range.sort_target == SortTarget::Key { None } else { sorted.next() };
-    if let Err(wrong) = pairs(&got.kvs, &usual.kvs) {
-        let is_allowed = got.kvs.len() == usual.kvs.len()
+    if let Err(wrong) = compare_pairs(&got.kvs, &expected.kvs) {
+        let is_allowed = got.kvs.len() == expected.kvs.len()
             && candidates.is_some_and(|candidates| differs_in_ties(range, &got.kvs, candidates));
         if !is_allowed {
             return Err(wrong);
         }
     }
-    field("count", got.count, usual.count)?;
-    field("more", got.more, usual.more)
+    compare_field("count", got.count, expected.count)?;
+    compare_field("more", got.more, expected.more)
 }
 
 /// Whether `got` differs from the sorted `candidates` only in the order of ties: each pair must be
 /// a distinct candidate, and have the same sort key as the candidate at its position.
 fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> bool {
     let mut unused = BTreeMap::from_iter(candidates.iter().map(|kv| (&kv.key, kv)));
-    got.iter().zip(candidates).all(|(got, usual)| {
+    got.iter().zip(candidates).all(|(got, expected)| {
         unused.remove(&got.key).is_some_and(|own| {
-            by_target(range.sort_target, own, usual).is_eq()
+            by_target(range.sort_target, own, expected).is_eq()
                 && is_consistent_with(&shown(range, own), got)
         })
     })
 }
 
 /// Compares two lists of pairs, and describes the first difference.
-fn pairs(got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
-    let same =
-        got.iter().zip(usual).take_while(|(got, usual)| is_consistent_with(usual, got)).count();
-    let text = match (got.get(same), usual.get(same)) {
+fn compare_pairs(got: &[KeyValue], expected: &[KeyValue]) -> Agreement {
+    let same = got
+        .iter()
+        .zip(expected)
+        .take_while(|(got, expected)| is_consistent_with(expected, got))
+        .count();
+    let text = match (got.get(same), expected.get(same)) {
         (None, None) => return Ok(()),
-        (Some(got), Some(usual)) if got.key == usual.key => {
-            let (got, usual) = describe::differing(got, usual);
-            format!("the response has {got} instead of {usual}")
+        (Some(got), Some(expected)) if got.key == expected.key => {
+            let (got, expected) = describe::differing(got, expected);
+            format!("the response has {got} instead of {expected}")
         }
-        (_, Some(usual)) if got.iter().all(|it| it.key != usual.key) => {
-            format!("the response lacks {}", describe::key_value(usual))
+        (_, Some(expected)) if got.iter().all(|it| it.key != expected.key) => {
+            format!("the response lacks {}", describe::key_value(expected))
         }
-        (got, usual) => {
-            let misplaced = got.or(usual).expect("one of the lists is longer");
+        (got, expected) => {
+            let misplaced = got.or(expected).expect("one of the lists is longer");
             format!(
                 "the response has {} at a position where it does not belong",
                 describe::key_value(misplaced)
@@ -212,17 +218,17 @@ fn pairs(got: &[KeyValue], usual: &[KeyValue]) -> Agreement {
     Err(Disagreement { rule: Rule::WrongReply, text })
 }
 
-fn revision(got: i64, due: i64) -> Agreement {
-    let got = if got == UNRECORDED { due } else { got };
-    field("the revision", got, due)
+fn compare_revisions(got: i64, expected: i64) -> Agreement {
+    let got = if got == UNRECORDED { expected } else { got };
+    compare_field("the revision", got, expected)
         .map_err(|wrong| Disagreement { rule: Rule::WrongRevision, ..wrong })
 }
 
-fn field<T: Debug + PartialEq>(name: &str, got: T, due: T) -> Agreement {
-    if got == due {
+fn compare_field<T: Debug + PartialEq>(name: &str, got: T, expected: T) -> Agreement {
+    if got == expected {
         return Ok(());
     }
-    let text = format!("{name} is {got:?} instead of {due:?}");
+    let text = format!("{name} is {got:?} instead of {expected:?}");
     Err(Disagreement { rule: Rule::WrongReply, text })
 }
 

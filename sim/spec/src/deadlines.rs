@@ -129,6 +129,11 @@ pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
     time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
 }
 
+/// The size of a value if it is large, and otherwise 0.
+fn bulk_size(value: &Blob) -> u64 {
+    if value.0.len() < LARGE_VALUE { 0 } else { value.0.len() as u64 }
+}
+
 /// How long `bytes` take at this rate, rounded down to milliseconds.
 fn time_for(bytes: u64, bytes_per_s: u64) -> Duration {
     Duration::from_millis(bytes.saturating_mul(1_000) / bytes_per_s.max(1))
@@ -168,7 +173,8 @@ pub struct Bounds {
 }
 
 impl Bounds {
-    /// The bounds for the settings and the data of a run.
+    /// The bounds for the settings and the data of a run. Without samples in `internals`, the size
+    /// of the database is estimated from the puts.
     pub fn of(history: &History, internals: Option<&Internals>) -> Bounds {
         let mut rows = 0;
         let mut bytes = 0;
@@ -178,29 +184,31 @@ impl Bounds {
         // Only the deadline of a physical compaction depends on the number of keys.
         let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
         let mut keys = BTreeSet::new();
-        let bulk =
-            |value: &Blob| if value.0.len() < LARGE_VALUE { 0 } else { value.0.len() as u64 };
         let restored = history.restored.last().and_then(|it| it.content.as_ref());
-        let mut bulk_bytes =
-            restored.iter().flat_map(|it| it.changes.iter()).map(|it| bulk(&it.kv.value)).sum();
+        let mut bulk_bytes = restored
+            .iter()
+            .flat_map(|it| it.changes.iter())
+            .map(|it| bulk_size(&it.kv.value))
+            .sum();
         for operation in &history.operations {
             leases += u64::from(matches!(operation.call, Call::LeaseGrant { .. }));
             compactions += u64::from(matches!(operation.call, Call::Compact { .. }));
             for put in puts(&operation.call) {
                 // Each put may be followed by a tombstone.
                 rows += 2;
-                bulk_bytes += bulk(&put.value);
+                bulk_bytes += bulk_size(&put.value);
                 bytes += row_bytes(put_bytes(put));
                 if needs_keys {
                     keys.insert(&put.key);
                 }
             }
         }
-        let mut keys = keys.len() as u64;
+        let mut key_count = keys.len() as u64;
+        // Automatic compactions and imported keys show only in the log.
         for entry in internals.iter().flat_map(|internals| &internals.committed) {
             match &entry.command {
                 Command::Client(Call::Compact { .. }) if entry.op.is_none() => compactions += 1,
-                Command::Imported(imported) => keys += imported.changes.len() as u64,
+                Command::Imported(imported) => key_count += imported.changes.len() as u64,
                 _ => {}
             }
         }
@@ -218,7 +226,8 @@ impl Bounds {
             is_profiled: history.processes.iter().any(|process| {
                 process.flag("enable-pprof").is_some() || process.flag("log-level") == Some("debug")
             }),
-            compacted_rows: rows + compactions * keys,
+            // A row is removed once, but each compaction visits the row that every key keeps.
+            compacted_rows: rows + compactions * key_count,
             leases,
             largest_minimum_ttl_s: minima.max().unwrap_or(0),
         }
@@ -330,7 +339,8 @@ impl Bounds {
     }
 
     /// An exclusive bound on the time that a leader change adds to a lease. The new leader adds an
-    /// election timeout, and raises the TTL to its own minimum if that is higher.
+    /// election timeout, and raises the TTL to its own minimum if that is higher. A minimum TTL
+    /// is one and a half election timeouts, so the largest minimum also bounds that timeout.
     pub fn lease_extension(&self) -> Duration {
         let smallest = self.settings.lease_ttl_min_s.max(0) as u64;
         let largest = self.largest_minimum_ttl_s.max(smallest);
@@ -350,7 +360,7 @@ impl Bounds {
 
     /// How long a working leader may take to compact a revision automatically, and how many newer
     /// revisions must exist first. etcd samples the revision ten times in a retention period, and
-    /// may wait for another period before it compacts.
+    /// may wait for another period before it compacts. `None` if no revision is ever compacted.
     pub fn compaction_lag(&self, retention: Retention) -> Option<(Duration, i64)> {
         let (lag, kept) = match retention {
             Retention::All => return None,

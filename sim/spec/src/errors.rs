@@ -4,7 +4,9 @@
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
 use crate::model::{Model, NOT_PRIMARY, Refusal, stream_refusal, users};
-use crate::outcomes::{DENIED, INVALID_TOKEN, NO_SPACE, OLD, TOO_LARGE, is_timeout, revokes_token};
+use crate::outcomes::{
+    DENIED, INVALID_TOKEN, NO_SPACE, OLD_AUTH_REVISION, TOO_LARGE, is_timeout, revokes_token,
+};
 
 /// The client's error if nothing listens at a member's address.
 pub const REFUSED: &str = "connection refused";
@@ -132,7 +134,7 @@ pub fn waits(call: &Call) -> bool {
 
 /// Whether any call can get this error while authentication is enabled.
 pub fn is_auth_error(text: &str) -> bool {
-    [DENIED, INVALID_TOKEN, OLD, NO_USER].contains(&bare(text))
+    [DENIED, INVALID_TOKEN, OLD_AUTH_REVISION, NO_USER].contains(&bare(text))
 }
 
 /// Whether etcd can return this error for such a call in some state. `None` if the error asserts

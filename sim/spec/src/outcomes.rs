@@ -27,7 +27,7 @@ pub const INVALID_TOKEN: &str = "etcdserver: invalid auth token";
 pub const DENIED: &str = "etcdserver: permission denied";
 
 /// The error for a request authenticated before users or roles changed.
-pub const OLD: &str = "etcdserver: revision of auth store is old";
+pub const OLD_AUTH_REVISION: &str = "etcdserver: revision of auth store is old";
 
 /// Whether the client gave up before any response.
 pub fn is_client_timeout(outcome: &Outcome) -> bool {

@@ -126,7 +126,7 @@ pub fn edit_ranges(call: &Call, body: &mut Body, edit: &mut impl FnMut(&Range, &
 }
 
 /// The mod revision that a successful comparison implies for its key; 0 if the key is absent.
-pub fn compared_version(compare: &Compare) -> Option<i64> {
+pub fn implied_mod_revision(compare: &Compare) -> Option<i64> {
     if compare.operator != Operator::Equal || !compare.range_end.is_empty() {
         return None;
     }

@@ -60,8 +60,7 @@ mod tests {
 
     #[test]
     fn range_end_decides_what_a_span_holds() {
-        let (a, b, c, none, zero) = ("a", "b", "c", "", "\0");
-        let blobs = [a, b, c, none, zero].map(Blob::text);
+        let blobs = ["a", "b", "c", "", "\0"].map(Blob::text);
         let [a, b, c, none, zero] = &blobs;
         let held = |key, end| [a, b, c].map(|one| Span::new(key, end).holds(one));
         assert_eq!(held(b, none), [false, true, false]);

@@ -30,7 +30,8 @@ pub fn responses(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
     responses
 }
 
-/// The revision up to which a watch has received all its events, given its `responses`.
+/// The revision up to which a watch has received all its events, given its `responses`. It is
+/// -1 for a watch from the current revision that has not been created yet.
 pub fn position(watch: &Watch, responses: &[&Watched]) -> i64 {
     let start = match (watch.start_revision, responses.first()) {
         (0, Some(created)) => created.message.revision,
@@ -45,13 +46,20 @@ pub fn stream_of<'a>(
     history: &'a History,
     operation: &'a Operation,
 ) -> impl Iterator<Item = &'a Watch> {
-    let watch = |operation: &'a Operation| {
-        if let Call::Watch(watch) = &operation.call { Some(watch) } else { None }
-    };
-    let stream = watch(operation).map_or(0, |own| own.stream);
-    let others = if stream == 0 { &[] } else { &history.operations[..] };
-    let others = others.iter().filter(|it| it.member == operation.member).filter_map(watch);
-    watch(operation).into_iter().chain(others.filter(move |other| other.stream == stream))
+    let own = watch_of(operation);
+    // Stream 0 stands for a stream that is not shared.
+    let stream = own.map_or(0, |watch| watch.stream);
+    let candidates = if stream == 0 { &[] } else { &history.operations[..] };
+    let others = candidates
+        .iter()
+        .filter(|other| other.member == operation.member && other.id != operation.id)
+        .filter_map(watch_of)
+        .filter(move |other| other.stream == stream);
+    own.into_iter().chain(others)
+}
+
+fn watch_of(operation: &Operation) -> Option<&Watch> {
+    if let Call::Watch(watch) = &operation.call { Some(watch) } else { None }
 }
 
 /// A watch of an application that its member has created.
@@ -94,6 +102,7 @@ impl AppWatch<'_> {
             && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
                 || facts.faults.instant.iter().any(|it| it.at == *completed)
                 || facts.processes.is_down(*member, *invoked, *completed));
+        // An application may itself close a watch that a lasting fault has silenced.
         let is_given_up = facts.faults.lasting.iter().any(|it| it.is_active(*completed));
         is_lost || is_given_up || self.messages.iter().any(|it| it.message.canceled)
     }
@@ -103,7 +112,7 @@ impl AppWatch<'_> {
 pub fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
     let mut messages = responses(history);
     let watches = history.calls_of(app).filter_map(|operation| {
-        let Call::Watch(request) = &operation.call else { return None };
+        let request = watch_of(operation)?;
         let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
         let first = if request.start_revision > 0 {
             request.start_revision

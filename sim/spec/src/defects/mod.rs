@@ -18,7 +18,8 @@ pub struct Defect {
     pub what: &'static str,
     /// The releases that have the bug, with one range for each minor version in ascending order.
     pub releases: &'static [Affected],
-    /// The pull requests that fixed the bug, as etcd's changelogs name them.
+    /// The pull requests that fixed the bug, as etcd's changelogs name them, with any caveats. It
+    /// is empty if no fix is known.
     pub fix: &'static str,
     /// How runs avoid the bug, so that it does not mask other bugs.
     pub workaround: Option<Workaround>,

@@ -85,7 +85,8 @@ pub struct Model {
     store: Store,
     queues: Queues,
     leases: Leases,
-    /// The number of changes in the store when the current request began.
+    /// The number of changes in the store when the current request began. It has a meaning only
+    /// during `apply`.
     begun: usize,
 }
 
@@ -227,7 +228,8 @@ impl Model {
         refusals
     }
 
-    /// Executes a request. A refused request changes nothing.
+    /// Executes a request. A refused request changes nothing. A grant must name its lease, because
+    /// the model chooses no IDs: see [`resolved`](crate::outcomes::resolved).
     ///
     /// # Errors
     ///
@@ -264,11 +266,11 @@ impl Model {
             read => self.read(read, self.revision),
         };
         self.revision = self.pending();
-        self.begun = self.store.changes().len();
         Ok(Answer::new(call, self.revision, body))
     }
 
-    /// Executes a log entry. `None` when it concerns neither keys nor leases.
+    /// Executes a log entry. Returns `None` unless it is a request about keys or leases, or the
+    /// expiry of a lease.
     pub fn apply_command(&mut self, command: &Command) -> Option<Result<Answer, Refusal>> {
         match command {
             Command::Client(call) if Model::covers(call) => Some(self.apply(call)),
@@ -305,11 +307,10 @@ impl Model {
         }
         self.revision = imported.revision;
         self.compact_revision = imported.compact_revision;
-        self.begun = self.store.changes().len();
     }
 
     /// Copies the changes of keys that `other` has made after this model's revision, up to
-    /// `revision`.
+    /// `revision`. Leases and the compact revision are left as they are.
     pub fn follow(&mut self, other: &Model, revision: i64) {
         for change in other.changes_between(self.revision + 1, revision) {
             self.store.import(&change.kv, change.is_delete);
@@ -328,6 +329,11 @@ impl Model {
 
     /// The reply to a read of the keys at `revision` and of the current leases. The compact
     /// revision is not checked.
+    ///
+    /// # Panics
+    ///
+    /// If the call is neither a range, a transaction nor a read of leases. A transaction must have
+    /// only ranges.
     pub fn read_at(&self, call: &Call, revision: i64) -> Answer {
         Answer::new(call, revision, self.read(call, revision))
     }
@@ -342,19 +348,18 @@ impl Model {
         }
     }
 
-    /// Undoes the one request executed since the mark was taken.
+    /// Undoes the one request executed since [`Model::mark`] took the checkpoint.
     pub fn undo(&mut self, to: Checkpoint) {
         while self.leases.steps() > to.lease_steps {
             self.leases.undo();
         }
         while self.store.changes().len() > to.changes {
-            let (key, undone_lease, restored_lease) = self.store.undo();
-            self.leases.reattach(&key, undone_lease, restored_lease);
+            let undone = self.store.undo();
+            self.leases.reattach(&undone.key, undone.lease, undone.restored_lease);
         }
         self.queues.truncate(to.changes);
         self.revision = to.revision;
         self.compact_revision = to.compact_revision;
-        self.begun = to.changes;
     }
 
     /// The store's revision including the changes that the current request has made so far.
@@ -440,20 +445,6 @@ impl Model {
         self.queues
             .reply(range, &self.store)
             .unwrap_or_else(|| range::reply(range, self.store.range(span)))
-    }
-
-    /// Whether `holds` is true for every key of the span at `revision`.
-    fn visit(
-        &self,
-        span: Span<'_>,
-        revision: i64,
-        mut holds: impl FnMut(&KeyValue) -> bool,
-    ) -> bool {
-        if revision == self.revision {
-            self.store.range(span).all(&mut holds)
-        } else {
-            self.store.range_at(span, revision).all(&mut holds)
-        }
     }
 
     /// Executes a put. Returns the previous pair if it was requested.

@@ -9,9 +9,9 @@ use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
 use super::store::Store;
 use super::{Span, range};
 
-/// A span with at most this many keys gets no index, and is sorted for each request. The
-/// number is chosen, and affects only speed.
-const KEYS_MIN: usize = 32;
+/// A span with at most this many keys gets no index, and is sorted for each request. The number
+/// affects only speed.
+const UNINDEXED_KEYS_MAX: usize = 32;
 
 /// The indexed queues of contenders, by the `key` and `range_end` of the ranges that read them.
 /// The mutex lets a read, which has only `&Model`, bring an index up to date.
@@ -36,7 +36,7 @@ struct Queue {
 
 impl Queues {
     /// The reply to a range that asks for the oldest or newest key of a long queue. `None` for any
-    /// other range.
+    /// other range, and if two keys tie for that place.
     pub fn reply(&self, range: &Range, store: &Store) -> Option<RangeReply> {
         let span = Span::new(&range.key, &range.range_end);
         let is_of_queue = range.sort_target == SortTarget::Create
@@ -44,15 +44,16 @@ impl Queues {
             && range.limit == 1
             && [range.min_create_revision, range.min_mod_revision, range.max_mod_revision]
                 == [0; 3];
-        if !is_of_queue || store.range(span).nth(KEYS_MIN).is_none() {
+        if !is_of_queue || store.range(span).nth(UNINDEXED_KEYS_MAX).is_none() {
             return None;
         }
-        let mut all = self.0.lock().expect("no reply has panicked");
-        let queue = all.entry((range.key.clone(), range.range_end.clone())).or_insert_with(|| {
-            let mut queue = Queue { changes: store.changes().len(), ..Queue::default() };
-            store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
-            queue
-        });
+        let mut queues = self.0.lock().expect("no reply has panicked");
+        let queue =
+            queues.entry((range.key.clone(), range.range_end.clone())).or_insert_with(|| {
+                let mut queue = Queue { changes: store.changes().len(), ..Queue::default() };
+                store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
+                queue
+            });
         for change in store.changes()[queue.changes..].iter().filter(|it| span.holds(&it.kv.key)) {
             queue.set(&change.kv.key, (!change.is_delete).then_some(change.kv.create_revision));
         }
@@ -61,12 +62,12 @@ impl Queues {
             0 => i64::MAX,
             last => last.saturating_add(1),
         };
-        let all = queue.order.range(..(end, Blob::default()));
+        let eligible = queue.order.range(..(end, Blob::default()));
         // The second key is needed to compute `more`. If it ties with the first key, fall back to
         // sorting.
         let ends: Vec<_> = match range.sort_order {
-            SortOrder::Descend => all.rev().take(2).collect(),
-            _ => all.take(2).collect(),
+            SortOrder::Descend => eligible.rev().take(2).collect(),
+            _ => eligible.take(2).collect(),
         };
         if matches!(ends[..], [(first, _), (second, _)] if first == second) {
             return None;
@@ -103,7 +104,9 @@ mod tests {
 
     #[test]
     fn a_queue_answers_as_sorting_does() {
-        let (mut store, mut queues, mut answered) = (Store::default(), Queues::default(), 0);
+        let mut store = Store::default();
+        let mut queues = Queues::default();
+        let mut answered = 0;
         for revision in 2..400 {
             let key = Blob::text(&format!("q/{}", revision * 37 % 101));
             match store.find(&key) {
@@ -115,10 +118,9 @@ mod tests {
                 (SortOrder::Descend, revision / 2),
                 (SortOrder::Descend, 2),
             ] {
-                let (key, range_end) = (Blob::text("q/"), Blob::text("q/9"));
                 let range = Range {
-                    key,
-                    range_end,
+                    key: Blob::text("q/"),
+                    range_end: Blob::text("q/9"),
                     limit: 1,
                     sort_order,
                     sort_target: SortTarget::Create,

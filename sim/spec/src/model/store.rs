@@ -51,6 +51,15 @@ pub(super) struct Store {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct KeyNumber(u32);
 
+/// The key of a change that was undone, with its leases. 0 means no lease.
+pub(super) struct Undone {
+    pub key: Blob,
+    /// The lease that the change had given the key.
+    pub lease: i64,
+    /// The lease that the key had before the change, and now has again.
+    pub restored_lease: i64,
+}
+
 impl Store {
     /// Every change, ordered by revision, and within a revision by execution.
     pub fn changes(&self) -> &[Change] {
@@ -74,16 +83,24 @@ impl Store {
         first: i64,
         last: i64,
     ) -> impl Iterator<Item = &'a Change> {
-        let (own, all) = match span {
+        // A single key's changes are looked up, and those of a wider span are found by a scan. One
+        // of the two lists stays empty, so that both cases have the same type of iterator.
+        let mut positions: &[u32] = &[];
+        let mut scanned: &[Change] = &[];
+        match span {
             Span::One(key) => {
-                (self.keys.get(key).map_or(&[][..], |it| &self.positions[it.0 as usize]), &[][..])
+                if let Some(number) = self.keys.get(key) {
+                    positions = &self.positions[number.0 as usize];
+                }
             }
-            _ => (&[][..], self.changes_between(first, last)),
-        };
-        let own = &own[own.partition_point(|at| self.revisions[*at as usize] < first)..];
-        let own = own.iter().map(|at| &self.changes[*at as usize]);
-        own.take_while(move |it| it.kv.mod_revision <= last)
-            .chain(all.iter().filter(move |it| span.holds(&it.kv.key)))
+            _ => scanned = self.changes_between(first, last),
+        }
+        let start = positions.partition_point(|&at| self.revisions[at as usize] < first);
+        positions[start..]
+            .iter()
+            .map(|&at| &self.changes[at as usize])
+            .take_while(move |change| change.kv.mod_revision <= last)
+            .chain(scanned.iter().filter(move |change| span.holds(&change.kv.key)))
     }
 
     /// Finds a live key.
@@ -110,8 +127,7 @@ impl Store {
 
     /// The live keys of a span, ascending.
     pub fn range<'a>(&'a self, span: Span<'_>) -> impl Iterator<Item = &'a KeyValue> {
-        let bounds = span.bounds();
-        bounds
+        span.bounds()
             .into_iter()
             .flat_map(|bounds| self.live.range::<Blob, _>(bounds))
             .map(|(_, &key)| self.last(key))
@@ -123,8 +139,7 @@ impl Store {
         span: Span<'_>,
         revision: i64,
     ) -> impl Iterator<Item = &'a KeyValue> {
-        let bounds = span.bounds();
-        bounds
+        span.bounds()
             .into_iter()
             .flat_map(|bounds| self.keys.range::<Blob, _>(bounds))
             .filter_map(move |(_, &key)| self.newest(key, revision)?.live())
@@ -199,9 +214,8 @@ impl Store {
         self.changes.push(change);
     }
 
-    /// Undoes the last change. Returns the key, the lease that the change gave it, and its restored
-    /// lease; 0 means no lease.
-    pub fn undo(&mut self) -> (Blob, i64, i64) {
+    /// Undoes the last change.
+    pub fn undo(&mut self) -> Undone {
         let change = self.changes.pop().expect("there is a change to undo");
         self.revisions.pop();
         let key = change.kv.key;
@@ -215,7 +229,7 @@ impl Store {
             self.keys.remove(&key);
         }
         let before = before.filter(|&position| !self.changes[position as usize].is_delete);
-        let lease = match before {
+        let restored_lease = match before {
             Some(position) => {
                 if change.is_delete {
                     self.live.insert(key.clone(), number);
@@ -227,6 +241,6 @@ impl Store {
                 0
             }
         };
-        (key, change.kv.lease, lease)
+        Undone { key, lease: change.kv.lease, restored_lease }
     }
 }

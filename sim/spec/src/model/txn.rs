@@ -31,7 +31,7 @@ impl Model {
         Body::Txn(self.execute(txn, &path))
     }
 
-    /// The reply to a read-only transaction that is not refused.
+    /// The reply to a transaction that is not refused, and whose operations are all ranges.
     pub(super) fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare, revision));
         let taken = branch(txn, succeeded);
@@ -53,16 +53,14 @@ impl Model {
         Path { succeeded, nested: branch(txn, succeeded).iter().filter_map(nested).collect() }
     }
 
-    /// Whether a comparison holds at `revision` for every key of its span. An empty span is
-    /// compared as one absent key.
+    /// Whether a comparison holds at `revision` for every key of its span.
     fn holds(&self, compare: &Compare, revision: i64) -> bool {
         let span = Span::new(&compare.key, &compare.range_end);
-        let mut any = false;
-        let all = self.visit(span, revision, |kv| {
-            any = true;
-            compare_one(compare, Some(kv))
-        });
-        if any { all } else { compare_one(compare, None) }
+        if revision == self.revision {
+            compare_all(compare, self.store.range(span))
+        } else {
+            compare_all(compare, self.store.range_at(span, revision))
+        }
     }
 
     fn check(&self, txn: &Txn, path: &Path, refusals: &mut Vec<Refusal>) {
@@ -107,6 +105,13 @@ impl Model {
     }
 }
 
+/// Whether a comparison holds for all these keys. If there are none, one absent key is compared.
+fn compare_all<'a>(compare: &Compare, mut kvs: impl Iterator<Item = &'a KeyValue>) -> bool {
+    compare_one(compare, kvs.next()) && kvs.all(|kv| compare_one(compare, Some(kv)))
+}
+
+/// Whether a comparison holds for a key. The numbers of an absent key are 0, and any comparison of
+/// its value fails.
 fn compare_one(compare: &Compare, kv: Option<&KeyValue>) -> bool {
     let number = |stored: fn(&KeyValue) -> i64, given: i64| kv.map_or(0, stored).cmp(&given);
     let ordering = match &compare.target {

@@ -6,7 +6,7 @@ use detsim_record::{AuthCall, Blob, Body, Call, Compare, DeleteRange, Permission
 
 use crate::requests::{Part, parts};
 
-/// The role that may do everything.
+/// The name of the role that may do everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
 
 /// The `range_end` of a single key.
@@ -52,8 +52,8 @@ impl Users {
         let no_user = |user: &String| (!self.users.contains_key(user)).then_some(USER_NOT_FOUND);
         let no_role = |role: &String| (!self.roles.contains_key(role)).then_some(ROLE_NOT_FOUND);
         match call {
-            AuthCall::UserAdd { user, .. } => no_user(user).is_none().then_some(USER_EXISTS),
-            AuthCall::RoleAdd { role } => no_role(role).is_none().then_some(ROLE_EXISTS),
+            AuthCall::UserAdd { user, .. } => self.users.contains_key(user).then_some(USER_EXISTS),
+            AuthCall::RoleAdd { role } => self.roles.contains_key(role).then_some(ROLE_EXISTS),
             AuthCall::UserDelete { user }
             | AuthCall::UserPassword { user, .. }
             | AuthCall::UserGet { user } => no_user(user),
@@ -121,7 +121,7 @@ impl Users {
         self.passwords.get(user).is_some_and(|own| own == password)
     }
 
-    /// Applies a change, unless it is refused.
+    /// Applies a change, unless [`Users::refusal`] refuses it. The caller's rights are not checked.
     pub fn change(&mut self, change: &AuthCall) {
         match change {
             _ if self.refusal(change).is_some() => {}
@@ -160,10 +160,11 @@ impl Users {
                 // etcd considers only the first grant with this start key.
                 match grants.iter_mut().find(|grant| grant.key == *key) {
                     Some(grant) if grant.range_end == *range_end => grant.right = *right,
-                    _ => {
-                        let (key, range_end) = (key.clone(), range_end.clone());
-                        grants.push(Permission { right: *right, key, range_end });
-                    }
+                    _ => grants.push(Permission {
+                        right: *right,
+                        key: key.clone(),
+                        range_end: range_end.clone(),
+                    }),
                 }
             }
             AuthCall::RoleRevoke { role, key, range_end } => {
@@ -198,13 +199,15 @@ fn cover<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end
     if end.as_ref().is_some_and(|end| *end <= reached) {
         (_, end) = limits(key, &NO_END);
     }
+    // All keys of the range below `reached` are covered.
     while end.as_ref().is_none_or(|end| reached < *end) {
-        let here = grants.iter().filter(|(start, _)| *start <= reached);
-        match here.map(|(_, end)| end).find(|end| end.as_ref().is_none_or(|end| *end > reached)) {
-            None => return false,
-            Some(None) => return true,
-            Some(Some(further)) => reached.clone_from(further),
-        }
+        let covering = grants.iter().find(|(start, end)| {
+            *start <= reached && end.as_ref().is_none_or(|end| reached < *end)
+        });
+        let Some((_, grant_end)) = covering else { return false };
+        // A grant without an end covers the rest of the range.
+        let Some(further) = grant_end else { return true };
+        reached.clone_from(further);
     }
     true
 }

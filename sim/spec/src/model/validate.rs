@@ -66,6 +66,7 @@ struct Touched<'a> {
 }
 
 impl<'a> Touched<'a> {
+    /// Records a put, or refuses it if the key is already put or deleted.
     fn put(&mut self, key: &'a Blob) -> Result<(), Refusal> {
         if self.deleted(key) || !self.puts.insert(key) {
             return Err(Refusal::DuplicateKey);
@@ -93,13 +94,8 @@ fn check_overlaps(ops: &[TxnOp]) -> Result<Touched<'_>, Refusal> {
         let TxnOp::Txn(nested) = op else { continue };
         let success = check_overlaps(&nested.success)?;
         let failure = check_overlaps(&nested.failure)?;
-        for key in &success.puts {
+        for key in success.puts.union(&failure.puts) {
             touched.put(key)?;
-        }
-        for key in &failure.puts {
-            if touched.deleted(key) || !touched.puts.insert(key) && !success.puts.contains(key) {
-                return Err(Refusal::DuplicateKey);
-            }
         }
         touched.deletes.extend(success.deletes);
         touched.deletes.extend(failure.deletes);

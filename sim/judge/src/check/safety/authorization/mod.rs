@@ -21,7 +21,7 @@ use detsim_record::{
 };
 use detsim_spec::errors::{NO_USER, bare};
 use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
-use detsim_spec::outcomes::{DENIED, OLD};
+use detsim_spec::outcomes::{DENIED, OLD_AUTH_REVISION};
 use detsim_spec::requests::leases_of;
 
 use self::explain::Case;
@@ -228,10 +228,10 @@ impl<'a> Authorization<'a> {
         }
         // A lagging member uses stale auth state, which others may then reject as old.
         let mut from = operation.invoked;
-        if is_local(&operation.call) || refusal == Some(OLD) {
+        if is_local(&operation.call) || refusal == Some(OLD_AUTH_REVISION) {
             from = from.min(self.applied_up_to(operation));
         }
-        if refusal == Some(OLD)
+        if refusal == Some(OLD_AUTH_REVISION)
             && let Some(signed) = self.signed_at(operation)
         {
             from = from.min(signed);
@@ -281,7 +281,7 @@ impl<'a> Authorization<'a> {
                     report,
                 );
             }
-            Some(OLD) => self.judge_outdated(case, report),
+            Some(OLD_AUTH_REVISION) => self.judge_outdated(case, report),
             _ => {}
         }
     }

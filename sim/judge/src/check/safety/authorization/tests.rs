@@ -71,7 +71,7 @@ fn permitted_requests_are_served_and_others_denied() {
     let denied = closed.invoke(66, get("a"));
     closed.fail(denied, 67, DENIED);
     let outdated = closed.invoke(68, put("b", "2"));
-    closed.fail(outdated, 69, OLD);
+    closed.fail(outdated, 69, OLD_AUTH_REVISION);
     assert_eq!(rules(&closed), ["denied", "outdated"]);
 }
 

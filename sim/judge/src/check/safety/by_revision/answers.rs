@@ -7,7 +7,7 @@ use detsim_spec::answers::{Disagreement, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::model::{Model, Span};
 use detsim_spec::outcomes::Completion;
-use detsim_spec::requests::{Step, branch, compared_version, is_whole, leases_of, taken};
+use detsim_spec::requests::{Step, branch, implied_mod_revision, is_whole, leases_of, taken};
 
 use super::order::{Claim, written};
 use super::{Server, Wrong, masked};
@@ -95,7 +95,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     }
     // The comparisons and the results must show each key's last known change.
     for compare in taken.held {
-        if let Some(modified) = compared_version(compare) {
+        if let Some(modified) = implied_mod_revision(compare) {
             view.check_key(&compare.key, modified)?;
         }
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{History, KeyValue, Operation, Rule, Time};
 use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
-use detsim_spec::requests::{Step, compared_version, deletions, taken};
+use detsim_spec::requests::{Step, deletions, implied_mod_revision, taken};
 
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::writes::Writes;
@@ -94,7 +94,7 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
             }
             let Step::Put { put, .. } = step else { continue };
             let own = taken.held.iter().filter(|compare| compare.key == put.key);
-            for version in own.filter_map(|it| compared_version(it)).filter(|it| *it > 0) {
+            for version in own.filter_map(|it| implied_mod_revision(it)).filter(|it| *it > 0) {
                 let first = *updaters.entry((&put.key, version)).or_insert(operation);
                 if first.id != operation.id {
                     let fact = format!(

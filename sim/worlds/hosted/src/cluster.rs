@@ -22,14 +22,19 @@ pub struct InvalidAction {
 
 type Change<S> = Box<dyn FnOnce(&mut <S as Simulator>::Sim) + Send>;
 
+struct Member {
+    name: String,
+    was_started: bool,
+}
+
 struct State<S: Simulator> {
     /// The scenario's text, which declares the names that actions use.
     scenario: String,
     streams: Streams,
     /// How many random streams were handed out. The count names the next stream.
     streams_opened: u64,
-    /// Each member's name, and whether it was ever started.
-    members: Vec<(String, bool)>,
+    /// The declared members, by `MemberIndex`.
+    members: Vec<Member>,
     /// The changes that `with_sim` has queued for the end of the current step.
     changes: Vec<Change<S>>,
 }
@@ -62,8 +67,8 @@ impl<S: Simulator> Cluster<S> {
     /// name. Each serves clients at port 2379. There are none before the simulation's first step.
     pub fn members(&self) -> Vec<String> {
         let state = self.state();
-        let started = state.members.iter().filter(|(_, is_started)| *is_started);
-        started.map(|(name, _)| name.clone()).collect()
+        let started = state.members.iter().filter(|member| member.was_started);
+        started.map(|member| member.name.clone()).collect()
     }
 
     /// A new stream of random numbers, which follows from the run's seed.
@@ -73,9 +78,9 @@ impl<S: Simulator> Cluster<S> {
         state.streams.stream(&format!("application/{}", state.streams_opened))
     }
 
-    /// Immediately performs an action that an `at` line of the scenario could contain, such as
-    /// `kill leader` or `heal`. The run fails if the scenario is not executing a `run` statement at
-    /// that time, or if the fault has no target.
+    /// Performs an action that an `at` line of the scenario could contain, such as `kill leader` or
+    /// `heal`, right after the simulation's current step. The run fails if the scenario is not
+    /// executing a `run` statement at that time, or if the fault has no target.
     ///
     /// # Errors
     ///
@@ -106,11 +111,9 @@ impl<S: Simulator> Cluster<S> {
     }
 
     pub(crate) fn new(script: &Script, seed: u64, world: Reporter) -> Cluster<S> {
-        let scenario = script.to_string();
-        let streams = Streams::new(seed);
         let state = State {
-            scenario,
-            streams,
+            scenario: script.to_string(),
+            streams: Streams::new(seed),
             streams_opened: 0,
             members: Vec::new(),
             changes: Vec::new(),
@@ -123,11 +126,11 @@ impl<S: Simulator> Cluster<S> {
     }
 
     pub(crate) fn declare(&self, member: &str) {
-        self.state().members.push((member.to_owned(), false));
+        self.state().members.push(Member { name: member.to_owned(), was_started: false });
     }
 
     pub(crate) fn note_start(&self, member: MemberIndex) {
-        self.state().members[member.0].1 = true;
+        self.state().members[member.0].was_started = true;
     }
 
     pub(crate) fn apply_changes(&self, sim: &mut S::Sim) {

@@ -1,6 +1,8 @@
-//! Assembles, stores, inspects and damages the snapshot files that clients save.
+//! The snapshot files of a run, which clients save, or a scenario imports or generates. This module
+//! assembles, stores, reads and damages them.
 
 use std::collections::BTreeMap;
+use std::error::Error;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -25,7 +27,7 @@ use prost::Message;
 
 use crate::disk::{DiskTimes, VirtualDisk, digest};
 
-/// The name of an imported file in error messages.
+/// The name of a database on a temporary disk, which error messages show.
 const NAME: &str = "the database";
 
 /// The snapshot files of a run, by name.
@@ -42,7 +44,7 @@ pub struct Snapshot {
 }
 
 impl Snapshots {
-    /// The snapshot with this name, or an error if there is none.
+    /// The snapshot with this name, or an error if there is none or it is empty.
     pub fn get(&self, name: &str) -> Result<Snapshot, WorldError> {
         let none = || {
             WorldError::Harness(format!(
@@ -77,11 +79,11 @@ impl Snapshots {
 
 /// The revision and index recorded in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Content {
+struct Position {
     /// The database's newest revision.
-    pub revision: i64,
+    revision: i64,
     /// The consistent index: the last log entry applied to the database.
-    pub index: u64,
+    index: u64,
 }
 
 /// Joins the chunks of a snapshot stream. Returns the file if the chunks are complete, and the
@@ -94,8 +96,8 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
         Err(error) => return (None, Outcome::Fail(error.to_string())),
     };
     let file = disk.read(&at.path).expect("it was saved");
-    let outcome = match detcd::backup::verify(&file).and_then(|()| content(file.clone())) {
-        Ok(Content { revision, index }) => {
+    let outcome = match detcd::backup::verify(&file).and_then(|()| position_of(file.clone())) {
+        Ok(Position { revision, index }) => {
             let body = Body::Snapshot {
                 size_bytes: saved.size_bytes,
                 version: saved.version,
@@ -110,13 +112,13 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
 }
 
 /// Reads the revision and index of a saved snapshot without modifying it.
-fn content(file: Vec<u8>) -> Result<Content, BackupError> {
+fn position_of(file: Vec<u8>) -> Result<Position, BackupError> {
     let disk = MemoryDisk::new();
     disk.put("file", file);
     let disk: Arc<dyn Disk> = Arc::new(disk);
     let database = Bolt::open(disk, "file", BoltOptions::ETCD)?;
     let image = DatabaseImage::read_buckets(&database.read(), &[bucket::KEY, bucket::META])?;
-    Ok(Content {
+    Ok(Position {
         revision: current_revision(&image)?,
         index: image.consistent_index()?.unwrap_or(0),
     })
@@ -143,7 +145,7 @@ pub fn identify(file: &Bytes) -> Option<Database> {
     let members = image.members().map(|row| row.ok().map(|member| (member.id.0, member.peer_urls)));
     Some(Database {
         digest: hash,
-        content: read(&image).ok(),
+        content: content_of(&image).ok(),
         revision: current_revision(&image).ok()?,
         index: image.consistent_index().ok()??,
         size_bytes: file.len() as u64,
@@ -203,23 +205,24 @@ pub enum ImportError {
 ///
 /// If the file cannot be read, or no cluster can start from it.
 pub fn obtain(origin: &Origin) -> Result<(Bytes, Imported), WorldError> {
-    let (name, file) = match *origin {
-        Origin::File(ref path) => {
-            (&**path, detcd_os::read(path.as_ref()).map_err(|it| it.to_string()))
-        }
-        Origin::Generated { bytes, value_bytes } => (
-            NAME,
-            generate(bytes, value_bytes as usize).map(Bytes::from).map_err(|it| it.to_string()),
-        ),
+    let name = match origin {
+        Origin::File(path) => path,
+        Origin::Generated { .. } => NAME,
     };
-    let fail = |what: String| WorldError::Harness(format!("{name}: {what}"));
-    let file = file.map_err(fail)?;
-    let imported = import(&file).map_err(|what| fail(what.to_string()))?;
+    load(origin).map_err(|error| WorldError::Harness(format!("{name}: {error}")))
+}
+
+fn load(origin: &Origin) -> Result<(Bytes, Imported), Box<dyn Error>> {
+    let file = match *origin {
+        Origin::File(ref path) => detcd_os::read(path.as_ref())?,
+        Origin::Generated { bytes, value_bytes } => generate(bytes, value_bytes as usize)?.into(),
+    };
+    let imported = import(&file)?;
     Ok((file, imported))
 }
 
 /// A database of about `bytes` bytes, in which each key `/preloaded/N` was written once.
-fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::error::Error>> {
+fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn Error>> {
     /// The bytes that a row needs in addition to its value.
     const OVERHEAD: u64 = 80;
     /// The most bytes that one commit adds, which bounds its memory.
@@ -228,6 +231,7 @@ fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn std::erro
     let value = Bytes::from(vec![b'v'; value_bytes]);
     let mut database = Bolt::create(Arc::new(disk.clone()), NAME, BoltOptions::ETCD)?;
     schema::initialize(&mut database)?;
+    // An empty store has revision 1, so the first put has revision 2.
     let mut rows = (2..).map(|revision: i64| {
         let key = format!("/preloaded/{revision:09}").into();
         let kv = mvccpb::KeyValue {
@@ -282,11 +286,11 @@ pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
         return Err(damaged(format!("the bucket `{first}` is missing")));
     }
     let image = DatabaseImage::read(&database.read()).map_err(damaged)?;
-    read(&image).map_err(ImportError::Damaged)
+    content_of(&image).map_err(ImportError::Damaged)
 }
 
 /// Extracts the key history, the leases and the cluster's settings from a database.
-fn read(image: &DatabaseImage) -> Result<Imported, String> {
+fn content_of(image: &DatabaseImage) -> Result<Imported, String> {
     let to_text = |error: SchemaError| error.to_string();
     let mut changes = Vec::new();
     let rows = image.bucket(bucket::KEY).ok_or("the bucket `key` is missing")?;

@@ -158,7 +158,8 @@ impl Connection {
         let mut output = codec.take_output();
         if let Some(tls) = &mut self.tls {
             // A session fails only when it receives, and is then closed.
-            tls.encrypt(&std::mem::take(&mut output), &mut output).expect("the session is alive");
+            let plain = std::mem::take(&mut output);
+            tls.encrypt(&plain, &mut output).expect("the session is alive");
         }
         if !output.is_empty() {
             kernel.write(self.socket, output.into());
@@ -172,7 +173,7 @@ impl KernelSockets<'_> {
     }
 
     fn connection(&mut self, id: ConnectionId) -> &mut Connection {
-        self.connections.open[id].as_mut().expect("it is open")
+        self.connections.open[id].as_mut().expect("clients use only open connections")
     }
 
     fn flush_unless_batched(&mut self, id: ConnectionId) {
@@ -196,17 +197,24 @@ impl KernelSockets<'_> {
         let id = self.id(socket);
         let mut plain = Vec::new();
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
-        let is_alive = tls.as_mut().is_none_or(|tls| tls.decrypt(bytes, &mut plain).is_ok());
-        let alert = match tls {
-            Some(tls) if !is_alive => tls.alert(),
-            _ => Vec::new(),
-        };
+        // The alert is set if TLS fails. What was decrypted before that is still decoded.
+        let mut alert = None;
+        let mut input = bytes;
+        if let Some(tls) = tls {
+            if tls.decrypt(bytes, &mut plain).is_err() {
+                alert = Some(tls.alert());
+            }
+            input = &plain;
+        }
         let codec = codec.as_mut().expect("a server answers typed frames with typed frames");
-        let (frames, unreadable) = match codec.decode(if tls.is_some() { &plain } else { bytes }) {
+        let (frames, unreadable) = match codec.decode(input) {
             Ok(frames) => (frames, None),
             Err(error) => (Vec::new(), Some((*endpoint, error))),
         };
-        if !alert.is_empty() {
+        let is_broken = alert.is_some() || unreadable.is_some();
+        if let Some(alert) = alert
+            && !alert.is_empty()
+        {
             self.kernel.write(socket, alert.into());
         }
         // Handling a frame may close the connection.
@@ -215,7 +223,7 @@ impl KernelSockets<'_> {
                 clients.receive(self, id, frame);
             }
         }
-        if (!is_alive || unreadable.is_some()) && self.connections.open[id].is_some() {
+        if is_broken && self.connections.open[id].is_some() {
             clients.closed(self, id);
         }
         self.flush_unless_batched(id);
@@ -266,6 +274,6 @@ impl Sockets for KernelSockets<'_> {
     }
 
     fn close(&mut self, id: ConnectionId) {
-        self.kernel.close(self.connections.open[id].take().expect("it is open").socket);
+        self.kernel.close(self.connections.open[id].take().expect("closed only once").socket);
     }
 }

@@ -232,7 +232,7 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
         DiskFault::FileDamage(FileDamage::RotMeta)
             if !testbed.capabilities.has(Capability::Internals)
                 && !disk.has_finished_its_commit(snap_dir) => {}
-        DiskFault::FileDamage(harm) => is_damaged = disk.harm(snap_dir, *harm).is_some(),
+        DiskFault::FileDamage(harm) => is_damaged = disk.damage_file(snap_dir, *harm).is_some(),
         DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
         DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),
         DiskFault::Rot => is_damaged = disk.rot_log(wal_dir).is_some(),

@@ -1,7 +1,7 @@
 //! Implements detcd's `Disk` trait on the kernel's simulated disk. It can also damage etcd's files
 //! there: the write-ahead log, the database and the snapshots.
 
-mod harm;
+mod damage;
 mod rows;
 mod wal;
 
@@ -10,6 +10,7 @@ use std::ops::{Deref, Range};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
+pub use damage::{Change, damaged_file, damaging_change};
 use detcd::storage::disk::{Disk, File, Mapped, Path, join};
 use detcd::stored::Reader;
 pub use detsim_kernel::Time;
@@ -17,7 +18,6 @@ use detsim_kernel::disk as kernel;
 pub use detsim_kernel::disk::{DiskTimes, Fault, OperationKind, OperationTime, digest};
 use detsim_kernel::seed::Stream;
 use detsim_language::fault::FileDamage;
-pub use harm::{Change, damaged_file, damaging_change};
 pub use rows::{MetaPages, meta_pages};
 
 /// The location of injected damage.
@@ -95,20 +95,20 @@ impl VirtualDisk {
 
     /// Whether the last write to the database in `dir` was a meta page, which ends a commit.
     pub fn has_finished_its_commit(&self, dir: &Path) -> bool {
-        let path = join(dir, harm::DATABASE);
+        let path = join(dir, damage::DATABASE);
         let Ok(bytes) = self.read_file(&path) else { return false };
         rows::Database::find(&bytes).is_some_and(|it| self.last_write(&path) == Some(it.meta_at))
     }
 
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
     /// Invalidates all handles. Does nothing if there is nothing to damage.
-    pub fn harm(&self, dir: &Path, harm: FileDamage) -> Option<Damage> {
-        let name = damaged_file(harm, &self.names(dir))?;
+    pub fn damage_file(&self, dir: &Path, damage: FileDamage) -> Option<Damage> {
+        let name = damaged_file(damage, &self.names(dir))?;
         let path = join(dir, &name);
         let bytes = self.read_file(&path).ok()?;
         let mut offset = 0;
         let mut lost = Vec::new();
-        match damaging_change(harm, &bytes, |bound| self.draw(bound))? {
+        match damaging_change(damage, &bytes, |bound| self.draw(bound))? {
             Change::Flip { offset: at, mask } => {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
                 offset = at;

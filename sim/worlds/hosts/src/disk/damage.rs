@@ -33,7 +33,8 @@ pub enum Change {
     Remove,
 }
 
-/// Picks the file to damage from a directory listing.
+/// Picks the file to damage from a directory listing. Of several snapshot files it picks the
+/// newest, whose name sorts last.
 pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
     let is_target = |name: &&String| match damage {
         FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
@@ -73,7 +74,6 @@ pub fn damaging_change(
 
 #[cfg(test)]
 mod tests {
-
     use std::sync::Arc;
 
     use detcd::proto::mvccpb::KeyValue;
@@ -132,9 +132,12 @@ mod tests {
         DatabaseImage::read(&open(disk).unwrap().read()).unwrap()
     }
 
-    fn harmed(disk: &VirtualDisk, seed: u64, harm: FileDamage) -> VirtualDisk {
+    fn damaged(disk: &VirtualDisk, seed: u64, kind: FileDamage) -> VirtualDisk {
         let fork = disk.fork(seed);
-        assert_eq!(fork.harm("snap", harm).map(|damage| damage.path).as_deref(), Some("snap/db"));
+        assert_eq!(
+            fork.damage_file("snap", kind).map(|damage| damage.path).as_deref(),
+            Some("snap/db")
+        );
         fork
     }
 
@@ -144,7 +147,7 @@ mod tests {
             let disk = database(keys);
             let before = image(&disk);
             for seed in 0..20 {
-                let after = image(&harmed(&disk, seed, FileDamage::RotValue));
+                let after = image(&damaged(&disk, seed, FileDamage::RotValue));
                 let rows = |image: &DatabaseImage| -> Vec<_> {
                     let all = image.buckets().flat_map(|(name, rows)| {
                         rows.iter()
@@ -180,7 +183,7 @@ mod tests {
         let rotten = |rows: Vec<BucketChange>, seed: u64| {
             let disk = committed([rows]);
             let before = image(&disk);
-            let after = image(&harmed(&disk, seed, FileDamage::RotValue));
+            let after = image(&damaged(&disk, seed, FileDamage::RotValue));
             let rows = |image: &DatabaseImage| {
                 let key = image.buckets().find(|(name, _)| *name == bucket::KEY);
                 key.expect("there are keys")
@@ -203,7 +206,7 @@ mod tests {
         let disk = database(300);
         let before = open(&disk).unwrap().txid();
         for seed in 0..20 {
-            let after = open(&harmed(&disk, seed, FileDamage::RotMeta)).unwrap();
+            let after = open(&damaged(&disk, seed, FileDamage::RotMeta)).unwrap();
             assert_eq!(after.txid(), before - 1);
             assert_eq!(after.check().unwrap(), []);
         }
@@ -221,11 +224,11 @@ mod tests {
     #[test]
     fn a_zeroed_or_missing_database_cannot_be_opened() {
         let disk = database(300);
-        for harm in [FileDamage::ZeroDatabase, FileDamage::LoseDatabase] {
+        for kind in [FileDamage::ZeroDatabase, FileDamage::LoseDatabase] {
             for seed in 0..10 {
-                let after = harmed(&disk, seed, harm);
+                let after = damaged(&disk, seed, kind);
                 let read = open(&after).and_then(|bolt| bolt.check());
-                assert!(read.is_err(), "{harm:?}, seed {seed}: {read:?}");
+                assert!(read.is_err(), "{kind:?}, seed {seed}: {read:?}");
             }
         }
         assert!(bolt::check(&disk, "snap/db").unwrap().is_empty(), "a fork is another disk");
@@ -235,15 +238,15 @@ mod tests {
     fn snapshot_damage_targets_the_newest_snapshot() {
         let disk = VirtualDisk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
         disk.create_dir_all("snap").unwrap();
-        assert_eq!(disk.harm("snap", FileDamage::RotSnapshot), None, "there is none");
+        assert_eq!(disk.damage_file("snap", FileDamage::RotSnapshot), None, "there is none");
         for name in ["1-2.snap", "1-9.snap", "9.snap.db", "1-7.snap"] {
             disk.create(&format!("snap/{name}")).unwrap().write_at(0, b"b").unwrap();
         }
         let rotten = disk.fork(1);
-        let damage = rotten.harm("snap", FileDamage::RotSnapshot).unwrap();
+        let damage = rotten.damage_file("snap", FileDamage::RotSnapshot).unwrap();
         assert_eq!((damage.path.as_str(), damage.offset), ("snap/1-9.snap", 0));
         assert_ne!(rotten.read_file("snap/1-9.snap").unwrap(), b"b");
-        disk.harm("snap", FileDamage::LoseSnapshot).unwrap();
+        disk.damage_file("snap", FileDamage::LoseSnapshot).unwrap();
         disk.power_loss(disk.completion());
         let mut left = disk.mount().list("snap").unwrap();
         left.sort();

@@ -12,6 +12,8 @@ use crate::outcome::{DescriptionId, Outcome, done};
 use crate::protocol::NEVER;
 
 pub const TIMER_ABSTIME: u64 = 1;
+const ITIMER_REAL: u32 = 0;
+const ITIMER_PROF: u32 = 2;
 const SI_TIMER: i32 = -2;
 const SIGEV_NONE: u32 = 1;
 const SIGEV_THREAD_ID: u32 = 4;
@@ -26,6 +28,7 @@ pub enum TimerId {
 }
 
 /// The action for a timer that has expired.
+#[derive(Clone, Copy)]
 pub enum Expiry {
     /// A timerfd can be read.
     Readable(DescriptionId),
@@ -41,35 +44,32 @@ pub enum Expiry {
 struct Timer {
     id: TimerId,
     clock_id: u64,
-    /// The signal that the timer sends, and the ID of the receiving thread if it is a specific one.
-    signal: Option<(Signal, Option<u32>)>,
+    expiry: Expiry,
     /// The monotonic time at which it expires next.
     deadline: u64,
     interval: u64,
-    /// The expirations of a timerfd that were not read yet.
+    /// The expirations that were not read yet. Only those of a timerfd can be read.
     expirations: u64,
 }
 
 impl Timer {
+    /// Counts the periods that have ended by `now`, and sets the next deadline.
     fn expire(&mut self, now: u64) -> Expiry {
-        let periods = (now - self.deadline).checked_div(self.interval).map(|missed| missed + 1);
-        self.deadline =
-            periods.map_or(NEVER, |count| self.deadline.saturating_add(count * self.interval));
-        match (self.id, self.signal) {
-            (TimerId::File(id), _) => {
-                self.expirations += periods.unwrap_or(1);
-                Expiry::Readable(id)
-            }
-            (
-                TimerId::Interval(process, _) | TimerId::Posix(process, _),
-                Some((signal, thread)),
-            ) => Expiry::Signal { process, thread, signal },
-            (_, None) => Expiry::Silent,
+        if let Some(missed) = (now - self.deadline).checked_div(self.interval) {
+            let periods = missed + 1;
+            self.expirations += periods;
+            self.deadline = self.deadline.saturating_add(periods * self.interval);
+        } else {
+            // A timer without an interval expires once.
+            self.expirations += 1;
+            self.deadline = NEVER;
         }
+        self.expiry
     }
 
-    /// Sets a timer's interval and its time left, if they are given. Returns the old ones.
-    fn swap(&mut self, now: u64, new: Option<[u64; 2]>) -> [u64; 2] {
+    /// Sets a timer's interval and its time left, if they are given. Returns the old ones. A time
+    /// left of 0 means that the timer is disarmed.
+    fn exchange(&mut self, now: u64, new: Option<[u64; 2]>) -> [u64; 2] {
         let left = if self.deadline == NEVER { 0 } else { self.deadline.saturating_sub(now) };
         let old = [self.interval, left];
         if let Some([interval, left]) = new {
@@ -121,7 +121,7 @@ impl Timers {
         {
             *time = time.saturating_sub(clock.reading(self.0[index].clock_id)).max(1);
         }
-        let before = self.0[index].swap(clock.monotonic(), given);
+        let before = self.0[index].exchange(clock.monotonic(), given);
         done(user::write_optional(old, before.map(|span| format.encode(span))))
     }
 
@@ -138,10 +138,10 @@ impl Timers {
     }
 
     pub fn alarm(&mut self, clock: &Clock, process: usize, seconds: u32) -> Outcome {
-        let id = self.interval_timer(process, 0);
+        let id = self.interval_timer(process, ITIMER_REAL);
         let index = self.find(id)?;
         let [_, left] =
-            self.0[index].swap(clock.monotonic(), Some([0, u64::from(seconds) * SECOND]));
+            self.0[index].exchange(clock.monotonic(), Some([0, u64::from(seconds) * SECOND]));
         // Linux rounds to the nearest second, but never reports 0 for an alarm that was pending.
         Ok(((left + SECOND / 2) / SECOND).max(left.min(1)))
     }
@@ -159,7 +159,12 @@ impl Timers {
         }
         let signal = Signal { number: number.into(), code: SI_TIMER, fields: [free.into(), value] };
         let thread = (how == SIGEV_THREAD_ID).then_some(thread);
-        self.add(id(free), clock_id, (how != SIGEV_NONE).then_some((signal, thread)));
+        // Computing takes no time, so a timer on a CPU-time clock (2, 3 or a negative ID) sends no
+        // signal.
+        let is_silent = how == SIGEV_NONE || matches!(clock_id as i32, ..0 | 2 | 3);
+        let expiry =
+            if is_silent { Expiry::Silent } else { Expiry::Signal { process, thread, signal } };
+        self.add(id(free), clock_id, expiry);
         done(user::write(to, free))
     }
 
@@ -169,7 +174,7 @@ impl Timers {
     }
 
     pub fn open_timerfd(&mut self, id: DescriptionId, clock_id: u64) {
-        self.add(TimerId::File(id), clock_id, None);
+        self.add(TimerId::File(id), clock_id, Expiry::Readable(id));
     }
 
     pub fn has_expirations(&self, id: DescriptionId) -> bool {
@@ -197,24 +202,26 @@ impl Timers {
         self.0.retain(|timer| !matches!(timer.id, TimerId::Interval(owner, _) if owner == process));
     }
 
-    fn add(&mut self, id: TimerId, clock_id: u64, signal: Option<(Signal, Option<u32>)>) {
-        // Computing takes no time, so a timer on a CPU-time clock (2, 3 or a negative ID) sends no
-        // signal.
-        let signal = signal.filter(|_| !matches!(clock_id as i32, ..0 | 2 | 3));
-        self.0.push(Timer { id, clock_id, signal, deadline: NEVER, interval: 0, expirations: 0 });
+    fn add(&mut self, id: TimerId, clock_id: u64, expiry: Expiry) {
+        self.0.push(Timer { id, clock_id, expiry, deadline: NEVER, interval: 0, expirations: 0 });
     }
 
     fn find(&self, id: TimerId) -> Outcome<usize> {
         Ok(self.0.iter().position(|timer| timer.id == id).ok_or(EINVAL)?)
     }
 
-    /// Returns the ID of an interval timer, which is created on first use. Only ITIMER_REAL (0)
-    /// sends a signal, because the other two count CPU time.
+    /// Returns the ID of an interval timer, which is created on first use. Only ITIMER_REAL
+    /// sends a signal, because the other two count CPU time. For any other value of `which`, no
+    /// timer has the ID, so its use fails with EINVAL.
     fn interval_timer(&mut self, process: usize, which: u32) -> TimerId {
         let id = TimerId::Interval(process, which);
-        if which < 3 && self.find(id).is_err() {
-            let signal = (which == 0).then_some((Signal::of_kernel(SIGALRM), None));
-            self.add(id, CLOCK_MONOTONIC, signal);
+        if which <= ITIMER_PROF && self.find(id).is_err() {
+            let signal = Signal::of_kernel(SIGALRM);
+            let expiry = match which {
+                ITIMER_REAL => Expiry::Signal { process, thread: None, signal },
+                _ => Expiry::Silent,
+            };
+            self.add(id, CLOCK_MONOTONIC, expiry);
         }
         id
     }

@@ -81,7 +81,7 @@ impl PathCalls<'_> {
             }
             None => self.absolute(directory, &name)?,
         };
-        self.find_special(path, flags & AT_SYMLINK_NOFOLLOW == 0)
+        self.find_special(path, flags)
     }
 
     /// Like `locate`, but returns only the path, for a call that only the world can serve.

@@ -31,8 +31,8 @@ impl PathCalls<'_> {
             // Many real file systems lack O_TMPFILE too, so programs have a fallback.
             return Err(EOPNOTSUPP.into());
         }
-        let (path, special) =
-            self.locate(at, if flags & O_NOFOLLOW != 0 { AT_SYMLINK_NOFOLLOW } else { 0 })?;
+        let lookup_flags = if flags & O_NOFOLLOW != 0 { AT_SYMLINK_NOFOLLOW } else { 0 };
+        let (path, special) = self.locate(at, lookup_flags)?;
         if let Some(special) = special
             && let Some(opened) = self.open_special(&path, special, flags)?
         {
@@ -149,6 +149,8 @@ impl PathCalls<'_> {
         Ok(node)
     }
 
+    /// Serves `getdents64`. The directory is listed when it is read from its start, so later calls
+    /// do not see changes.
     pub fn getdents(&mut self, id: DescriptionId, to: u64, room: u64) -> Outcome {
         // The size of `struct linux_dirent64` without its name.
         const HEAD: u64 = 19;
@@ -157,7 +159,9 @@ impl PathCalls<'_> {
             if path == "/proc" && self.program.is_sidecar {
                 self.world.note_refusal(self.scheduler.now(), "show the member's process in /proc");
             }
-            self.node(id)?.entries = match self.find_special(path, true)? {
+            self.node(id)?.entries = match self.find_special(path, 0)? {
+                // The mode 0 gives DT_UNKNOWN. The inode is a placeholder, and differs from that of
+                // `stat`.
                 (_, Some(Special::Directory(names))) => {
                     names.into_iter().map(|name| Entry { name, inode: 1, mode: 0 }).collect()
                 }

@@ -5,7 +5,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 
 use super::PathCalls;
-use crate::abi::{ENOENT, ENOTDIR, ENXIO};
+use crate::abi::{AT_SYMLINK_NOFOLLOW, ENOENT, ENOTDIR, ENXIO};
 use crate::layout::MAPPINGS;
 use crate::outcome::{DescriptionId, Outcome, refuse};
 use crate::parts::clock::{CLOCK_MONOTONIC, SECOND};
@@ -40,7 +40,8 @@ const OPTIONAL: &[&str] = &[
     "version_signature",
 ];
 
-/// The entries of `/proc`, besides the process IDs.
+/// The entries that a listing of `/proc` shows, besides the process IDs. `cmdline` and
+/// `thread-self` can be opened, but are not listed.
 const OF_MACHINE: &str = "cpuinfo filesystems loadavg meminfo mounts self stat sys uptime version";
 /// The entries of `/proc/PID`.
 const OF_PROCESS: &str = "auxv cgroup cmdline comm cwd environ exe fd limits maps mountinfo mounts \
@@ -77,11 +78,12 @@ fn terminated(strings: &[Vec<u8>]) -> Special {
 
 impl PathCalls<'_> {
     /// Resolves a path as long as it stays in `/dev` or `/proc`. Returns the path that it leads to,
-    /// and the file there, or `None` if the world must resolve the rest.
+    /// and the file there, or `None` if the world must resolve the rest. A link at the end is
+    /// followed unless `flags` has AT_SYMLINK_NOFOLLOW.
     pub(super) fn find_special(
         &mut self,
         path: String,
-        follows: bool,
+        flags: u64,
     ) -> Outcome<(String, Option<Special>)> {
         let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
         match parts[..] {
@@ -91,10 +93,10 @@ impl PathCalls<'_> {
             ["proc", ..] if !self.program.is_minimal => {}
             _ => return Ok((path, None)),
         }
+        let follows = flags & AT_SYMLINK_NOFOLLOW == 0;
         for depth in 1..=parts.len() {
             let (here, rest) = parts.split_at(depth);
-            let joined = |parts: &[&str]| format!("/{}", parts.join("/"));
-            let next = match (self.special(here), rest) {
+            let link_target = match (self.special_at(here), rest) {
                 (None, _) => {
                     // A missing process, descriptor or optional file is normal. Any other missing
                     // file is a gap in the sandbox, and is reported as a refusal.
@@ -116,22 +118,24 @@ impl PathCalls<'_> {
                 }
                 (Some(Special::Open(id)), _) => self.files.link_to(self.descriptions, id),
                 (Some(Special::Link(target)), _) if follows || !rest.is_empty() => {
+                    // All relative links lie directly in `/proc`.
                     if target.starts_with('/') { target } else { format!("/proc/{target}") }
                 }
-                (found, []) => return Ok((joined(here), found)),
+                (found, []) => return Ok((format!("/{}", here.join("/")), found)),
                 (Some(Special::Directory(_)), ["..", rest @ ..]) => {
-                    return self
-                        .find_special(joined(&[&here[..depth - 1], rest].concat()), follows);
+                    let shortened = [&here[..depth - 1], rest].concat().join("/");
+                    return self.find_special(format!("/{shortened}"), flags);
                 }
                 (Some(Special::Directory(_)), _) => continue,
                 _ => return Err(ENOTDIR.into()),
             };
-            return self.find_special([&[&*next], rest].concat().join("/"), follows);
+            return self.find_special([&[&*link_target], rest].concat().join("/"), flags);
         }
         unreachable!("the last part returns")
     }
 
-    fn special(&mut self, parts: &[&str]) -> Option<Special> {
+    /// The file at exactly this path. No link is followed.
+    fn special_at(&mut self, parts: &[&str]) -> Option<Special> {
         let descriptors = &self.processes.current().descriptors;
         let open = |descriptor: u64| descriptors.find(descriptor).ok().map(Special::Open);
         Some(match parts {
@@ -163,8 +167,10 @@ impl PathCalls<'_> {
         })
     }
 
+    /// The file `/proc/sys/NAME`. The values are only reported, and limit nothing.
     fn sysctl(&mut self, name: &str) -> Option<Special> {
         let entropy = &mut *self.machine.entropy;
+        // The digits 4 and 8 are the version and the variant of a random UUID.
         let uuid = |high: u64, low: u64| {
             let hex = format!("{high:016x}{low:016x}");
             text(format!(
@@ -206,11 +212,11 @@ impl PathCalls<'_> {
         let clock = self.scheduler.clock();
         let uptime = clock.reading(CLOCK_MONOTONIC) / SECOND;
         let cores = 0..self.machine.cores;
-        let lines = |all: &mut dyn Iterator<Item = String>| Vec::from_iter(all).join("\n");
         Some(match name {
             "cpuinfo" => {
                 let model = "model name\t: Simulated processor\ncpu MHz\t\t: 1000.000";
-                lines(&mut cores.map(|core| format!("processor\t: {core}\n{model}\n")))
+                Vec::from_iter(cores.map(|core| format!("processor\t: {core}\n{model}\n")))
+                    .join("\n")
             }
             "cmdline" => "root=/dev/root".into(),
             "filesystems" => "\text4\nnodev\tproc".into(),
@@ -220,10 +226,11 @@ impl PathCalls<'_> {
             }
             "meminfo" => meminfo(),
             "stat" => {
+                // The line of totals has a space in place of a core's number. All time is idle.
                 let names = [" ".into()].into_iter().chain(cores.map(|core| core.to_string()));
                 let booted = format!("btime {}", clock.wall() / SECOND as i64 - uptime as i64);
                 let times = names.map(|name| format!("cpu{name} 0 0 0 {uptime}00 0 0 0 0 0 0"));
-                lines(&mut times.chain([booted]))
+                Vec::from_iter(times.chain([booted])).join("\n")
             }
             "uptime" => format!("{uptime}.00 {uptime}.00"),
             "version" => format!("Linux version {RELEASE} #1"),
@@ -285,7 +292,7 @@ fn meminfo() -> String {
     full.concat() + &empty.map(|name| format!("{name}: 0 kB")).join("\n")
 }
 
-/// A process's name, cut as Linux cuts it.
+/// A process's name, cut to 15 characters. Linux cuts it to 15 bytes, which is the same for ASCII.
 fn comm(process: &Process) -> String {
     process.name.chars().take(15).collect()
 }
@@ -294,9 +301,12 @@ fn comm(process: &Process) -> String {
 fn stat(process: &Process, state: &str, threads: usize) -> String {
     let stack = MAPPINGS.start + STACK_BYTES - 8;
     let zeros = |count| " 0".repeat(count);
+    // The session is followed by the terminal and its foreground group, which do not exist.
     let relatives = format!("{} {} {}", process.parent(), process.group(), process.session());
     let who = format!("{} ({}) {state:.1} {relatives} 0 -1", process.id(), comm(process));
     let memory = format!("{} {RESIDENT_PAGES} {} 0 0 {stack}", RESIDENT_KB << 10, u64::MAX);
+    // The 9 zeros are the flags, page faults and CPU times. Then come the priority, the nice value,
+    // the threads, an obsolete timer and the start time. The 24 zeros are fields 29 to 52.
     format!("{who}{} 20 0 {threads} 0 100000 {memory}{}", zeros(9), zeros(24))
 }
 

@@ -4,7 +4,7 @@
 use alloc::format;
 
 use crate::Kernel;
-use crate::abi::{EINTR, EPERM, POLLIN, SIGSEGV, SIGTRAP, sys};
+use crate::abi::{EINTR, EPERM, POLLIN, SI_KERNEL, SIGSEGV, SIGTRAP, sys};
 use crate::machine::entry::{Cause, Next};
 use crate::machine::frame::backtrace;
 use crate::machine::frame::register::{R11, RAX, RCX, RIP, RSP};
@@ -25,7 +25,6 @@ const ENTRY_NS: u64 = 100;
 impl Kernel {
     /// Handles an entry of the current thread into the kernel, and returns what runs next.
     pub fn entered(&mut self, cause: Cause) -> Next {
-        const SI_KERNEL: u64 = 0x80;
         let Some(mut cause) = self.absorb_own_fault(cause) else {
             return Next::Thread(&mut *self.scheduler.current().frame);
         };
@@ -67,8 +66,8 @@ impl Kernel {
             ),
             Cause::Counted => {}
             Cause::Fault { signal, code, address } => {
-                if !self.emulate(instruction)
-                    && let Err(exit) = self.signal_calls().fault(signal, code, address)
+                let is_emulated = self.emulate(instruction);
+                if !is_emulated && let Err(exit) = self.signal_calls().fault(signal, code, address)
                 {
                     self.exit(exit);
                 }
@@ -104,7 +103,7 @@ impl Kernel {
         }
     }
 
-    /// Executes `RDTSC`, `RDTSCP` or `CPUID`, if that is what has faulted.
+    /// Executes `RDTSC`, `RDTSCP` or `CPUID`, if that is what has faulted. Returns whether it is.
     fn emulate(&mut self, instruction: u64) -> bool {
         // A counter of 1 GHz, which has run for a time that depends on the seed.
         let ticks = self.scheduler.clock().monotonic() + self.entropy.ticks_at_boot;
@@ -112,7 +111,8 @@ impl Kernel {
         system::emulate(instruction, &mut self.scheduler.current().frame.general, ticks, cpuid)
     }
 
-    /// Serves threads until one can go back to its program, or is in another address space.
+    /// Serves threads until one can go back to its program, or is in another address space. This
+    /// does not return if the guest exits meanwhile.
     pub fn run(&mut self) -> Next {
         self.try_run().unwrap_or_else(|exit| self.exit(exit))
     }
@@ -144,7 +144,8 @@ impl Kernel {
                     .free_unused(&mut self.world, |space| self.processes.count_in(space) > 0);
                 self.forget_unused_inodes();
             }
-            if self.serve()? && !self.scheduler.must_choose() {
+            let can_return = self.serve()?;
+            if can_return && !self.scheduler.must_choose() {
                 let thread = self.scheduler.current();
                 self.cpu.set_thread_pointer(thread.thread_pointer);
                 return Ok(Next::Thread(&mut *thread.frame));

@@ -157,7 +157,7 @@ impl Kernel {
         match self.world.on_disk(&mut self.scheduler, lock) {
             // The world does not announce the release of a lock, so the thread polls.
             Err(Stop::Errno(EAGAIN)) if waits => {
-                if self.signal_calls().next_signal()?.is_some() {
+                if self.signal_calls().advance_to_handled_signal()?.is_some() {
                     return Err(ERESTART.into());
                 }
                 self.scheduler.retry_after(POLL_NS)

@@ -97,8 +97,9 @@ pub struct Thread {
     channel: Channel,
     /// The nanoseconds of computing for which it has yet to be charged.
     pub uncharged_ns: u64,
-    /// The thread can run from this virtual time on, or from the monotonic time `deadline`.
+    /// The virtual time from which the thread can run.
     ready: u64,
+    /// The monotonic time from which the thread can run, even if `ready` has not come.
     deadline: u64,
 }
 
@@ -128,6 +129,7 @@ impl Thread {
         self.signals.sigaltstack(&self.frame, new, old)
     }
 
+    /// Returns from a signal handler. If the interrupted call is restarted, it replaces this one.
     pub fn sigreturn(&mut self) -> Outcome {
         let Some(restarted) = self.signals.leave_handler(&mut self.frame) else {
             return Ok(self.frame.general[RAX]);
@@ -209,6 +211,7 @@ impl Scheduler {
         FIRST_ID + self.spawned
     }
 
+    /// Adds a thread to the process with this index. It can run from the virtual time `ready` on.
     pub fn spawn(&mut self, process: usize, frame: Frame, ready: u64) -> &mut Thread {
         let id = self.next_id();
         self.spawned += 1;
@@ -230,7 +233,8 @@ impl Scheduler {
         thread.call.take()?.held
     }
 
-    /// Removes a thread. Afterwards there is no current thread.
+    /// Removes a thread, which shifts the indices of later ones. `current` must not be used again
+    /// before `choose` has succeeded.
     pub fn remove(&mut self, index: usize) {
         self.threads.remove(index);
         self.preempt();
@@ -320,9 +324,10 @@ impl Scheduler {
 
     pub fn sched_yield(&mut self) -> Outcome {
         // The first attempt delays the thread, and uses `is_woken` to make the retry return.
-        if core::mem::replace(&mut self.call().is_woken, true) {
+        if self.call().is_woken {
             return Ok(0);
         }
+        self.call().is_woken = true;
         self.retry_after(YIELD_NS)
     }
 
@@ -339,8 +344,8 @@ impl Scheduler {
         self.block(channel)
     }
 
-    /// The monotonic time at which the current call times out, unless that has passed. Only the
-    /// timeout of its first wait counts.
+    /// The monotonic time at which the current call times out, unless that has passed. The call's
+    /// first wait fixes that time, and the `timeout` of later waits is ignored.
     pub fn deadline_of_call(&mut self, timeout: Option<u64>) -> Option<u64> {
         let monotonic = self.clock.monotonic();
         let deadline = *self.call().deadline.get_or_insert(match timeout {
@@ -351,7 +356,7 @@ impl Scheduler {
         (deadline > monotonic).then_some(deadline)
     }
 
-    /// How long the current call, which has waited, would have gone on waiting.
+    /// How long the current call would have gone on waiting, or 0 if it has not waited.
     pub fn time_left(&mut self) -> u64 {
         self.call().deadline.unwrap_or(0).saturating_sub(self.clock.monotonic())
     }

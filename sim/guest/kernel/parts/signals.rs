@@ -17,6 +17,7 @@ pub const UNBLOCKABLE: u64 = bit(SIGKILL) | bit(SIGSTOP);
 
 /// The offsets of fields in a signal frame, counted from after the return address. The frame has a
 /// `ucontext_t`, a `siginfo_t`, and the registers in the layout of `FXSAVE`.
+const ALTERNATE_STACK: u64 = 16;
 const REGISTERS: u64 = 40;
 const FPSTATE_POINTER: u64 = 224;
 /// Reserved words, which hold the address and the number of a call that is to be restarted.
@@ -30,6 +31,8 @@ const CONTEXT_BYTES: u64 = FPSTATE + 512;
 
 /// A `struct sigaction`: handler, flags, restorer and mask.
 type Disposition = [u64; 4];
+/// The index of the handler in a `Disposition`.
+const HANDLER: usize = 0;
 
 /// The set that has only this signal.
 pub const fn bit(signal: u64) -> u64 {
@@ -45,9 +48,9 @@ pub struct Signal {
 }
 
 impl Signal {
-    /// A signal that the kernel sends, with the code SI_KERNEL.
+    /// A signal that the kernel sends.
     pub const fn of_kernel(number: u64) -> Signal {
-        Signal { number, code: 0x80, fields: [0; 2] }
+        Signal { number, code: SI_KERNEL as i32, fields: [0; 2] }
     }
 
     /// As `siginfo_t`.
@@ -60,6 +63,7 @@ impl Signal {
     pub fn signalfd_info(self) -> [u32; 32] {
         let Signal { number, code, fields: [sender, status] } = self;
         let mut words = [0; 32];
+        // These are `ssi_signo`, `ssi_errno`, `ssi_code`, `ssi_pid` and `ssi_uid`.
         words[..5].copy_from_slice(&[number, 0, code as u64, sender, sender >> 32]);
         // The same word is `ssi_status` for SIGCHLD, and `ssi_int` for a queued signal.
         words[10..12].fill(status);
@@ -119,7 +123,7 @@ impl ProcessSignals {
     pub fn use_handler(&mut self, number: u64) -> Disposition {
         let disposition @ [_, flags, ..] = self.disposition(number);
         if flags & SA_RESETHAND != 0 {
-            self.dispositions[number as usize][0] = SIG_DFL;
+            self.dispositions[number as usize][HANDLER] = SIG_DFL;
         }
         disposition
     }
@@ -132,11 +136,11 @@ impl ProcessSignals {
     }
 
     pub fn has_handler(&self, number: u64) -> bool {
-        self.disposition(number)[0] > SIG_IGN
+        self.disposition(number)[HANDLER] > SIG_IGN
     }
 
     pub fn ignores(&self, number: u64) -> bool {
-        self.disposition(number)[0] == SIG_IGN
+        self.disposition(number)[HANDLER] == SIG_IGN
     }
 
     pub fn waits_for_children(&self) -> bool {
@@ -209,13 +213,15 @@ impl ThreadSignals {
 
     /// The alternate stack as a `stack_t`. Its flags are SS_ONSTACK (1) if the stack pointer is in
     /// it.
-    fn stack(&self, pointer: u64) -> [u64; 3] {
+    fn encode_stack(&self, pointer: u64) -> [u64; 3] {
         let Some((start, size)) = self.stack else { return [0, SS_DISABLE, 0] };
         [start, (start..start + size).contains(&pointer).into(), size]
     }
 
+    /// Serves `sigaltstack`. Unlike Linux, it accepts a stack of any size, and a change while the
+    /// thread runs on the old one.
     pub fn sigaltstack(&mut self, frame: &Frame, new: u64, old: u64) -> Outcome {
-        let before = self.stack(frame.general[RSP]);
+        let before = self.encode_stack(frame.general[RSP]);
         if let Some([start, flags, size]) = user::read_optional::<[u64; 3]>(new) {
             self.stack = (flags & SS_DISABLE == 0).then_some((start, size));
         }
@@ -233,10 +239,10 @@ impl ThreadSignals {
         [handler, flags, restorer, mask]: Disposition,
         restart: Option<u64>,
     ) -> bool {
-        let stack = self.stack(frame.general[RSP]);
+        let stack = self.encode_stack(frame.general[RSP]);
         let top = match stack {
             [start, 0, size] if flags & SA_ONSTACK != 0 => start + size,
-            // Below the red zone.
+            // The frame goes below the 128 bytes of the red zone.
             _ => frame.general[RSP].wrapping_sub(128),
         };
         let context = top.wrapping_sub(CONTEXT_BYTES) / 16 * 16;
@@ -246,7 +252,7 @@ impl ThreadSignals {
         }
         user::bytes(context, CONTEXT_BYTES).fill(0);
         user::write(context - 8, restorer);
-        user::write(context + 16, stack);
+        user::write(context + ALTERNATE_STACK, stack);
         user::write(context + REGISTERS, frame.general);
         user::write(context + FPSTATE_POINTER, context + FPSTATE);
         if let Some(number) = restart
@@ -256,8 +262,9 @@ impl ThreadSignals {
         }
         user::write(context + MASK, self.saved_mask.take().unwrap_or(self.mask));
         user::write(context + INFO, signal.info());
-        user::write(context + FPSTATE, frame.control[1] as u16);
-        user::write(context + MXCSR, frame.control[0] as u32);
+        let [mxcsr, x87_control] = frame.control;
+        user::write(context + FPSTATE, x87_control as u16);
+        user::write(context + MXCSR, mxcsr as u32);
         user::write(context + XMM, frame.xmm);
         let own = if flags & SA_NODEFER == 0 { bit(signal.number) } else { 0 };
         self.set_mask(self.mask | mask | own);

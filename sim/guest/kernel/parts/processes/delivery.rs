@@ -1,6 +1,10 @@
 //! Sends and delivers signals, as signal(7) describes them. A handler runs when a thread returns
 //! from a system call or a clock read, or faults.
 //!
+//! There are three simplifications. `sigpending` and a signalfd's readiness include the signals of
+//! all threads of the process. SIGCONT and the stop signals do not discard each other while they
+//! are pending. And no signal dumps core.
+//!
 //! A signal may end the first process, and with it the guest. Nothing may happen after that, so
 //! `Exit` is returned as an error.
 
@@ -15,6 +19,10 @@ use crate::parts::memory::Memory;
 use crate::parts::pollers::{Pollers, events_if};
 use crate::parts::scheduler::{Scheduler, Thread};
 use crate::parts::signals::{Signal, UNBLOCKABLE, bit};
+
+const SI_USER: i32 = 0;
+/// The index of the first process.
+const FIRST: usize = 0;
 
 pub struct SignalCalls<'a> {
     pub processes: &'a mut Processes,
@@ -38,7 +46,8 @@ impl SignalCalls<'_> {
         if let Some(disposition) = user::read_optional(new) {
             signals.set_disposition(signal, disposition);
             if signals.ignores(signal) {
-                // Ignoring a signal discards its pending instances.
+                // Ignoring a signal discards its pending instances. Those that wait for another
+                // thread are discarded only when that thread unblocks them.
                 while self.take_signal(bit(signal)).is_some() {}
             }
         }
@@ -50,9 +59,13 @@ impl SignalCalls<'_> {
         let signals = &mut self.scheduler.current().signals;
         let before = signals.mask();
         if let Some(set) = user::read_optional::<u64>(new) {
-            // SIG_BLOCK, SIG_UNBLOCK and SIG_SETMASK.
-            let masks = [before | set, before & !set, set];
-            signals.set_mask(*masks.get(how as u32 as usize).ok_or(EINVAL)?);
+            // These are SIG_BLOCK, SIG_UNBLOCK and SIG_SETMASK.
+            signals.set_mask(match how as u32 {
+                0 => before | set,
+                1 => before & !set,
+                2 => set,
+                _ => return Err(EINVAL.into()),
+            });
             // If this thread has just blocked a pending signal, another thread must handle it.
             let process = self.processes.current;
             let pending = self.processes[process].signals.pending.as_set();
@@ -71,11 +84,12 @@ impl SignalCalls<'_> {
     }
 
     pub fn sigtimedwait(&mut self, set: u64, to: u64, timeout: u64) -> Outcome {
-        if let Some(signal) = self.take_signal(user::read(set)) {
+        let set = user::read(set);
+        if let Some(signal) = self.take_signal(set) {
             user::write_optional(to, signal.info());
             return Ok(signal.number);
         }
-        self.scheduler.current().signals.awaited = user::read(set);
+        self.scheduler.current().signals.awaited = set;
         let wait = Wait::interruptible(Channel::Sleep, timespec(timeout));
         Err(wait.timing_out_with(Err(EAGAIN)).into())
     }
@@ -108,7 +122,7 @@ impl SignalCalls<'_> {
 
     pub fn kill(&mut self, selector: u64, number: u64, info: u64) -> Outcome {
         let targets = self.processes.select(selector as i32);
-        if let Some(signal) = self.outgoing(number, 0, info)? {
+        if let Some(signal) = self.outgoing(number, SI_USER, info)? {
             for process in &targets {
                 self.raise(*process, None, signal)?;
             }
@@ -133,13 +147,14 @@ impl SignalCalls<'_> {
     /// Fails a write that nobody can read.
     pub fn broken_pipe(&mut self) -> Outcome {
         let id = self.scheduler.current().id;
-        self.kill_thread(id.into(), SIGPIPE, 0).and(Err(EPIPE.into()))
+        self.kill_thread(id.into(), SIGPIPE, 0)?;
+        Err(EPIPE.into())
     }
 
     /// Signals all processes, as systemd does to stop a unit.
     pub fn signal_all(&mut self, number: u64) -> Result<(), Exit> {
         for process in self.processes.all.select(|_| true) {
-            self.raise(process, None, Signal { number, code: 0, fields: [0; 2] })?;
+            self.raise(process, None, Signal { number, code: SI_USER, fields: [0; 2] })?;
         }
         Ok(())
     }
@@ -208,8 +223,8 @@ impl SignalCalls<'_> {
     /// process, the guest exits.
     fn end_process(&mut self, process: usize, end: Change) -> Result<(), Exit> {
         match (process, end) {
-            (0, Change::Exited(code)) => return Err(Exit { code: code as i32, signal: 0 }),
-            (0, Change::Killed(signal)) => return Err(Exit { code: 0, signal: signal as u32 }),
+            (FIRST, Change::Exited(code)) => return Err(Exit { code: code as i32, signal: 0 }),
+            (FIRST, Change::Killed(signal)) => return Err(Exit { code: 0, signal: signal as u32 }),
             _ => {}
         }
         self.processes[process].end.get_or_insert(end);
@@ -236,7 +251,8 @@ impl SignalCalls<'_> {
     }
 
     fn set_stopped(&mut self, process: usize, change: Change) -> Result<(), Exit> {
-        if self.scheduler.set_stopped(process, matches!(change, Change::Stopped(_))) {
+        let has_changed = self.scheduler.set_stopped(process, matches!(change, Change::Stopped(_)));
+        if has_changed {
             self.tell_parent(process, change)?;
         }
         Ok(())
@@ -254,7 +270,7 @@ impl SignalCalls<'_> {
             child.parent = INIT;
         }
         if child.is_zombie || hears_of_stops {
-            let signal = child.signal(change);
+            let signal = child.sigchld(change);
             self.raise(parent, None, signal)?;
         }
         self.scheduler.wake_all(Channel::Child);
@@ -269,7 +285,7 @@ impl SignalCalls<'_> {
         let Some(deadline) = self.scheduler.deadline_of_call(wait.timeout) else {
             return Ok(wait.at_timeout?);
         };
-        if self.next_signal()?.is_some() {
+        if self.advance_to_handled_signal()?.is_some() {
             return Ok(wait.at_signal?);
         }
         self.scheduler.block_until(wait.channel, deadline)
@@ -282,9 +298,9 @@ impl SignalCalls<'_> {
         own.or_else(|| self.processes.current_mut().signals.pending.take(set))
     }
 
-    /// The number of the next signal whose handler is to run. Pending signals without a handler
-    /// that come before it get their default action.
-    pub fn next_signal(&mut self) -> Result<Option<u64>, Exit> {
+    /// Performs the default actions of pending signals, until it reaches one that has a handler.
+    /// Returns the number of that signal, which stays pending.
+    pub fn advance_to_handled_signal(&mut self) -> Result<Option<u64>, Exit> {
         loop {
             let own = &self.scheduler.current().signals;
             let pending = own.pending.as_set() | self.processes.current().signals.pending.as_set();
@@ -306,7 +322,7 @@ impl SignalCalls<'_> {
     pub fn deliver(&mut self, mut restart: Option<u64>) -> Result<(), Exit> {
         self.scheduler.current().signals.awaited = 0;
         loop {
-            if let Some(number) = self.next_signal()? {
+            if let Some(number) = self.advance_to_handled_signal()? {
                 let signal = self.take_signal(bit(number)).expect("it is pending");
                 self.call_handler(signal, restart.take())?;
             } else if !self.scheduler.current().signals.restore_mask() {
@@ -327,7 +343,8 @@ impl SignalCalls<'_> {
     fn call_handler(&mut self, signal: Signal, restart: Option<u64>) -> Result<(), Exit> {
         let disposition = self.processes.current_mut().signals.use_handler(signal.number);
         let Thread { frame, signals, .. } = self.scheduler.current();
-        if !signals.enter_handler(frame, self.memory, signal, disposition, restart) {
+        let has_entered = signals.enter_handler(frame, self.memory, signal, disposition, restart);
+        if !has_entered {
             return self.end_process(self.processes.current, Change::Killed(SIGSEGV));
         }
         Ok(())

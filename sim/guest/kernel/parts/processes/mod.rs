@@ -69,6 +69,13 @@ impl Change {
     }
 }
 
+/// A change of a child, in the forms in which `wait4` and `waitid` report it.
+struct Report {
+    id: u32,
+    status: u64,
+    signal: Signal,
+}
+
 #[derive(Clone, Default)]
 pub struct Process {
     id: u32,
@@ -143,8 +150,8 @@ impl Process {
 
     /// Updates the process for `execve`, given the path, and the addresses of `argv` and `envp`.
     pub fn begin_exec(&mut self, path: &str, [arguments, environment]: [u64; 2]) {
-        self.arguments = strings(arguments);
-        self.environment = strings(environment);
+        self.arguments = read_strings(arguments);
+        self.environment = read_strings(environment);
         self.name = file_name(path);
         self.has_executed = true;
         self.signals.reset_handlers();
@@ -158,7 +165,7 @@ impl Process {
     }
 
     /// The `SIGCHLD` for a change.
-    fn signal(&self, change: Change) -> Signal {
+    fn sigchld(&self, change: Change) -> Signal {
         // The codes are CLD_EXITED, CLD_KILLED, CLD_STOPPED and CLD_CONTINUED.
         let (code, status) = match change {
             Change::Exited(code) => (1, code),
@@ -222,7 +229,8 @@ impl Processes {
         }
     }
 
-    /// The indices of the processes that the first argument of `kill` or `wait4` names.
+    /// The indices of the processes that the first argument of `kill` or `wait4` names: one
+    /// process, the current group (0), all other processes (-1), or a group by its negated ID.
     fn select(&self, selector: i32) -> Vec<usize> {
         self.all.select(|process| match selector {
             1.. => process.id == selector as u32,
@@ -270,10 +278,10 @@ impl Processes {
 
     /// Succeeds if `clone` can make a process with these flags.
     pub fn admit_child(&self, flags: u64) -> Outcome<()> {
-        // The low byte of the flags is the signal that the parent gets when the child ends.
         if flags & CLONE_NAMESPACES != 0 {
             return refuse("create a namespace", EPERM);
         }
+        // The low byte of the flags is the signal that the parent gets when the child ends.
         if flags & CLONE_SHARING != 0 || flags & 0xff != SIGCHLD {
             return unsupported(format!("serve `clone` with the flags {flags:#x}"));
         }
@@ -324,9 +332,9 @@ impl Processes {
         }
     }
 
-    /// Waits for a child to change its state. Returns the change as a `SIGCHLD` and as the status
-    /// of `wait`, or `None` if WNOHANG is set and no child has changed.
-    fn await_child(&mut self, selector: i32, options: u64) -> Outcome<Option<(Signal, u64)>> {
+    /// Waits for a child to change its state. Returns `None` if WNOHANG is set and no child has
+    /// changed. Fails with ECHILD if the selector names no child.
+    fn await_child(&mut self, selector: i32, options: u64) -> Outcome<Option<Report>> {
         let mut children = self.select(selector);
         children.retain(|index| self.all[*index].parent == self.current().id);
         for index in children.iter().copied() {
@@ -334,14 +342,15 @@ impl Processes {
             let Some(change) = child.change.filter(|change| change.option() & options != 0) else {
                 continue;
             };
-            let found = (child.signal(change), change.status());
+            let report =
+                Report { id: child.id, status: change.status(), signal: child.sigchld(change) };
             if options & WNOWAIT == 0 {
                 child.change = None;
                 if child.is_zombie {
                     self.all.remove(index);
                 }
             }
-            return Ok(Some(found));
+            return Ok(Some(report));
         }
         if children.is_empty() {
             Err(ECHILD.into())
@@ -354,19 +363,22 @@ impl Processes {
 
     pub fn wait4(&mut self, selector: u64, to: u64, options: u64, usage: u64) -> Outcome {
         let found = self.await_child(selector as i32, options | WEXITED)?;
-        let Some((signal, status)) = found else { return Ok(0) };
+        let Some(Report { id, status, .. }) = found else { return Ok(0) };
         user::write_optional(to, status as u32);
         user::write_optional(usage, NO_USAGE);
-        // This is `si_pid`, the child's ID.
-        Ok(signal.fields[0] & 0xffff_ffff)
+        Ok(id.into())
     }
 
     pub fn waitid(&mut self, [kind, id, to, options, usage, _]: [u64; 6]) -> Outcome {
-        // P_ALL, P_PID and P_PGID.
-        let selectors = [-1, id as i32, (id as i32).wrapping_neg()];
-        let found =
-            self.await_child(*selectors.get(kind as u32 as usize).ok_or(EINVAL)?, options)?;
-        user::write_optional(to, found.map_or([0; 16], |(signal, _)| signal.info()));
+        // The kinds are P_ALL, P_PID and P_PGID.
+        let selector = match kind as u32 {
+            0 => -1,
+            1 => id as i32,
+            2 => (id as i32).wrapping_neg(),
+            _ => return Err(EINVAL.into()),
+        };
+        let found = self.await_child(selector, options)?;
+        user::write_optional(to, found.map_or([0; 16], |report| report.signal.info()));
         user::write_optional(usage, NO_USAGE);
         Ok(0)
     }
@@ -416,7 +428,7 @@ impl IndexMut<usize> for Processes {
 }
 
 /// Reads a null-terminated array of strings, such as `argv`. A null address means an empty array.
-fn strings(array: u64) -> Vec<Vec<u8>> {
+fn read_strings(array: u64) -> Vec<Vec<u8>> {
     if array == 0 {
         return Vec::new();
     }

@@ -58,7 +58,17 @@ impl Settings {
     }
 }
 
+/// The name of a thread: at most 15 bytes, padded with zeros.
+fn padded(name: &[u8]) -> [u8; 16] {
+    let mut padded = [0; 16];
+    let length = name.len().min(15);
+    padded[..length].copy_from_slice(&name[..length]);
+    padded
+}
+
 impl Process {
+    /// Serves `prctl` for one of the process's threads. `value` is a number or an address,
+    /// depending on the operation. `auxiliary` and `room` are needed only by PR_GET_AUXV.
     pub fn prctl(
         &mut self,
         thread: &mut Thread,
@@ -67,10 +77,6 @@ impl Process {
         value: u64,
         room: u64,
     ) -> Outcome {
-        // A name has at most 15 bytes, and is padded with zeros.
-        let padded = |name: &[u8]| -> [u8; 16] {
-            core::array::from_fn(|at| name.get(at).copied().filter(|_| at < 15).unwrap_or(0))
-        };
         let own_name = padded(self.name.as_bytes());
         let settings = &mut self.settings;
         match operation {
@@ -108,6 +114,8 @@ impl Process {
 }
 
 impl Processes {
+    /// Serves `prlimit64`. Only root may raise a hard limit. A limit on the size of files ends the
+    /// guest, because it would not be enforced.
     pub fn prlimit(&mut self, id: u64, resource: u64, new: u64, old: u64) -> Outcome {
         let process = self.find(id)?;
         let resource = resource as u32 as usize;

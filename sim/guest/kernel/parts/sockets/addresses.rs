@@ -14,7 +14,7 @@ pub const AF_INET6: u16 = 10;
 pub const AF_NETLINK: u16 = 16;
 
 pub const LOOPBACK: u32 = 0x7f00_0001;
-/// Stands for `::1`.
+/// Stands for `::1`. It is 127.255.255.254, so a program cannot use that address as itself.
 pub const LOOPBACK_6: u32 = 0x7fff_fffe;
 
 pub const fn is_loopback(ip: u32) -> bool {
@@ -31,7 +31,9 @@ pub enum Name {
 }
 
 impl Name {
-    /// Reads an address that is given to a socket of this family.
+    /// Reads an address that is given to a socket of this family. Fails with EAFNOSUPPORT for
+    /// another family, and with ENETUNREACH for an IPv6 address that has no IPv4 equivalent. Unlike
+    /// Linux, it does not check that `length` covers a whole internet address.
     pub fn read(family: u16, from: u64, length: u64) -> Result<Name, Errno> {
         let length = u64::from(length as u32);
         let with_port = |ip| Ok(Name::Ip(Address { ip, port: u16::from_be(user::read(from + 2)) }));
@@ -64,6 +66,8 @@ impl Name {
         }
     }
 
+    /// The bytes of the `sockaddr` for a socket of this family. Without a name, an internet socket
+    /// has the unspecified address.
     pub fn encode(&self, family: u16) -> Vec<u8> {
         let Address { ip, port } =
             if let Name::Ip(address) = self { *address } else { Address::default() };
@@ -75,6 +79,7 @@ impl Name {
             (AF_UNIX, _) => head.to_vec(),
             (AF_NETLINK, _) => [head, &[0; 10]].concat(),
             (AF_INET, _) => [head, &port, &ip.to_be_bytes(), &[0; 8]].concat(),
+            // This is a `sockaddr_in6`, whose flow label and scope are 0.
             _ => {
                 let ip = match ip {
                     0 => 0,

@@ -22,6 +22,7 @@ impl SocketCalls<'_> {
             name => name?,
         };
         if let Name::Ip(address) = name {
+            // A server may bind any address.
             if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_minimal) {
                 return Err(EADDRNOTAVAIL.into());
             }
@@ -33,7 +34,7 @@ impl SocketCalls<'_> {
             return self.bind_to(id, address);
         }
         if let Some(path) = self.path_of(&name) {
-            let mode = S_IFSOCK | 0o777 & !self.processes.current().settings.umask;
+            let mode = S_IFSOCK | (0o777 & !self.processes.current().settings.umask);
             let make = || FileOperation::Make { path, mode, target: String::new() };
             self.socket_mut(id).inode = match self.world.on_disk(self.scheduler, make) {
                 Err(Stop::Errno(EEXIST)) => return Err(EADDRINUSE.into()),
@@ -67,17 +68,14 @@ impl SocketCalls<'_> {
         outcome
     }
 
-    /// Gives an internet socket a port, unless it has one. Returns its address.
+    /// Gives an internet socket a port, unless it has one. Returns its address, with `ip` in place
+    /// of the unspecified address.
     pub(super) fn bind_implicitly(&mut self, id: DescriptionId, ip: u32) -> Outcome<Address> {
-        match self.socket(id).local {
-            Name::Ip(address) => {
-                Ok(Address { ip: if address.ip == 0 { ip } else { address.ip }, ..address })
-            }
-            _ => {
-                self.bind_to(id, Address::default())?;
-                self.bind_implicitly(id, ip)
-            }
+        if self.socket(id).local == Name::None {
+            self.bind_to(id, Address::default())?;
         }
+        let Name::Ip(address) = self.socket(id).local else { unreachable!("it is bound") };
+        Ok(if address.ip == 0 { Address { ip, ..address } } else { address })
     }
 
     /// Fails with EADDRINUSE if the socket's address conflicts with that of another socket.
@@ -118,7 +116,9 @@ impl SocketCalls<'_> {
         }
     }
 
-    /// The Unix socket with this name, for a socket that wants to reach it.
+    /// The Unix socket with this name, for a socket that wants to reach it. Fails with
+    /// ECONNREFUSED if no socket has the name, and with EPROTOTYPE if the types differ. A path is
+    /// looked up by the world, so the call may block.
     pub(super) fn find_named(&mut self, id: DescriptionId, name: &Name) -> Outcome<DescriptionId> {
         let kind = self.socket(id).kind;
         let found = match self.path_of(name) {

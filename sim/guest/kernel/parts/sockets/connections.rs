@@ -19,7 +19,7 @@ pub enum Connection {
 }
 
 impl SocketCalls<'_> {
-    /// The backlog has no limit.
+    /// Serves `listen`. The backlog has no limit.
     pub fn listen(&mut self, descriptor: u64) -> Outcome {
         let id = self.hold_socket(descriptor)?;
         match self.socket(id) {
@@ -61,9 +61,9 @@ impl SocketCalls<'_> {
         let Some(listener) = self.sockets.known.get(&listener).copied() else {
             return self.tell(&Call::Close { socket });
         };
-        let local = self.bind_implicitly(listener, self.program.ip).map_or(Name::None, Name::Ip);
+        let local = self.bind_implicitly(listener, self.program.ip).expect("a listener is bound");
         let remote = Name::Ip(Address { ip: from, port: ephemeral(socket) });
-        let id = self.enqueue(listener, Peer::Remote(socket), local, remote);
+        let id = self.enqueue(listener, Peer::Remote(socket), Name::Ip(local), remote);
         self.socket_mut(id).number = Some(socket);
         self.sockets.known.insert(socket, id);
         self.tell_timeouts(id);
@@ -134,6 +134,7 @@ impl SocketCalls<'_> {
             Name::Unix(_) => Some(self.find_named(id, &name)?),
             Name::Ip(_) if self.program.is_minimal && !has_datagrams => None,
             Name::Ip(to) => {
+                // The local address is fixed now, because it depends on the peer's.
                 self.socket_mut(id).local =
                     Name::Ip(self.bind_implicitly(id, self.source_for(to.ip))?);
                 let is_near = self.is_own(to.ip) && !has_datagrams;
@@ -143,6 +144,7 @@ impl SocketCalls<'_> {
             Name::None => None,
         };
         let peer = match (target, &name) {
+            // A UDP socket only remembers the address. Each datagram finds its own receiver.
             (None, _) if has_datagrams => Peer::None,
             (Some(_), _) if has_datagrams => Peer::Local(target),
             (Some(listener), _) if self.socket(listener).is_listener() => {
@@ -171,6 +173,7 @@ impl SocketCalls<'_> {
         done(self.tell_timeouts(id))
     }
 
+    /// Serves `shutdown`. Any `how` other than SHUT_RD and SHUT_WR counts as SHUT_RDWR.
     pub fn shutdown(&mut self, descriptor: u64, how: u32) -> Outcome {
         let id = self.hold_socket(descriptor)?;
         let socket = self.socket_mut(id);
@@ -178,7 +181,8 @@ impl SocketCalls<'_> {
             return Err(ENOTCONN.into());
         }
         socket.is_ended |= how != SHUT_WR;
-        if how != SHUT_RD && !core::mem::replace(&mut socket.is_shut, true) {
+        if how != SHUT_RD && !socket.is_shut {
+            socket.is_shut = true;
             match socket.peer {
                 Peer::Remote(socket) => self.tell(&Call::Shutdown { socket }),
                 Peer::Local(Some(other)) if socket.kind != SOCK_DGRAM => {

@@ -33,13 +33,13 @@ fn attribute(kind: u32, value: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// An `ifaddrmsg` for `::1`.
+/// An `ifaddrmsg` with IFA_ADDRESS (1), for `::1/128` on the first interface.
 fn loopback_6() -> Vec<u8> {
     [words([u32::from(AF_INET6) | 128 << 8, 1]), attribute(1, &1_u128.to_be_bytes())].concat()
 }
 
 impl Interface {
-    /// An `ifinfomsg` with IFLA_ADDRESS, IFLA_IFNAME and IFLA_MTU.
+    /// An `ifinfomsg` with IFLA_ADDRESS (1), IFLA_IFNAME (3) and IFLA_MTU (4).
     fn link(&self) -> Vec<u8> {
         let head = words([u32::from(self.hardware_type) << 16, self.index, self.flags, 0]);
         [
@@ -51,7 +51,7 @@ impl Interface {
         .concat()
     }
 
-    /// An `ifaddrmsg` with IFA_ADDRESS, IFA_LOCAL and IFA_LABEL.
+    /// An `ifaddrmsg` with IFA_ADDRESS (1), IFA_LOCAL (2) and IFA_LABEL (3).
     fn address(&self) -> Vec<u8> {
         let head = u32::from(AF_INET) | u32::from(self.prefix) << 8;
         let ip = self.ip.to_be_bytes();
@@ -59,8 +59,8 @@ impl Interface {
             .concat()
     }
 
-    /// An `rtmsg` with RTA_DST, RTA_OIF and RTA_PREFSRC, for the addresses that share the first
-    /// `prefix` bits with its own. With a prefix of 0, that is the default route.
+    /// An `rtmsg` with RTA_DST (1), RTA_OIF (4) and RTA_PREFSRC (7), for the addresses that share
+    /// the first `prefix` bits with its own. With a prefix of 0, that is the default route.
     fn route(&self, prefix: u8) -> Vec<u8> {
         const RT_TABLE_MAIN: u8 = 254;
         const RTPROT_KERNEL: u8 = 2;
@@ -112,11 +112,11 @@ pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
     const RTM_GETADDR: u8 = 22;
     const RTM_GETROUTE: u8 = 26;
     const NLMSG_DONE: u32 = 3;
-    const NLM_F_MULTI: u32 = 2;
     // The 16 bytes of `nlmsghdr` have the type at 4, the flags at 6 and the sequence number at 8.
     // The address family follows.
-    let kind = *request.get(4).ok_or(EINVAL)?;
     let family = *request.get(16).ok_or(EINVAL)?;
+    let kind = request[4];
+    // NLM_F_DUMP is 0x300, so it lies in the high byte of the flags.
     let is_dump = request[7] & 3 != 0;
     let bodies = match kind {
         RTM_GETLINK => interfaces(host_ip).map(|interface| interface.link()).to_vec(),
@@ -133,20 +133,19 @@ pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
         _ => return refuse("look up or change routes with netlink", EOPNOTSUPP),
     };
     // Each RTM_NEW* type is two less than the RTM_GET* type that it answers.
-    let messages = bodies
-        .into_iter()
-        .map(|body| (u32::from(kind) - 2, body))
-        .chain([(NLMSG_DONE, words([0]))]);
-    let with_head = |(kind, body): (u32, Vec<u8>)| {
-        [
-            &words([16 + body.len() as u32, kind | NLM_F_MULTI << 16]),
-            &request[8..12],
-            &[0; 4],
-            &body,
-        ]
-        .concat()
-    };
-    Ok(messages.flat_map(with_head).collect())
+    let sequence = &request[8..12];
+    let mut response = Vec::new();
+    for body in bodies {
+        response.extend(netlink_message(u32::from(kind) - 2, sequence, &body));
+    }
+    response.extend(netlink_message(NLMSG_DONE, sequence, &words([0])));
+    Ok(response)
+}
+
+/// One part of a multipart response from the kernel, whose port ID is 0.
+fn netlink_message(kind: u32, sequence: &[u8], body: &[u8]) -> Vec<u8> {
+    const NLM_F_MULTI: u32 = 2;
+    [&words([16 + body.len() as u32, kind | NLM_F_MULTI << 16]), sequence, &[0; 4], body].concat()
 }
 
 /// Serves the SIOCGIF* requests. An `ifreq` is a name of 16 bytes, and a value of 24.
@@ -154,18 +153,21 @@ pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
     use names::ioctl::*;
     const IFREQ_BYTES: u64 = 40;
     let encoded = |ip| Name::Ip(Address { ip, port: 0 }).encode(AF_INET);
-    let answer = |at: u64, interface: &Interface, value: &[u8]| {
+    let write_ifreq = |at: u64, interface: &Interface, value: &[u8]| {
         user::bytes(at, IFREQ_BYTES).fill(0);
         user::write_bytes(at, 16, interface.name);
         user::write_bytes(at + 16, 24, value);
     };
     let all = interfaces(host_ip);
     if request == SIOCGIFCONF {
-        let room = u64::from(user::read::<u32>(at)) / IFREQ_BYTES;
+        // An `ifconf` has a size and an array. Without an array, only the size is reported.
         let array = user::read::<u64>(at + 8);
-        let count = if array == 0 { all.len() as u64 } else { room.min(all.len() as u64) };
-        for (index, interface) in (0..count).zip(&all).filter(|_| array != 0) {
-            answer(array + index * IFREQ_BYTES, interface, &encoded(interface.ip));
+        let mut count = all.len() as u64;
+        if array != 0 {
+            count = count.min(u64::from(user::read::<u32>(at)) / IFREQ_BYTES);
+            for (index, interface) in (0..count).zip(&all) {
+                write_ifreq(array + index * IFREQ_BYTES, interface, &encoded(interface.ip));
+            }
         }
         return done(user::write(at, (count * IFREQ_BYTES) as u32));
     }
@@ -186,5 +188,5 @@ pub fn ioctl(host_ip: u32, request: u32, at: u64) -> Outcome {
         }
         _ => return refuse(format!("serve `ioctl` with {}", name(request)), EINVAL),
     };
-    done(answer(at, interface, &value))
+    done(write_ifreq(at, interface, &value))
 }

@@ -37,6 +37,8 @@ const SOCK_STREAM: u32 = 1;
 const SOCK_DGRAM: u32 = 2;
 const SOCK_RAW: u32 = 3;
 const SOCK_SEQPACKET: u32 = 5;
+const IPPROTO_TCP: u32 = 6;
+const IPPROTO_UDP: u32 = 17;
 const MSG_OOB: u64 = 1;
 const SCM_RIGHTS: u32 = 1;
 
@@ -125,7 +127,7 @@ struct Socket {
     is_connected: bool,
     /// A `connect` has yet to report its result.
     is_connecting: bool,
-    /// Whether the socket's window is full.
+    /// Whether the world has reported that the connection's window is full.
     is_full: bool,
     /// Nothing more arrives.
     is_ended: bool,
@@ -167,6 +169,7 @@ impl Socket {
     /// Whether some address reaches both sockets, so that their bindings conflict.
     fn overlaps(&self, other: &Socket) -> bool {
         let (Name::Ip(one), Name::Ip(two)) = (&self.local, &other.local) else { return false };
+        // The two loopback addresses stand for all that a wildcard of IPv4 or IPv6 covers.
         let samples = [one.ip, two.ip, LOOPBACK, LOOPBACK_6].into_iter().filter(|ip| *ip != 0);
         let mut samples = samples.map(|ip| Address { ip, ..*one });
         self.kind == other.kind && samples.any(|to| self.covers(to) && other.covers(to))
@@ -226,7 +229,8 @@ impl Sockets {
         *self.all[id].number.insert(number)
     }
 
-    /// An ephemeral port that no socket has.
+    /// An ephemeral port that no socket has. Even socket numbers yield 14,000 ports, and this does
+    /// not return if a guest holds all of them at once.
     fn free_port(&mut self) -> u16 {
         loop {
             let port = ephemeral(self.new_number());
@@ -272,11 +276,10 @@ impl SocketCalls<'_> {
         // The low four bits are the type, and the others are flags of `open`.
         let kind = flags as u32 & 0xf;
         let kind = match (family, kind, protocol as u32) {
-            // Protocol 6 is TCP, 17 is UDP, and 0 is the default.
-            (AF_INET | AF_INET6, SOCK_STREAM, 0 | 6) | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | 17) => {
-                kind
-            }
-            (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | SOCK_SEQPACKET, 0) => kind,
+            // The protocol 0 asks for the default.
+            (AF_INET | AF_INET6, SOCK_STREAM, 0 | IPPROTO_TCP)
+            | (AF_INET | AF_INET6, SOCK_DGRAM, 0 | IPPROTO_UDP)
+            | (AF_UNIX, SOCK_STREAM | SOCK_DGRAM | SOCK_SEQPACKET, 0) => kind,
             (AF_NETLINK, SOCK_RAW | SOCK_DGRAM, 0) => SOCK_DGRAM,
             (AF_INET | AF_INET6, SOCK_RAW, _) => return privileged(),
             // Go tries Multipath TCP (262) for every listener, and falls back to TCP.

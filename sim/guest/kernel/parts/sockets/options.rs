@@ -5,7 +5,7 @@ use alloc::collections::BTreeMap;
 use alloc::format;
 
 use super::addresses::{AF_INET, AF_INET6, AF_UNIX};
-use super::{Peer, SOCK_STREAM, SocketCalls};
+use super::{IPPROTO_TCP, IPPROTO_UDP, Peer, SOCK_STREAM, SocketCalls};
 use crate::abi::{EINVAL, ENOPROTOOPT, EOPNOTSUPP};
 use crate::machine::user;
 use crate::names::{self, ip::*, ipv6::*, socket::*, tcp::*};
@@ -15,7 +15,7 @@ use crate::protocol::Call;
 
 pub const SOL_IP: u32 = 0;
 pub const SOL_SOCKET: u32 = 1;
-const SOL_TCP: u32 = 6;
+const SOL_TCP: u32 = IPPROTO_TCP;
 const SOL_IPV6: u32 = 41;
 
 /// A level and a name.
@@ -32,8 +32,8 @@ const fn size_of_value(key: Key) -> u64 {
     }
 }
 
-/// The default of an option, or `None` if it cannot be set.
-const fn default(key: Key) -> Option<u128> {
+/// The default of an option, or `None` if it cannot be set. Those of TCP are as in tcp(7).
+const fn default_value(key: Key) -> Option<u128> {
     Some(match key {
         (SOL_SOCKET, SO_RCVTIMEO | SO_SNDTIMEO | SO_LINGER)
         | (SOL_SOCKET, SO_REUSEADDR | SO_REUSEPORT | SO_KEEPALIVE)
@@ -69,7 +69,7 @@ pub struct Options(BTreeMap<Key, u128>);
 
 impl Options {
     fn get(&self, key: Key) -> u128 {
-        self.0.get(&key).copied().or(default(key)).expect("it can be set")
+        self.0.get(&key).copied().or(default_value(key)).expect("it can be set")
     }
 
     pub fn is_v6_only(&self) -> bool {
@@ -115,6 +115,7 @@ impl SocketCalls<'_> {
         let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
             return;
         };
+        // Linux rejects 0 for these options. Here it is stored, and counts as 1.
         let [idle, interval, count] = [TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT]
             .map(|option| options.get((SOL_TCP, option)).max(1) as u32);
         let idle = if options.get((SOL_SOCKET, SO_KEEPALIVE)) == 0 { 0 } else { idle };
@@ -127,7 +128,7 @@ impl SocketCalls<'_> {
         match (self.socket(id).family, level) {
             (AF_UNIX, SOL_IP | SOL_TCP | SOL_IPV6) => return Err(EOPNOTSUPP.into()),
             (AF_INET, SOL_IPV6) => return Err(ENOPROTOOPT.into()),
-            _ if default(key).is_some() => return Ok(()),
+            _ if default_value(key).is_some() => return Ok(()),
             _ => {}
         }
         let option = match key {
@@ -181,24 +182,13 @@ impl SocketCalls<'_> {
             (SOL_SOCKET, SO_DOMAIN) => socket.family.into(),
             (SOL_SOCKET, SO_ACCEPTCONN) => socket.is_listener().into(),
             (SOL_SOCKET, SO_PROTOCOL) if ![AF_INET, AF_INET6].contains(&socket.family) => 0,
-            // The protocol 6 is TCP, and 17 is UDP.
-            (SOL_SOCKET, SO_PROTOCOL) => {
-                if socket.kind == SOCK_STREAM {
-                    6
-                } else {
-                    17
-                }
-            }
+            (SOL_SOCKET, SO_PROTOCOL) if socket.kind == SOCK_STREAM => IPPROTO_TCP.into(),
+            (SOL_SOCKET, SO_PROTOCOL) => IPPROTO_UDP.into(),
             // `tcp_info` has grown over time, so programs accept a short one. It has only the
             // state: TCP_LISTEN (10), TCP_ESTABLISHED (1) or TCP_CLOSE (7).
             (SOL_TCP, TCP_INFO) if socket.is_listener() => 10,
-            (SOL_TCP, TCP_INFO) => {
-                if socket.is_connected {
-                    1
-                } else {
-                    7
-                }
-            }
+            (SOL_TCP, TCP_INFO) if socket.is_connected => 1,
+            (SOL_TCP, TCP_INFO) => 7,
             (SOL_SOCKET, SO_PEERCRED) => {
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
                 // A `struct ucred`: the IDs of the process, the user and the group.

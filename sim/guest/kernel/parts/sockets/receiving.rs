@@ -23,6 +23,9 @@ const MSG_CMSG_CLOEXEC: u64 = 0x4000_0000;
 /// Reads are reported to the world in steps of this size. A TCP window is several times as large.
 const CONSUME_BYTES: u64 = 16 << 10;
 
+/// The size of a `cmsghdr`: a length of 64 bits, a level and a type.
+pub(super) const CMSG_HEAD_BYTES: u64 = 16;
+
 /// The `struct msghdr` of `recvmsg`.
 pub struct ReceiveHeader {
     address: u64,
@@ -44,9 +47,9 @@ impl ReceiveHeader {
     }
 
     /// Removes the descriptions from a message that do not fit into the control buffer, and returns
-    /// them. The buffer has a header of 16 bytes, and 4 bytes for each descriptor.
+    /// them. The buffer has a header, and 4 bytes for each descriptor.
     pub fn truncate_rights(&mut self, message: &mut Message) -> Vec<DescriptionId> {
-        let fitting = self.control_room.saturating_sub(16) as usize / 4;
+        let fitting = self.control_room.saturating_sub(CMSG_HEAD_BYTES) as usize / 4;
         if message.rights.len() <= fitting {
             return Vec::new();
         }
@@ -88,8 +91,10 @@ impl SocketCalls<'_> {
                 if message.is_some() {
                     socket.messages.pop_front();
                 }
+                // The part of a datagram that does not fit is lost.
                 self.consume(id, if is_stream { count as usize } else { length });
             } else if let Some(message) = &mut message {
+                // After a peek, the descriptors still belong to the queued message.
                 message.rights.clear();
             }
             moved += if flags & MSG_TRUNC != 0 && !is_stream { length as u64 } else { count };
@@ -102,7 +107,9 @@ impl SocketCalls<'_> {
             return Ok(moved);
         }
         let socket = self.socket_mut(id);
-        let outcome = match socket.error.take_if(|_| moved == 0) {
+        // After a partial read, an error stays pending for the next call.
+        let error = if moved == 0 { socket.error.take() } else { None };
+        let outcome = match error {
             Some(errno) => Err(errno.into()),
             None if socket.is_ended || (is_stream && to.length() == 0) => Ok(moved),
             None if socket.kind != SOCK_DGRAM
@@ -123,9 +130,11 @@ impl SocketCalls<'_> {
         socket.read += count as u64;
         match socket.peer {
             Peer::Remote(number) if socket.read - socket.consumed >= CONSUME_BYTES => {
-                let count = socket.read - core::mem::replace(&mut socket.consumed, socket.read);
+                let count = socket.read - socket.consumed;
+                socket.consumed = socket.read;
                 self.tell(&Call::Consume { socket: number, count });
             }
+            // A sender of datagrams need not be connected, so any Unix socket may be waiting.
             _ if was_full && socket.kind == SOCK_DGRAM => {
                 for sender in self.sockets.all.select(|other| other.family == AF_UNIX) {
                     self.changed(sender);
@@ -136,6 +145,8 @@ impl SocketCalls<'_> {
         }
     }
 
+    /// Writes the address of a message's sender, as `Name::write` does. A sender without a name has
+    /// the length 0, except on a netlink socket, where the sender is the kernel.
     pub fn write_sender(&self, id: DescriptionId, message: &Message, to: u64, length: u64) {
         match (&message.name, self.socket(id).family) {
             (Name::None, family) if family != AF_NETLINK => user::write_optional(length, 0_u32),
@@ -164,9 +175,8 @@ impl SocketCalls<'_> {
             ),
             _ => ([SOL_SOCKET, SCM_RIGHTS], descriptors),
         };
-        let used = if words.is_empty() { 0 } else { 16 + 4 * words.len() as u64 };
+        let used = if words.is_empty() { 0 } else { CMSG_HEAD_BYTES + 4 * words.len() as u64 };
         if used > 0 {
-            // A `cmsghdr` is a length of 64 bits, a level and a type. The data follows.
             user::write_array(control, &[&[used as u32, 0][..], &kind, &words].concat());
         }
         // `msg_controllen` is at offset 40, and `msg_flags` at 48.

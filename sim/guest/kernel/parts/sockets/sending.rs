@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use super::addresses::{AF_NETLINK, AF_UNIX, Name};
 use super::options::{SOL_IP, SOL_SOCKET};
+use super::receiving::CMSG_HEAD_BYTES;
 use super::{
     BUFFER_BYTES, MSG_OOB, Message, Peer, SCM_RIGHTS, SOCK_DGRAM, SOCK_STREAM, Socket, SocketCalls,
     interfaces,
@@ -28,7 +29,7 @@ const UDP_BYTES_MAX: u64 = 65_507;
 
 impl SocketCalls<'_> {
     /// An empty message for the destination in the `sockaddr` at `name`, if one is given.
-    fn addressed(&self, id: DescriptionId, name: u64, length: u64) -> Outcome<Message> {
+    fn message_to(&self, id: DescriptionId, name: u64, length: u64) -> Outcome<Message> {
         let is_given = name != 0 && length as u32 != 0;
         let name =
             if is_given { Name::read(self.socket(id).family, name, length)? } else { Name::None };
@@ -37,7 +38,7 @@ impl SocketCalls<'_> {
 
     pub fn sendto(&mut self, [descriptor, from, count, flags, name, length]: [u64; 6]) -> Outcome {
         let id = self.hold_socket(descriptor)?;
-        self.send(id, Buffers::One(from, count), flags, Some(self.addressed(id, name, length)?))
+        self.send(id, Buffers::One(from, count), flags, Some(self.message_to(id, name, length)?))
     }
 
     pub fn sendmsg(&mut self, descriptor: u64, header: u64, flags: u64) -> Outcome {
@@ -45,17 +46,16 @@ impl SocketCalls<'_> {
         let id = self.hold_socket(descriptor)?;
         let end = control + size;
         let descriptors = &self.processes.current().descriptors;
-        let mut message = self.addressed(id, name, length)?;
-        // A `cmsghdr` has 16 bytes. Control messages travel with the first piece, so later pieces
-        // skip them.
-        while control + 16 <= end && self.scheduler.call().progress == 0 {
+        let mut message = self.message_to(id, name, length)?;
+        // Control messages travel with the first piece, so later pieces skip them.
+        while control + CMSG_HEAD_BYTES <= end && self.scheduler.call().progress == 0 {
             let length: u64 = user::read(control);
-            if length < 16 || length > end - control {
+            if length < CMSG_HEAD_BYTES || length > end - control {
                 return Err(EINVAL.into());
             }
             match user::read::<[u32; 2]>(control + 8) {
                 [SOL_SOCKET, SCM_RIGHTS] if self.socket(id).family == AF_UNIX => {
-                    for at in (control + 16..control + length).step_by(4) {
+                    for at in (control + CMSG_HEAD_BYTES..control + length).step_by(4) {
                         message.rights.push(descriptors.find(user::read::<u32>(at).into())?);
                     }
                 }
@@ -73,6 +73,9 @@ impl SocketCalls<'_> {
         self.send(id, Buffers::Many(array, count), flags, Some(message))
     }
 
+    /// Sends the buffers, and returns the number of bytes sent. `message` has the destination and
+    /// the descriptors, if the call has any. EPIPE on a stream also raises SIGPIPE, unless `flags`
+    /// has MSG_NOSIGNAL or a Go program writes to TCP.
     pub fn send(
         &mut self,
         id: DescriptionId,
@@ -182,10 +185,10 @@ impl SocketCalls<'_> {
     }
 
     fn send_udp(&mut self, id: DescriptionId, content: Buffers, to: Address) -> Outcome {
-        // Multicast and broadcast addresses begin at 224.0.0.0, whose top four bits are 0xe.
         if content.length() > UDP_BYTES_MAX {
             return Err(EMSGSIZE.into());
         }
+        // Multicast and broadcast addresses begin at 224.0.0.0, whose top four bits are 0xe.
         if to.ip >> 28 >= 0xe {
             return refuse("send a multicast or a broadcast", ENETUNREACH);
         }
@@ -193,9 +196,13 @@ impl SocketCalls<'_> {
         let bytes = content.to_vec();
         if !self.is_own(to.ip) || to == crate::protocol::NAME_SERVER {
             self.tell(&Call::Datagram { from, to, bytes });
-        } else if !self.deliver_datagram(from, to, bytes) && self.socket(id).is_connected {
-            self.socket_mut(id).error = Some(ECONNREFUSED);
-            self.changed(id);
+        } else {
+            let has_receiver = self.deliver_datagram(from, to, bytes);
+            // Only a connected socket learns that the port is unreachable.
+            if !has_receiver && self.socket(id).is_connected {
+                self.socket_mut(id).error = Some(ECONNREFUSED);
+                self.changed(id);
+            }
         }
         Ok(content.length())
     }
@@ -222,6 +229,8 @@ impl SocketCalls<'_> {
         found.is_some()
     }
 
+    /// Appends bytes to a socket's input. The socket takes a reference to each of the message's
+    /// `rights`.
     fn deliver(&mut self, id: DescriptionId, bytes: Vec<u8>, message: Option<Message>) {
         let socket = &mut self.sockets.all[id];
         if let Some(message) = message {

@@ -21,6 +21,17 @@ const HEADER_BYTES: u64 = 56;
 const PT_LOAD: u64 = 1;
 const PT_DYNAMIC: u64 = 2;
 const PT_INTERP: u64 = 3;
+/// The address space that the dynamic linker may take.
+const LINKER_BYTES: u64 = 16 << 20;
+
+/// `stored` bytes of a file from `offset` on, followed by zeros up to `size`, at the address `at`.
+struct Segment {
+    offset: u64,
+    stored: u64,
+    at: u64,
+    size: u64,
+    is_code: bool,
+}
 
 #[derive(Default)]
 struct Image {
@@ -31,12 +42,14 @@ struct Image {
     is_dynamic: bool,
 }
 
-/// Maps an ELF file; at `base`, if it is position-independent.
-fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Image, String> {
+/// Maps the ELF file at a real path, or `content` if the path is empty. A position-independent file
+/// goes to `base`. An error is the reason why the program cannot run, as the user will read it.
+fn map_image(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Image, String> {
     let file = match path {
         "" => host::File::holding(content),
         _ => host::File::open(path).map_err(|errno| format!("errno {} at its opening", errno.0))?,
     };
+    // A field beyond the end of the file reads as 0.
     let field = |offset: u64, length: usize| {
         let mut bytes = [0; 8];
         file.read_at(offset, &mut bytes[..length]);
@@ -63,29 +76,28 @@ fn map(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Result<Ima
             image.is_dynamic = true;
         } else if field(header, 4) == PT_LOAD {
             let at = bias.saturating_add(address);
-            // A program must end below the dynamic linker, which itself gets 16 MiB.
-            if at.saturating_add(size) > base.max(INTERPRETER - 0x100_0000) + 0x100_0000 {
+            // A program must end below the dynamic linker.
+            if at.saturating_add(size) > INTERPRETER.max(base + LINKER_BYTES) {
                 return Err("it is too large, or linked above 1 GB".into());
             }
             if (offset..offset + stored).contains(&table) {
                 image.headers = at + table - offset;
             }
+            // The lowest bit of `p_flags` is PF_X.
             let is_code = field(header + 4, 4) & 1 != 0;
-            map_segment(memory, &file, (offset, stored), (at, size), is_code)
+            map_segment(memory, &file, Segment { offset, stored, at, size, is_code })
                 .ok_or("it cannot be mapped")?;
         }
     }
     Ok(image)
 }
 
-/// Maps `stored` bytes of the file from `offset` at the address `at`, followed by zeros up to
-/// `size`. The pages stay writable, so that they can be patched.
+/// Maps a segment, or returns `None` if the file is truncated or the host refuses. The pages stay
+/// writable, so that they can be patched.
 fn map_segment(
     memory: &mut Memory,
     file: &host::File,
-    (offset, stored): (u64, u64),
-    (at, size): (u64, u64),
-    is_code: bool,
+    Segment { offset, stored, at, size, is_code }: Segment,
 ) -> Option<()> {
     let slack = at % PAGE;
     let start = at - slack;
@@ -121,7 +133,9 @@ fn write_vdso(clock_gettime: u64) {
     let versions = 0x400;
     let names = 0x500;
     let put = |offset: u64, words: &[u64]| user::write_array(STUBS.start + offset, words);
-    // A shared object for x86-64, with two readable segments.
+    // The ELF header has 64 bytes. Its words are the magic number with the class, padding, ET_DYN
+    // with EM_X86_64 and the version, `e_entry`, `e_phoff`, `e_shoff`, the sizes of the headers,
+    // and `e_phnum`. Two program headers follow, each with the flag PF_R (4).
     let sizes = 64 << 32 | HEADER_BYTES << 48;
     put(0, &[0x0001_0102_464c_457f, 0, 3 | 62 << 16 | 1 << 32, 0, 64, 0, sizes, 2]);
     put(64, &[PT_LOAD | 4 << 32, 0, 0, 0, PAGE, PAGE, PAGE]);
@@ -138,7 +152,7 @@ fn write_vdso(clock_gettime: u64) {
 
 impl Space {
     /// Loads an executable for a process into this address space, which is empty. Returns the
-    /// registers of its first thread.
+    /// registers of its first thread. Ends the guest if the executable cannot be mapped.
     pub fn load(
         &mut self,
         executable: Executable,
@@ -148,7 +162,7 @@ impl Space {
     ) -> Frame {
         let Executable { path, real_path, content, linker, prefix, .. } = executable;
         let mut load = |real_path: &str, base| {
-            map(&mut self.memory, real_path, &content, base)
+            map_image(&mut self.memory, real_path, &content, base)
                 .unwrap_or_else(|why| give_up(format!("run {path}: {why}"), Vec::new()))
         };
         let program = load(&real_path, PROGRAM);
@@ -163,7 +177,7 @@ impl Space {
         self.is_go = executable.is_go;
         process.executable = path;
         // A prefix, such as a script's interpreter, replaces `argv[0]`.
-        let replaced = process.arguments.len().min(prefix.len()).min(1);
+        let replaced = if prefix.is_empty() { 0 } else { process.arguments.len().min(1) };
         process.arguments.splice(..replaced, prefix.into_iter().map(String::into_bytes));
         let mut frame = Frame { control: DEFAULT_CONTROL, ..Frame::default() };
         frame.general[register::RIP] = linker.as_ref().unwrap_or(&program).entry;
@@ -191,10 +205,14 @@ impl Space {
             user::bytes(top, bytes.len() as u64).copy_from_slice(bytes);
             top
         };
-        // The strings ascend without gaps, as programs that set their title expect.
+        // The strings ascend without gaps, as programs that set their title expect. So they are
+        // pushed from the last one on, and `words` is built backwards: `envp`, `argv` and `argc`.
         let mut words = Vec::new();
         for strings in [&process.environment, &process.arguments] {
-            words.extend([0].into_iter().chain(strings.iter().rev().map(|string| push(string))));
+            words.push(0);
+            for string in strings.iter().rev() {
+                words.push(push(string));
+            }
         }
         words.push(process.arguments.len() as u64);
         words.reverse();
@@ -220,8 +238,8 @@ impl Space {
             [33, STUBS.start],
             [0, 0],
         ];
-        // Only applications get AT_SECURE and AT_EXECFN. Adding them for servers would move their
-        // stacks, and so change the runs of saved plans.
+        // Only applications get AT_SECURE, and AT_EXECFN, which points to `argv[0]`. Adding them
+        // for servers would move their stacks, and so change the runs of saved plans.
         let more: &[_] = if guest.is_minimal { &[] } else { &[[23, 0], [31, words[1]]] };
         self.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.auxiliary);

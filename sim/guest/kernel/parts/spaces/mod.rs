@@ -36,7 +36,7 @@ pub struct Spaces {
 #[derive(Clone, Default)]
 pub struct Space {
     /// The ID of its real process, once there are several.
-    host: u64,
+    real_process: u64,
     memory: Memory,
     patches: Patches,
     /// The program's auxiliary vector.
@@ -71,17 +71,17 @@ impl Spaces {
     /// caller must pass the baton.
     pub fn switch_to(&mut self, index: usize) -> u64 {
         self.current = index;
-        self.current().host
+        self.current().real_process
     }
 
     /// Copies the current address space, and returns the copy's index.
     pub fn fork(&mut self, world: &mut World) -> Outcome<usize> {
-        self.current_mut().host = host::process_id();
-        let Some(host) = baton::fork() else {
+        self.current_mut().real_process = host::process_id();
+        let Some(real_process) = baton::fork() else {
             return unsupported("start a child process, because this machine refuses to fork");
         };
-        world.aside(Aside::Adopt { process: host as u32 });
-        let copy = Space { host, ..self.current().clone() };
+        world.aside(Aside::Adopt { process: real_process as u32 });
+        let copy = Space { real_process, ..self.current().clone() };
         Ok(self.all.add(copy))
     }
 
@@ -99,7 +99,7 @@ impl Spaces {
         self.may_have_unused = false;
         for index in self.all.select(|_| true).into_iter().skip(1) {
             if !is_used(index) {
-                let process = self.all.remove(index).host as u32;
+                let process = self.all.remove(index).real_process as u32;
                 world.aside(Aside::Reap { process });
             }
         }
@@ -131,7 +131,7 @@ impl Space {
     /// Unmaps everything.
     pub fn clear(&mut self) {
         self.memory.unmap_all();
-        *self = Space { host: self.host, ..Space::default() };
+        *self = Space { real_process: self.real_process, ..Space::default() };
     }
 
     /// The steps of `mmap` that come before it looks at its descriptor.
@@ -151,12 +151,11 @@ impl Space {
     pub fn map_anonymous(
         &mut self,
         files: &mut Files,
-        mut arguments: [u64; 6],
+        [hint, length, protection, flags, descriptor, offset]: [u64; 6],
         patched: u32,
     ) -> Outcome {
-        let [_, length, protection, flags, ..] = arguments;
         let is_shared = flags & MAP_SHARED != 0;
-        arguments[3] |= MAP_ANONYMOUS;
+        let arguments = [hint, length, protection, flags | MAP_ANONYMOUS, descriptor, offset];
         let inode = is_shared.then(|| Rc::new(files.new_number()));
         let address = self.memory.map(arguments, inode)?;
         if protection == PROT_RWX && flags & MAP_FIXED != 0 && patched & CPUID != 0 {
@@ -174,13 +173,18 @@ impl Space {
     }
 
     /// Maps a file that has a page cache.
-    pub fn map_file(&mut self, files: &Files, mut arguments: [u64; 6], inode: Rc<u64>) -> Outcome {
-        let [_, length, protection, flags, _, offset] = arguments;
+    pub fn map_file(
+        &mut self,
+        files: &Files,
+        [hint, length, protection, flags, _, offset]: [u64; 6],
+        inode: Rc<u64>,
+    ) -> Outcome {
         let is_shared = flags & MAP_SHARED != 0;
-        arguments[4] = files.page_cache(*inode).0;
+        let arguments = [hint, length, protection, flags, files.page_cache(*inode).0, offset];
         let address = self.memory.map(arguments, Some(inode.clone()))?;
         if protection & PROT_EXEC != 0 && !is_shared {
             let sites = files.sites(*inode).iter().filter_map(|site| site.checked_sub(offset));
+            // An intercepted instruction has at least two bytes, which must both be mapped.
             for at in sites.filter(|at| at + 1 < length) {
                 patch::intercept(address + at, protection);
             }
@@ -217,7 +221,8 @@ impl Space {
         let to = match flags as u32 {
             0 | 1 if new_length == length => return Ok(None),
             0 | 1 if new_length < length => {
-                return self.munmap(from + new_length, length - new_length).and(Ok(Some(from)));
+                self.munmap(from + new_length, length - new_length)?;
+                return Ok(Some(from));
             }
             0 => return Err(ENOMEM.into()),
             1 => self.memory.map([0, new_length, 0, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None)?,

@@ -42,7 +42,7 @@ impl Segment {
 
     /// Checks access to the segment. All processes run as the same user, so only the owner's
     /// permissions count.
-    fn require(&self, user: u32, wanted: u64) -> Result<(), Errno> {
+    fn require_access(&self, user: u32, wanted: u64) -> Result<(), Errno> {
         if user == 0 || u64::from(self.mode >> 6) & wanted == wanted { Ok(()) } else { Err(EACCES) }
     }
 
@@ -95,7 +95,9 @@ impl SegmentCalls<'_> {
             Some(_) if flags & IPC_CREAT != 0 && flags & IPC_EXCL != 0 => Err(EEXIST.into()),
             Some((_, segment)) if bytes > segment.bytes => Err(EINVAL.into()),
             Some((&id, segment)) => {
-                segment.require(self.user, u64::from(flags >> 6 | flags >> 3 | flags) & 7)?;
+                // A permission that the flags name for the owner, the group or others is wanted.
+                segment
+                    .require_access(self.user, u64::from(flags >> 6 | flags >> 3 | flags) & 7)?;
                 Ok(id.into())
             }
         }
@@ -150,7 +152,7 @@ impl SegmentCalls<'_> {
             protection |= PROT_EXEC;
             wanted |= X_OK;
         }
-        segment.require(self.user, wanted)?;
+        segment.require_access(self.user, wanted)?;
         self.space.prepare_mapping(start, segment.bytes, placement)?;
         let arguments =
             [start, segment.bytes, protection, MAP_SHARED | placement, segment.content.0, 0];
@@ -178,6 +180,8 @@ impl SegmentCalls<'_> {
         Ok(0)
     }
 
+    /// Serves `shmctl`. All processes run as the user who has created the segment, so IPC_RMID and
+    /// IPC_SET are always permitted.
     pub fn shmctl(&mut self, id: u32, command: u32, status: u64) -> Outcome {
         const IPC_RMID: u32 = 0;
         const IPC_SET: u32 = 1;
@@ -204,7 +208,7 @@ impl SegmentCalls<'_> {
                 segment.changed_at = self.now;
             }
             IPC_STAT => {
-                segment.require(self.user, R_OK)?;
+                segment.require_access(self.user, R_OK)?;
                 segment.write_status(self.user, status);
             }
             // These commands are as harmless as `mlock`.

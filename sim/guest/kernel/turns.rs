@@ -13,10 +13,19 @@ use crate::parts::world::give_up;
 use crate::protocol::{self, Call, Event, NEVER};
 use crate::random::Entropy;
 
+/// The answer to `Event::Fork` if no copy can be made.
+const NO_COPY: Call = Call::Forked { process: 0 };
+
 impl Kernel {
     /// Queues a call for the world, at the current virtual time.
     pub fn tell(&mut self, call: &Call) {
         self.world.tell(self.scheduler.now(), call);
+    }
+
+    /// Like `tell`, but sends the call at once.
+    fn tell_now(&mut self, call: &Call) {
+        self.tell(call);
+        self.world.flush();
     }
 
     pub fn end_turn(&mut self, next_turn: NextTurn) {
@@ -27,8 +36,7 @@ impl Kernel {
     /// Reports the program's exit. The real process stays alive until the world ends it, so that
     /// the world can still hash its memory.
     pub fn exit(&mut self, Exit { code, signal }: Exit) -> ! {
-        self.tell(&Call::Exit { code, signal });
-        self.world.flush();
+        self.tell_now(&Call::Exit { code, signal });
         self.await_turn();
         unreachable!("a program that has ended has no turn")
     }
@@ -40,26 +48,28 @@ impl Kernel {
         loop {
             self.world.receive(&mut events);
             match events.pop() {
-                Some(Event::Run { clocks }) => break self.scheduler.clock_mut().begin_turn(clocks),
+                Some(Event::Run { clocks }) => {
+                    self.scheduler.clock_mut().begin_turn(clocks);
+                    break;
+                }
                 Some(Event::HashMemory {}) => {
                     self.breakpoints.remove_all();
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
                     // There is no address space before the first turn.
                     let space = self.spaces.get(self.spaces.current_index());
                     let hash = space.map_or(0, |space| space.memory().hash(is_emulated));
-                    self.tell(&Call::Yield { ready: NEVER, deadline: NEVER, hash, computed: 0 });
-                    self.world.flush();
+                    self.tell_now(&Call::Yield {
+                        ready: NEVER,
+                        deadline: NEVER,
+                        hash,
+                        computed: 0,
+                    });
                 }
                 Some(Event::Collect {}) => {
                     self.files.write_back_all(&mut self.world, self.scheduler.now());
                     self.world.flush();
                 }
-                Some(Event::Fork { input, output }) => {
-                    if let Some(process) = self.checkpoint(&input, &output) {
-                        self.tell(&Call::Forked { process });
-                        self.world.flush();
-                    }
-                }
+                Some(Event::Fork { input, output }) => self.checkpoint(&input, &output),
                 _ => unreachable!("a batch ends with a question"),
             }
         }
@@ -69,21 +79,23 @@ impl Kernel {
     }
 
     /// Forks the real process for a checkpoint. The copy talks to the world through the pipes at
-    /// these paths. Returns the copy's ID, or 0 if no copy can be made, and `None` in the copy.
-    fn checkpoint(&mut self, input: &str, output: &str) -> Option<u32> {
+    /// these paths. Only the original answers the world. No copy can be made of a guest that
+    /// shares memory, for example with a child process.
+    fn checkpoint(&mut self, input: &str, output: &str) {
         let input = host::File::open(input);
         let output = host::File::open_with(output, O_WRONLY);
         let memory = self.spaces.current().memory();
         let shares_memory = baton::is_shared() || !self.segments.is_empty();
         let mapped = if shares_memory { None } else { self.files.inodes_to_copy(memory) };
         let (Ok(input), Ok(output), Some(mapped)) = (input, output, mapped) else {
-            return Some(0);
+            return self.tell_now(&NO_COPY);
         };
         // A fork would share the page caches of mapped files, so the copy needs its own.
         let caches = Vec::from_iter(mapped.iter().map(|inode| self.files.copy_page_cache(*inode)));
         match host::fork() {
             Ok(0) => {}
-            copy => return Some(copy.unwrap_or(0) as u32),
+            Ok(copy) => return self.tell_now(&Call::Forked { process: copy as u32 }),
+            Err(_) => return self.tell_now(&NO_COPY),
         }
         input.become_descriptor(0);
         output.become_descriptor(1);
@@ -92,7 +104,6 @@ impl Kernel {
             memory.map_again(inode, &cache);
             self.files.replace_page_cache(inode, cache);
         }
-        None
     }
 
     fn handle(&mut self, event: Event) {

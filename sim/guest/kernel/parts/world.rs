@@ -39,7 +39,8 @@ impl World {
     }
 
     /// Sends the world a request, and blocks the current thread. When the system call is retried
-    /// after the reply has come, this returns the reply.
+    /// after the reply has come, this returns the reply or its error. If the reply is `ELSEWHERE`,
+    /// the call is retried once more, with the resolved path in `Pending::path`.
     pub fn ask(
         &mut self,
         scheduler: &mut Scheduler,
@@ -78,7 +79,7 @@ impl World {
     pub fn answer(&mut self, scheduler: &mut Scheduler, thread: u32, reply: Reply) {
         match scheduler.resume_asker(thread) {
             Some(call) => call.reply = Some(Box::new(reply)),
-            // The thread was killed meanwhile.
+            // The thread was killed meanwhile, so nobody else closes a file that was opened for it.
             None => self.tell(scheduler.now(), &Call::Release { handle: reply.handle }),
         }
     }
@@ -108,10 +109,12 @@ impl World {
         self.outbox.send(host::write_output);
     }
 
-    /// Waits for a batch, and appends its events.
+    /// Waits for a batch, and appends its events. Ends the process if the world is gone.
     pub fn receive(&mut self, events: &mut Vec<Event>) {
         let mut batch = self.await_batch();
-        events.extend(core::iter::from_fn(|| Event::take(&mut batch)));
+        while !batch.is_empty() {
+            events.push(Event::take(&mut batch).expect("the world sends only valid events"));
+        }
     }
 }
 
@@ -134,6 +137,8 @@ fn end_with(call: &Call) -> ! {
     host::exit(1)
 }
 
+/// Sends a call in a batch of its own, ahead of the outbox. Its time is 0, by which
+/// `protocol::aside` recognizes an aside.
 fn send_alone(call: &Call) {
     let mut batch = Batch::default();
     batch.push(&0_u64);

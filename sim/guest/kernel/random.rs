@@ -13,6 +13,7 @@ pub enum Purpose {
     Scheduler = 1,
     Stalls = 2,
     Entropy = 3,
+    TicksAtBoot = 4,
 }
 
 #[derive(Default)]
@@ -29,7 +30,7 @@ impl Stream {
         mix(0, self.0)
     }
 
-    /// A number below `n`, or 0.
+    /// A number below `n`, or 0 if `n` is 0.
     pub fn below(&mut self, n: u64) -> u64 {
         ((u128::from(self.word()) * u128::from(n)) >> 64) as u64
     }
@@ -51,8 +52,8 @@ pub struct Entropy {
 
 impl Entropy {
     pub fn new(seed: u64) -> Entropy {
-        // The counter has 40 bits, so the host has run for up to 18 minutes at 1 GHz. The 4 follows
-        // the numbers of `Purpose`.
-        Entropy { stream: Stream::new(seed, Purpose::Entropy), ticks_at_boot: mix(seed, 4) >> 24 }
+        // The counter has 40 bits, so the host has run for up to 18 minutes at 1 GHz.
+        let ticks_at_boot = mix(seed, Purpose::TicksAtBoot as u64) >> 24;
+        Entropy { stream: Stream::new(seed, Purpose::Entropy), ticks_at_boot }
     }
 }

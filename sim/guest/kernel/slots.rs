@@ -18,22 +18,26 @@ impl<T> Default for Slots<T> {
 
 impl<T> Slots<T> {
     /// The first free index from `least` on.
-    pub fn free(&self, least: usize) -> usize {
+    pub fn free_index(&self, least: usize) -> usize {
         (least.max(self.first_free)..).find(|at| self.get(*at).is_none()).expect("the slots end")
     }
 
+    /// Puts a value at an index. Panics if that slot is in use.
     pub fn insert(&mut self, index: usize, value: T) {
         self.slots.resize_with(self.slots.len().max(index + 1), || None);
-        assert!(self.slots[index].replace(value).is_none(), "the slot was free");
-        self.first_free = self.free(0);
+        assert!(self.slots[index].is_none(), "the slot is free");
+        self.slots[index] = Some(value);
+        self.first_free = self.free_index(0);
     }
 
+    /// Puts a value into the first free slot, and returns its index.
     pub fn add(&mut self, value: T) -> usize {
-        let index = self.free(0);
+        let index = self.free_index(0);
         self.insert(index, value);
         index
     }
 
+    /// Frees a slot, whose index may then be reused. Panics if it is not in use.
     pub fn remove(&mut self, index: usize) -> T {
         self.first_free = self.first_free.min(index);
         self.slots[index].take().expect("the slot is in use")
@@ -76,6 +80,6 @@ impl<T> Index<usize> for Slots<T> {
 
 impl<T> IndexMut<usize> for Slots<T> {
     fn index_mut(&mut self, index: usize) -> &mut T {
-        self.slots[index].as_mut().expect("the slot is in use")
+        self.get_mut(index).expect("the slot is in use")
     }
 }

@@ -64,7 +64,8 @@ pub const ELSEWHERE: i32 = 1000;
 pub trait Field: Sized {
     /// Appends the value.
     fn put(&self, to: &mut Vec<u8>);
-    /// Takes a value from the front; `None` if there is none.
+    /// Takes a value from the front. Returns `None` if the bytes end early or encode no such value,
+    /// and may have consumed some of them then.
     fn take(from: &mut &[u8]) -> Option<Self>;
 }
 
@@ -372,6 +373,7 @@ impl Status {
     }
 
     /// Whether a user has all of the permissions `R_OK`, `W_OK` and `X_OK` that are `wanted`.
+    /// Groups are not modelled: a user other than the owner gets the permissions of others.
     pub const fn permits(&self, user: u32, wanted: u64) -> bool {
         match user {
             0 => wanted & X_OK == 0 || self.mode & 0o111 != 0 || self.kind() == S_IFDIR,

@@ -247,7 +247,7 @@ impl Descriptors {
 
     /// Uses the lowest free number from `least` on, if that is below the limit.
     pub fn add(&mut self, descriptor: Descriptor, least: u32, limit: u64) -> Outcome {
-        let free = self.0.free(least as usize);
+        let free = self.0.free_index(least as usize);
         if free as u64 >= limit {
             return Err(EMFILE.into());
         }

@@ -78,7 +78,8 @@ impl Pipes {
 
 impl Pipe {
     /// Decides whether the `open` of a FIFO can return, after it has added an end with these flags.
-    /// EAGAIN means that it must wait for the other end.
+    /// EAGAIN means that it must wait for the other end. Without blocking, a reader succeeds alone,
+    /// and a writer fails with ENXIO (fifo(7)).
     pub fn meet_other_end(
         &self,
         pollers: &mut Pollers,
@@ -162,7 +163,8 @@ impl Pipe {
         self.capacity as u64
     }
 
-    /// Serves F_SETPIPE_SZ, and returns the new capacity.
+    /// Serves F_SETPIPE_SZ, and returns the new capacity. Fails with EBUSY if the unread bytes
+    /// would not fit. Unlike on Linux, `pipe-max-size` is not enforced.
     pub fn resize(
         &mut self,
         pollers: &mut Pollers,
@@ -178,6 +180,7 @@ impl Pipe {
         Ok(self.capacity())
     }
 
+    /// Whether an atomic write of the largest size would not fit.
     fn is_full(&self) -> bool {
         self.buffer.len() + PIPE_BUF > self.capacity
     }

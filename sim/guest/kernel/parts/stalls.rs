@@ -1,5 +1,8 @@
 //! The `stall` fault: delays one thread when it enters the guest kernel, while the other threads
 //! keep running. It models a page fault or a busy CPU.
+//!
+//! The addresses in a reported stack are return addresses, which are looked up by the byte before
+//! them. So this module adds 1 to the address of an instruction that it puts there.
 
 use alloc::vec::Vec;
 
@@ -36,9 +39,8 @@ impl Stalls {
         patches: &mut Patches,
         breakpoints: &mut Breakpoints,
     ) {
-        // Addresses in a stack are return addresses, which are looked up by the byte before them.
-        // So this module adds 1 to the address of an instruction.
         let first = stalls.functions.first().map(|function| function + 1);
+        // This patches each function, and keeps those for which that has succeeded.
         stalls.functions.retain(|function| patches.hook_function(*function));
         stalls.functions.sort_unstable();
         if let Some(first) = first
@@ -71,11 +73,8 @@ impl Stalls {
         if self.settings.functions.binary_search(&function).is_ok() && self.draw_stall() {
             // The function has no stack frame yet.
             let innermost = [function + 1, user::read(registers[RSP])];
-            self.stall(
-                scheduler,
-                world,
-                innermost.into_iter().chain(backtrace(&registers).skip(1)).collect(),
-            );
+            let stack = innermost.into_iter().chain(backtrace(&registers).skip(1));
+            self.stall(scheduler, world, stack.collect());
         }
     }
 

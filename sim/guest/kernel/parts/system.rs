@@ -21,7 +21,8 @@ pub fn uname(hostname: &str, to: u64) -> Outcome {
 
 pub fn sysinfo(clock: &Clock, to: u64) -> Outcome {
     let uptime = clock.reading(CLOCK_MONOTONIC) / SECOND;
-    // Total and free memory, in units of one byte.
+    // A `struct sysinfo`: the uptime, three loads, the total and the free memory, four sizes of
+    // other memory, one process, two sizes of high memory, and the unit of all sizes, one byte.
     done(user::write(to, [uptime, 0, 0, 0, MEMORY_BYTES, MEMORY_BYTES, 0, 0, 0, 0, 1, 0, 0, 1]))
 }
 
@@ -31,6 +32,7 @@ pub fn times(clock: &Clock, to: u64) -> Outcome {
     Ok(clock.reading(CLOCK_MONOTONIC) / (SECOND / 100))
 }
 
+/// Writes a mask of one word, and returns its size. `cores` must be from 1 to 64.
 pub fn sched_getaffinity(cores: u32, room: u64, to: u64) -> Outcome {
     if room < 8 {
         return Err(EINVAL.into());
@@ -39,6 +41,8 @@ pub fn sched_getaffinity(cores: u32, room: u64, to: u64) -> Outcome {
     Ok(8)
 }
 
+/// Reports three empty sets of capabilities, even for root. For another version of the interface,
+/// it reports the supported one instead.
 pub fn capget(header: u64, to: u64) -> Outcome {
     const VERSION_3: u32 = 0x2008_0522;
     if user::read::<u32>(header) != VERSION_3 {
@@ -58,6 +62,8 @@ pub fn emulate(
 ) -> bool {
     let low = ticks & 0xffff_ffff;
     let high = ticks >> 32;
+    // The arms are `RDTSC`, `RDTSCP` and `CPUID`. The results go to RAX, RDX, RCX and RBX, in that
+    // order. `RDTSCP` reports processor 0 in RCX.
     let (length, results): (u64, &[u64]) = match instruction.to_le_bytes() {
         [0x0f | patch::HLT, 0x31, ..] => (2, &[low, high]),
         [0x0f | patch::HLT, 0x01, 0xf9, ..] => (3, &[low, high, 0]),

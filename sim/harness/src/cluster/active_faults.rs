@@ -27,7 +27,7 @@ pub struct ActiveFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// The fault has no duration.
-    Momentary,
+    Instant,
     /// The fault lasts until it is ended, or until the same fault hits the same target again.
     UntilReplaced,
     /// The fault lasts until it is ended. Repetitions on the same target add up.
@@ -84,7 +84,7 @@ impl ActiveFault {
 
     /// A fault without a duration.
     pub const fn instant(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        ActiveFault { lifetime: Lifetime::Momentary, ..ActiveFault::permanent(kind, effects) }
+        ActiveFault { lifetime: Lifetime::Instant, ..ActiveFault::permanent(kind, effects) }
     }
 
     pub const fn impairing(self, impairs: Impairs) -> ActiveFault {
@@ -108,7 +108,7 @@ impl ActiveFault {
 
 /// One fault of the record, which has begun on some targets at the same time.
 #[derive(Debug)]
-struct Lasting {
+struct Tracked {
     id: u32,
     what: ActiveFault,
     /// The targets on which the fault began.
@@ -128,7 +128,7 @@ struct Lasting {
 #[derive(Debug, Default)]
 pub struct ActiveFaults {
     next_id: u32,
-    lasting: Vec<Lasting>,
+    tracked: Vec<Tracked>,
     fault_events: Vec<FaultEvent>,
 }
 
@@ -138,13 +138,13 @@ impl ActiveFaults {
         &self,
         predicate: impl Fn(ActiveFault) -> bool,
     ) -> impl Iterator<Item = FaultTarget> {
-        let lasting = self.lasting.iter().filter(move |lasting| predicate(lasting.what));
-        lasting.flat_map(|lasting| &lasting.left).map(|(target, _)| *target)
+        let tracked = self.tracked.iter().filter(move |tracked| predicate(tracked.what));
+        tracked.flat_map(|tracked| &tracked.left).map(|(target, _)| *target)
     }
 
     /// Whether a member has a matching fault.
     pub fn has_any(&self, member: MemberIndex, predicate: impl Fn(ActiveFault) -> bool) -> bool {
-        self.fault_targets(predicate).any(|target| target == FaultTarget::Member(member))
+        self.of(FaultTarget::Member(member)).any(predicate)
     }
 
     /// Whether a member has this fault.
@@ -179,13 +179,13 @@ impl ActiveFaults {
         if what.lifetime != Lifetime::UntilEnded {
             self.end(target, |other| other == what);
         }
-        match self.lasting.iter_mut().find(|lasting| lasting.is_new && lasting.what == what) {
-            Some(lasting) => {
-                lasting.begun.push(target);
-                lasting.left.push((target, before));
+        match self.tracked.iter_mut().find(|tracked| tracked.is_new && tracked.what == what) {
+            Some(tracked) => {
+                tracked.begun.push(target);
+                tracked.left.push((target, before));
             }
             None => {
-                self.lasting.push(Lasting {
+                self.tracked.push(Tracked {
                     id: self.next_id,
                     what,
                     begun: vec![target],
@@ -206,16 +206,16 @@ impl ActiveFaults {
 
     /// Ends the matching faults of all targets.
     pub fn end_where(&mut self, predicate: impl Fn(ActiveFault, FaultTarget) -> bool) {
-        for lasting in &mut self.lasting {
-            let what = lasting.what;
-            lasting.over.extend(lasting.left.extract_if(.., |(hit, _)| predicate(what, *hit)));
+        for tracked in &mut self.tracked {
+            let what = tracked.what;
+            tracked.over.extend(tracked.left.extract_if(.., |(hit, _)| predicate(what, *hit)));
         }
     }
 
     /// Ends the newest fault of a target that equals `what`.
     pub fn end_last(&mut self, target: FaultTarget, what: ActiveFault) {
         if let Some(last) =
-            self.lasting.iter_mut().rfind(|lasting| lasting.what == what && lasting.hits(target))
+            self.tracked.iter_mut().rfind(|tracked| tracked.what == what && tracked.hits(target))
         {
             last.over.extend(last.left.extract_if(.., |(hit, _)| *hit == target));
         }
@@ -223,13 +223,13 @@ impl ActiveFaults {
 
     /// The faults of a target, oldest first.
     pub fn of(&self, target: FaultTarget) -> impl Iterator<Item = ActiveFault> {
-        self.lasting.iter().filter(move |lasting| lasting.hits(target)).map(|lasting| lasting.what)
+        self.tracked.iter().filter(move |tracked| tracked.hits(target)).map(|tracked| tracked.what)
     }
 
     /// Ends the injected I/O errors of a member whose process has failed, except those that are
     /// still `pending`. A process exits at its first error, so the pending ones will hit the next
     /// process.
-    pub fn failed(&mut self, member: MemberIndex, pending: &[DiskFault]) {
+    pub fn end_spent_disk_errors(&mut self, member: MemberIndex, pending: &[DiskFault]) {
         use DiskFault::{ReadError, SyncError, WriteError};
         self.end(FaultTarget::Member(member), |fault| match fault.detail {
             Detail::Disk(error @ (ReadError | WriteError | SyncError)) => !pending.contains(error),
@@ -243,7 +243,7 @@ impl ActiveFaults {
     }
 
     /// Records that a process terminated, which also ends its pause.
-    pub fn ended(&mut self, member: MemberIndex) {
+    pub fn note_process_ended(&mut self, member: MemberIndex) {
         self.end(FaultTarget::Member(member), |fault| fault.kind == FaultKind::Pause);
         self.fault_events.push(FaultEvent::Ended(member));
     }
@@ -253,52 +253,25 @@ impl ActiveFaults {
     pub fn take_events(&mut self, world: &dyn World) -> Vec<FaultEvent> {
         let mut fault_events = std::mem::take(&mut self.fault_events);
         let mut begun = Vec::new();
-        self.lasting.retain_mut(|lasting| {
-            if lasting.what.lifetime == Lifetime::Momentary {
-                lasting.over.append(&mut lasting.left);
-            }
-            let has_narrowed = !lasting.over.is_empty();
-            let busy_until = lasting.disk_busy_until(world);
-            lasting.count(world);
-            let felt_until = busy_until.or(lasting.snapshot_timeout(world.now()));
-            assert!(
-                lasting.left.len() <= lasting.begun.len(),
-                "a fault never gains a target after it has begun"
-            );
-            let is_over = lasting.left.is_empty();
-            let effect = || lasting.effect.clone();
-            match (std::mem::take(&mut lasting.is_new), is_over) {
-                (true, true) => {
-                    begun.push(FaultEvent::Happens { fault: lasting.fault(), effect: effect() })
-                }
-                (true, false) => begun.push(FaultEvent::Begins(lasting.fault())),
-                (false, true) => {
-                    fault_events.push(FaultEvent::Ends {
-                        fault: lasting.id,
-                        felt_until,
-                        effect: effect(),
-                    });
-                }
-                (false, false) if has_narrowed => {
-                    let left: Vec<_> = lasting.left.iter().map(|(target, _)| *target).collect();
-                    fault_events.push(FaultEvent::Narrows(lasting.fault_on(&left)));
-                }
-                (false, false) => {}
-            }
-            !is_over
-        });
+        for tracked in &mut self.tracked {
+            let changes = if tracked.is_new { &mut begun } else { &mut fault_events };
+            changes.extend(tracked.take_change(world));
+        }
+        self.tracked.retain(|tracked| !tracked.left.is_empty());
         fault_events.extend(begun);
         fault_events
     }
 
-    /// The effects of the faults that are still active at the end of the run.
+    /// The effects of the faults that are still active at the end of the run, by their IDs. A
+    /// second call would count the effects twice.
     pub fn active_effects(&mut self, world: &dyn World) -> Vec<(u32, Effect)> {
-        let counted = self.lasting.iter_mut().map(|lasting| {
-            lasting.over.extend(lasting.left.iter().copied());
-            lasting.count(world);
-            (lasting.id, lasting.effect.clone())
-        });
-        counted.collect()
+        let mut effects = Vec::new();
+        for tracked in &mut self.tracked {
+            tracked.over.extend(tracked.left.iter().copied());
+            tracked.add_effects(world);
+            effects.push((tracked.id, tracked.effect.clone()));
+        }
+        effects
     }
 
     /// Puts changes back, so that they go to the next nemesis event.
@@ -307,7 +280,39 @@ impl ActiveFaults {
     }
 }
 
-impl Lasting {
+impl Tracked {
+    /// Takes the fault's change since the last nemesis event, if there is one.
+    fn take_change(&mut self, world: &dyn World) -> Option<FaultEvent> {
+        if self.what.lifetime == Lifetime::Instant {
+            self.over.append(&mut self.left);
+        }
+        let has_narrowed = !self.over.is_empty();
+        let busy_until = self.disk_busy_until(world);
+        self.add_effects(world);
+        let felt_until = busy_until.or(self.snapshot_timeout(world.now()));
+        assert!(
+            self.left.len() <= self.begun.len(),
+            "a fault never gains a target after it has begun"
+        );
+        let was_new = std::mem::take(&mut self.is_new);
+        let is_over = self.left.is_empty();
+        Some(match (was_new, is_over) {
+            (true, true) => FaultEvent::Happens {
+                fault: self.fault_on(&self.begun),
+                effect: self.effect.clone(),
+            },
+            (true, false) => FaultEvent::Begins(self.fault_on(&self.begun)),
+            (false, true) => {
+                FaultEvent::Ends { fault: self.id, felt_until, effect: self.effect.clone() }
+            }
+            (false, false) if has_narrowed => {
+                let left: Vec<_> = self.left.iter().map(|(target, _)| *target).collect();
+                FaultEvent::Narrows(self.fault_on(&left))
+            }
+            (false, false) => return None,
+        })
+    }
+
     fn hits(&self, target: FaultTarget) -> bool {
         self.left.iter().any(|(left, _)| *left == target)
     }
@@ -336,7 +341,7 @@ impl Lasting {
     }
 
     /// Adds the fault's effect on the targets for which it has ended.
-    fn count(&mut self, world: &dyn World) {
+    fn add_effects(&mut self, world: &dyn World) {
         for (target, before) in std::mem::take(&mut self.over) {
             if let Detail::Jump(by_ms) = self.what.detail {
                 // The counter is in microseconds.
@@ -351,10 +356,6 @@ impl Lasting {
                 }
             }
         }
-    }
-
-    fn fault(&self) -> Fault {
-        self.fault_on(&self.begun)
     }
 
     fn fault_on(&self, targets: &[FaultTarget]) -> Fault {

@@ -64,7 +64,7 @@ pub fn is_current(certificate: &Certificate, at_ms: i64) -> bool {
 }
 
 impl Certificates {
-    /// When the next certificate expires.
+    /// When the next certificate or authority expires, after the last `note_certificates`.
     pub fn next_expiry(&self) -> Time {
         let all =
             self.issued.values().map(|issued| &issued.certificate).chain(self.authorities.values());
@@ -88,6 +88,7 @@ impl Control<'_> {
                 );
             }
             Installed::Trust { path, authorities } => {
+                // Clients use new authorities at once, but a member only after its next start.
                 let files = if end == End::Clients { loaded } else { trusted };
                 files.insert(place(path), authorities.clone());
             }
@@ -126,6 +127,7 @@ impl Control<'_> {
     /// certificate on this link.
     fn accepts(&self, verifier: End, holder: End) -> bool {
         let is_client_port = verifier == End::Clients || holder == End::Clients;
+        // The file that a flag names for this port, if the port has TLS and the flag is set.
         let place = |end: End, flag: &str| match end {
             End::Clients => Some((end, String::new())),
             End::Member(member) => {

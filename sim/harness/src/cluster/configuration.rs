@@ -13,7 +13,7 @@ use super::launch::{advertised, expand};
 use super::member::{Member, Restart, Role};
 use crate::stop::Stop;
 
-/// The error for promoting a voter.
+/// The error for promoting a voter. An `Outcome` has only the text of an error.
 const NOT_LEARNER: &str = "etcdserver: can only promote a learner member";
 
 impl Cluster {
@@ -76,7 +76,7 @@ impl Cluster {
                 {
                     member.membership.identity = *added;
                     member.membership.added_to = added_to;
-                    member.added();
+                    member.note_added();
                 }
             }
             Outcome::Unknown(_) => self.has_unresolved_change = true,
@@ -104,7 +104,7 @@ impl Cluster {
                     member.membership.role =
                         if entry.is_learner { Role::Learner } else { Role::Voter };
                     if !is_in_configuration {
-                        member.added();
+                        member.note_added();
                         member.restart = Restart::ByHeal;
                     }
                 }
@@ -133,7 +133,7 @@ impl Cluster {
                 matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
             }
             Request::MemberPromote { .. } => role == Role::Learner,
-            _ => role == Role::Learner || role == Role::Voter && self.can_lose(index),
+            _ => role == Role::Learner || (role == Role::Voter && self.can_lose(index)),
         })
     }
 
@@ -146,15 +146,16 @@ impl Cluster {
     fn can_lose(&self, member: MemberIndex) -> bool {
         let stay = || self.voters().filter(|other| *other != member);
         let voters = stay().count();
-        let healthy = stay().filter(|voter| self.is_reliable(*voter)).count();
+        let reliable = stay().filter(|voter| self.is_reliable(*voter)).count();
         let lost = stay().filter(|voter| self[*voter].has_failed_permanently()).count();
         // In a cluster of two, the survivor needs the other until it sees the removal committed.
-        voters > 1 && healthy > voters / 2 && lost * 2 < voters
+        voters > 1 && reliable > voters / 2 && lost * 2 < voters
     }
 
-    /// Whether the cluster keeps a quorum after adding a voter that has not joined yet. A voter
-    /// that was added earlier but never started does not count, because a further addition
-    /// invalidates its `initial-cluster`.
+    /// Whether the cluster keeps a quorum after adding a voter that has not joined yet. Either all
+    /// present voters can come back, or the reliable ones are a quorum by themselves. A voter that
+    /// was added but never started cannot come back, because a further addition invalidates its
+    /// `initial-cluster`.
     fn can_grow(&self) -> bool {
         let voters = || self.voters().map(|member| &self[member]);
         let reliable = self.voters().filter(|voter| self.is_reliable(*voter)).count();

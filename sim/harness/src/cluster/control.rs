@@ -89,7 +89,8 @@ impl Control<'_> {
         result
     }
 
-    /// Updates `History::healed`, the time at which the last fault ended.
+    /// Sets `History::healed` to the current time if the run was disturbed and nothing needs
+    /// healing, and otherwise clears it. So it must be called only when a fault begins or ends.
     pub fn note_healed(&mut self) {
         let has_faults = self.cluster.faults.need_healing()
             || self.cluster.members.iter().any(|member| member.restart == Restart::ByHeal);
@@ -107,6 +108,7 @@ impl Control<'_> {
     pub fn note_joined(&mut self) {
         for member in self.cluster.members.indices() {
             if self.cluster[member].is_joining() && self.world.status(member).ready {
+                // A member that was added again has joined under its old ID, and must join anew.
                 let join = &mut self.cluster[member].membership.join;
                 *join = if *join == Join::Readded { Join::Added } else { Join::Joined };
             }
@@ -159,19 +161,19 @@ impl Control<'_> {
     /// first that runs. Learners and removed members, which refuse most requests, come last. The
     /// member that is `leaving` comes after other members that serve.
     pub fn any_ready(&mut self, leaving: Option<MemberIndex>) -> MemberIndex {
-        let mut up = self.cluster.servers();
-        up.retain(|member| self.cluster.is_awake(*member));
-        up.sort_by_cached_key(|&member| {
+        let mut awake = self.cluster.servers();
+        awake.retain(|member| self.cluster.is_awake(*member));
+        awake.sort_by_cached_key(|&member| {
             let is_unfit =
                 matches!(self.cluster[member].membership.role, Role::Learner | Role::Removed);
             (is_unfit, !self.world.status(member).ready, Some(member) == leaving)
         });
         // If no member is awake, the request goes to the first one, and fails there.
-        up.first().copied().unwrap_or_default()
+        awake.first().copied().unwrap_or_default()
     }
 
     /// Describes the state of each member in a few words, for error messages.
-    pub fn state(&mut self) -> String {
+    pub fn describe_members(&mut self) -> String {
         let mut words = Vec::new();
         for index in self.cluster.members.indices() {
             let status = self.world.status(index);

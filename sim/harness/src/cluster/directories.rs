@@ -63,7 +63,7 @@ impl Control<'_> {
 
     /// The data directory from which a member would restart.
     fn current_directory(&mut self, member: MemberIndex) -> Option<DataDirectory> {
-        let launch = changed_launch(self.world, &self.cluster.members, member, &[], false);
+        let launch = changed_launch(self.world, &self.cluster.members, member, &[]);
         self.data_directory(member, &launch)
     }
 
@@ -104,43 +104,50 @@ impl Control<'_> {
         };
         let key = (found.inode, found.cluster);
         let own = self.cluster[member].membership.generation;
-        let mut is_wiped = false;
-        match (self.cluster[member].disk.directories.get(&key).copied(), &found.restored) {
-            (Some(generation), _) if generation != own => self.return_to(member, generation),
-            (None, Some(database)) => is_wiped = self.note_restore(member, found.cluster, database),
-            _ => {}
-        }
+        let is_wiped = match (self.cluster[member].disk.directories.get(&key), &found.restored) {
+            (Some(&generation), _) if generation != own => {
+                self.return_to(member, generation);
+                false
+            }
+            (None, Some(database)) => self.note_restore(member, found.cluster, database),
+            _ => false,
+        };
         let host = &mut self.cluster[member];
         host.disk.directories.insert(key, host.membership.generation);
         is_wiped
     }
 
     /// Records a restore that a sidecar has done. Returns true if the restore only resets one
-    /// member of a cluster that is still running, which amounts to a wipe.
+    /// member of a cluster that is still running, which amounts to a wipe. A restore from a
+    /// snapshot that the run has not seen is not recorded.
     fn note_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
         let Some(&Snapshot { saved, revision }) =
             self.cluster.generations.snapshots.get(&database.digest)
         else {
             return false;
         };
-        let origin = Origin::read(saved, database.revision - revision, cluster);
+        let origin = Origin::of_directory(saved, database.revision - revision, cluster);
         if self.cluster.runs_from(&origin, member) {
             return true;
         }
-        let name_of = |(_, urls): &(u64, Vec<String>)| {
-            let address = |url: &String| url.rsplit('/').next().map(str::to_owned);
-            let has_url = |member: &MemberIndex| {
-                let own = self.cluster.urls(self.world, *member, None);
-                own.iter().any(|own| urls.iter().any(|url| address(url) == address(own)))
-            };
-            let host = self.cluster.servers().into_iter().find(has_url);
-            // A founder without a host still counts toward the quorum, so it gets an empty name.
-            host.map(|host| self.cluster[host].name.clone()).unwrap_or_default()
-        };
-        let founders: Vec<String> = database.members.iter().map(name_of).collect();
+        let founders: Vec<String> =
+            database.members.iter().map(|(_, urls)| self.founder_name(urls)).collect();
         self.enter_founded(member, origin, &founders);
         self.separately(|control| control.record_restore(member, revision));
         false
+    }
+
+    /// The name of the member that has one of these peer URLs, whatever their schemes. A founder
+    /// without a host still counts toward the quorum, so it gets an empty name.
+    fn founder_name(&self, urls: &[String]) -> String {
+        for member in self.cluster.servers() {
+            for own in self.cluster.urls(self.world, member, None) {
+                if urls.iter().any(|url| url.rsplit('/').next() == own.rsplit('/').next()) {
+                    return self.cluster[member].name.clone();
+                }
+            }
+        }
+        String::new()
     }
 
     fn record_restore(&mut self, member: MemberIndex, revision: i64) {

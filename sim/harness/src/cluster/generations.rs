@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use detsim_language::fault::FaultTarget;
-use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored, Time};
+use detsim_record::{FaultEvent, Imported, MemberIndex, OpId, PerMember, Restored};
 use detsim_world::{Launch, Restore};
 use litemap::LiteMap;
 
@@ -15,11 +15,11 @@ use super::{Cluster, Control};
 /// The clusters that restores have created.
 #[derive(Debug, Default)]
 pub struct Generations {
-    /// The origin of each cluster in `History::restored`.
+    /// The origin of each cluster in `History::restored`. Generation 1 has the index 0.
     origins: Vec<Origin>,
     /// For each voter whose disk a restore has overwritten, the generation that it belonged to
     /// before.
-    taken: Vec<usize>,
+    lost_voters: Vec<usize>,
     /// The snapshots on applications' disks, by digest.
     pub snapshots: LiteMap<u64, Snapshot>,
     /// The contents of snapshots, by the operation that saved each.
@@ -61,7 +61,7 @@ fn entries(listed: &str) -> BTreeSet<(String, String)> {
 
 impl Origin {
     /// The origin of a cluster, as read from a data directory that a sidecar has restored.
-    pub fn read(saved: OpId, bumped: i64, cluster: u64) -> Origin {
+    pub fn of_directory(saved: OpId, bumped: i64, cluster: u64) -> Origin {
         Origin {
             saved,
             bumped,
@@ -87,14 +87,12 @@ impl Cluster {
     /// were restored. A cluster is left out if restores have taken away its quorum.
     pub fn clusters(&self) -> Vec<Vec<MemberIndex>> {
         let all = || self.servers().into_iter();
-        if self.generations.origins.is_empty() {
-            return vec![all().collect()];
-        }
         let of =
             |generation| all().filter(move |member| self[*member].next_generation() == generation);
         let goes_on = |generation: &usize| {
             let voters = of(*generation).filter(|member| self[*member].is_voter()).count();
-            let lost = self.generations.taken.iter().filter(|from| *from == generation).count();
+            let lost =
+                self.generations.lost_voters.iter().filter(|from| *from == generation).count();
             voters > lost
         };
         let generations = 0..=self.generations.origins.len();
@@ -112,7 +110,8 @@ impl Cluster {
                 && member.membership.generation < generation
                 && !founders.contains(&member.name)
             {
-                (member.membership.role, member.restart) = (Role::Outside, Restart::ByScript);
+                member.membership.role = Role::Outside;
+                member.restart = Restart::ByScript;
             }
         }
     }
@@ -136,36 +135,37 @@ impl Control<'_> {
     /// Moves a member to the restored cluster with this origin, whose founding members are `names`.
     /// Creates that cluster if it is new.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
-        let Origin { saved, bumped, .. } = origin;
-        let founders = names.len().max(1) as u64;
-        let is_new_there =
-            |entered: &[(MemberIndex, Time)]| entered.iter().all(|(member, _)| *member != index);
-        let known = self.cluster.generations.origins.iter().rposition(|known| *known == origin);
-        let known = known.filter(|at| is_new_there(&self.history.restored[*at].entered));
-        let at = known.unwrap_or_else(|| {
-            let peer_urls = origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect();
-            self.cluster.generations.origins.push(origin);
-            let content = self.cluster.generations.contents.get(&saved).cloned();
-            self.history.restored.push(Restored {
-                saved,
-                bumped,
-                founders,
-                peer_urls,
-                entered: Vec::new(),
-                content,
-            });
-            self.cluster.generations.origins.len() - 1
-        });
+        let Generations { origins, contents, .. } = &mut self.cluster.generations;
+        let restored = &mut self.history.restored;
+        // A member that is restored twice from the same origin begins another cluster.
+        let is_new_at = |at: usize| restored[at].entered.iter().all(|(member, _)| *member != index);
+        let generation = match origins.iter().rposition(|known| *known == origin) {
+            Some(at) if is_new_at(at) => at + 1,
+            _ => {
+                restored.push(Restored {
+                    saved: origin.saved,
+                    bumped: origin.bumped,
+                    founders: names.len().max(1) as u64,
+                    peer_urls: origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect(),
+                    entered: Vec::new(),
+                    content: contents.get(&origin.saved).cloned(),
+                });
+                origins.push(origin);
+                origins.len()
+            }
+        };
         if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {
             let previous = self.cluster[index].membership.generation;
-            self.cluster.generations.taken.push(previous);
+            self.cluster.generations.lost_voters.push(previous);
         }
         assert_eq!(self.cluster.generations.origins.len(), self.history.restored.len());
-        self.enter(index, at + 1);
+        self.enter(index, generation);
         self.cluster.faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         let member = &mut self.cluster[index];
-        (member.disk.data, member.restart) = (Data::Intact, Restart::ByScript);
-        (member.disk.is_volatile, member.disk.is_initialized) = (false, true);
+        member.restart = Restart::ByScript;
+        member.disk.data = Data::Intact;
+        member.disk.is_volatile = false;
+        member.disk.is_initialized = true;
         member.membership = Membership {
             role: Role::Voter,
             join: Join::Joined,
@@ -174,14 +174,14 @@ impl Control<'_> {
         };
         // The member's next start uses the flags of a first start.
         member.launch = None;
-        self.cluster.mark_outside(names, at + 1);
+        self.cluster.mark_outside(names, generation);
     }
 
     /// Moves a member back to an earlier cluster, whose data directory it has kept.
     pub(super) fn return_to(&mut self, member: MemberIndex, generation: usize) {
         let left = self.cluster[member].membership.generation;
         // The earlier cluster gets a voter back, which the later one now lacks instead.
-        let mut taken = self.cluster.generations.taken.iter_mut();
+        let mut taken = self.cluster.generations.lost_voters.iter_mut();
         if let Some(from) = taken.find(|from| **from == generation) {
             *from = left;
         }

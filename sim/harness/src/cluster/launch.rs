@@ -11,26 +11,22 @@ use detsim_world::{Launch, Program, World};
 use super::member::Member;
 
 /// Builds a member's launch from its defaults, then the cluster's and its own flags, then the
-/// statement's. Later flags override earlier ones.
-pub fn launch(
-    world: &dyn World,
-    members: &[Member],
-    index: MemberIndex,
-    extra: &[Flag],
-    wipe: bool,
-) -> Launch {
+/// statement's. Later flags override earlier ones. For an application, the launch has its program
+/// instead, and `extra` is ignored.
+pub fn launch(world: &dyn World, members: &[Member], index: MemberIndex, extra: &[Flag]) -> Launch {
     let member = &members[index];
     if let Some(settings) = &member.app {
         let mut program =
             Program { on: member.on, ..program(world, members, &member.name, settings) };
         super::kubernetes::equip(&mut program, &member.name, members);
-        return Launch { program: Some(Box::new(program)), wipe, ..Launch::default() };
+        return Launch { program: Some(Box::new(program)), ..Launch::default() };
     }
     let initial: Vec<String> = members
         .indexed()
         .filter(|(other, peer)| {
             *other == index
-                || peer.is_in_configuration() && peer.next_generation() == member.next_generation()
+                || (peer.is_in_configuration()
+                    && peer.next_generation() == member.next_generation())
         })
         .map(|(other, _)| listed(world, members, other))
         .collect();
@@ -51,10 +47,11 @@ pub fn launch(
         |(name, value): &(String, String)| (name.clone(), expand_for(world, members, index, value));
     overlay(&mut flags, member.flags.iter().map(expanded).collect());
     overlay(&mut flags, expand_flags(world, members, index, extra));
-    member.completed(Launch { flags, wipe, ..Launch::default() })
+    member.with_effective_settings(Launch { flags, ..Launch::default() })
 }
 
-/// Sets flags and variables. Each replaces both the flag and the variable for its setting.
+/// Sets flags and variables. Each replaces both the flag and the variable for its setting. An entry
+/// with the same name keeps its position.
 fn overlay(flags: &mut Flags, given: Flags) {
     let is_replaced = |old: &str| {
         given.iter().all(|(new, _)| new != old)
@@ -90,14 +87,13 @@ pub fn changed_launch(
     members: &[Member],
     index: MemberIndex,
     flags: &[Flag],
-    wipe: bool,
 ) -> Launch {
     if members[index].launch.is_none() {
-        return launch(world, members, index, flags, wipe);
+        return launch(world, members, index, flags);
     }
-    let mut again = Launch { wipe, ..members[index].relaunch() };
+    let mut again = members[index].relaunch();
     overlay(&mut again.flags, expand_flags(world, members, index, flags));
-    members[index].completed(again)
+    members[index].with_effective_settings(again)
 }
 
 /// Replaces a flag's value, or appends the flag.

@@ -241,13 +241,13 @@ impl Member {
     }
 
     /// Notes that the member was added to a cluster.
-    pub fn added(&mut self) {
+    pub fn note_added(&mut self) {
         assert!(self.is_in_configuration(), "a member is in the configuration once it is added");
         self.membership.join = if self.is_joining() { Join::Readded } else { Join::Added };
     }
 
     /// Notes that a process was started. `is_wiped` says that the previous data directory is gone.
-    pub fn start(&mut self, launch: Launch, is_wiped: bool, now: Time) {
+    pub fn note_started(&mut self, launch: Launch, is_wiped: bool, now: Time) {
         if is_wiped {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
             let is_new = self.has_new_identity() || self.launch.is_none();
@@ -255,7 +255,8 @@ impl Member {
             self.disk.is_volatile = false;
         }
         if self.has_new_identity() {
-            (self.membership.join, self.membership.is_leaving) = (Join::Joining, false);
+            self.membership.join = Join::Joining;
+            self.membership.is_leaving = false;
         }
         self.disk.is_initialized = true;
         self.disk.is_healed = false;
@@ -284,7 +285,7 @@ impl Member {
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity();
         let is_safe = if wipe { is_new } else { !is_new && self.disk.data != Data::Lost };
-        self.is_app() || self.is_in_configuration() && is_safe
+        self.is_app() || (self.is_in_configuration() && is_safe)
     }
 
     /// The disk faults that may make the current process exit.
@@ -316,7 +317,8 @@ impl Member {
         matches!(self.membership.role, Role::Voter | Role::Learner)
     }
 
-    /// The previous launch, adjusted to restart from the existing data.
+    /// The previous launch, adjusted to restart from the existing data. A host that has never
+    /// started gets only its `new_flags`.
     pub fn relaunch(&self) -> Launch {
         let mut launch = self.launch.clone().unwrap_or_default();
         launch.wipe = false;
@@ -324,12 +326,12 @@ impl Member {
         for (name, value) in &self.new_flags {
             set_flag(&mut launch.flags, name, value.clone());
         }
-        self.completed(launch)
+        self.with_effective_settings(launch)
     }
 
     /// Adds the effective settings to a launch. They result from its flags, its variables and the
     /// configuration files on this host.
-    pub fn completed(&self, launch: Launch) -> Launch {
+    pub fn with_effective_settings(&self, launch: Launch) -> Launch {
         let effective =
             detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);
         Launch { effective, ..launch }

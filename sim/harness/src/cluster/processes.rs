@@ -27,7 +27,8 @@ const RESTARTS_MAX: usize = 10;
 const RUST_PANIC: i32 = 101;
 
 impl Control<'_> {
-    /// Starts a host's process.
+    /// Starts a host's process, which must be down. Fails if the world cannot start it, or if it is
+    /// a member and an application replaces the members.
     pub fn start_process(&mut self, index: MemberIndex, launch: Launch) -> Result<(), WorldError> {
         assert!(!self.cluster[index].is_up(), "a host runs one process at a time");
         if launch.program.is_none() && self.cluster.store().is_some() {
@@ -35,7 +36,8 @@ impl Control<'_> {
                  start only the application";
             return Err(WorldError::Harness(why.to_owned()));
         }
-        let is_wiped = self.follow_data_directory(index, &launch) || launch.wipe;
+        let is_wiped_by_sidecar = self.follow_data_directory(index, &launch);
+        let is_wiped = is_wiped_by_sidecar || launch.wipe;
         if launch.program.is_none() && (is_wiped || !self.cluster[index].disk.is_initialized) {
             self.begin_in_generation(index, &launch);
         }
@@ -56,6 +58,9 @@ impl Control<'_> {
         let is_translated = self.cluster.translates_flags;
         self.world.start(index, &Launch { is_translated, ..launch.clone() })?;
         self.note_flags(index, &launch);
+        if is_forced {
+            self.note_forced_cluster(index);
+        }
         let Cluster { members, faults, .. } = &mut *self.cluster;
         if let Some(before) = &members[index].launch {
             if before.flag("data-dir") != launch.flag("data-dir") {
@@ -69,15 +74,14 @@ impl Control<'_> {
         if is_wiped {
             faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         }
-        members[index].start(launch, is_wiped, self.world.now());
+        members[index].note_started(launch, is_wiped, self.world.now());
         self.power_on(index);
         self.note_names();
         self.load_trust(index);
         Ok(())
     }
 
-    /// Records a starting server's flags. With `force-new-cluster`, all other members count as
-    /// removed.
+    /// Records a starting server's flags.
     fn note_flags(&mut self, index: MemberIndex, launch: &Launch) {
         if launch.program.is_none() {
             super::settings::record(self.history, self.world, index, launch);
@@ -85,16 +89,19 @@ impl Control<'_> {
         if !self.world.capabilities().has(Capability::RealProcesses) {
             self.note_ignored_flags(index, launch);
         }
-        if launch.flag("force-new-cluster") == Some("true") {
-            self.cluster.faults.record(FaultEvent::Forced(index));
-            let generation = self.cluster[index].membership.generation;
-            for (other, member) in MemberIndex::enumerate(&mut self.cluster.members) {
-                if other != index
-                    && member.membership.generation == generation
-                    && member.is_in_configuration()
-                {
-                    (member.membership.role, member.membership.is_leaving) = (Role::Removed, true);
-                }
+    }
+
+    /// Records a start with `force-new-cluster`, after which all other members count as removed.
+    fn note_forced_cluster(&mut self, index: MemberIndex) {
+        self.cluster.faults.record(FaultEvent::Forced(index));
+        let generation = self.cluster[index].membership.generation;
+        for (other, member) in MemberIndex::enumerate(&mut self.cluster.members) {
+            if other != index
+                && member.membership.generation == generation
+                && member.is_in_configuration()
+            {
+                member.membership.role = Role::Removed;
+                member.membership.is_leaving = true;
             }
         }
     }
@@ -125,13 +132,13 @@ impl Control<'_> {
         const LISTED: &str = "initial-cluster";
         let mut again = self.cluster[member].relaunch();
         if self.cluster[member].is_joining() {
-            let now = launch(self.world, &self.cluster.members, member, &[], false);
+            let now = launch(self.world, &self.cluster.members, member, &[]);
             let listed = now.flag(LISTED).unwrap_or_default();
             if let Some((_, value)) = again.flags.iter_mut().find(|(name, _)| name == LISTED) {
                 listed.clone_into(value);
             }
         }
-        self.cluster[member].completed(again)
+        self.cluster[member].with_effective_settings(again)
     }
 
     /// Starts a member that a fault has taken down or added, unless the member has failed
@@ -149,7 +156,8 @@ impl Control<'_> {
             return Ok(());
         }
         let launch = if is_new {
-            launch(self.world, &self.cluster.members, index, &[Flag::existing()], true)
+            let joining = launch(self.world, &self.cluster.members, index, &[Flag::existing()]);
+            Launch { wipe: true, ..joining }
         } else {
             self.launch_again(index)
         };
@@ -188,12 +196,12 @@ impl Control<'_> {
             Source::Statement => Restart::ByScript,
             Source::Schedule => Restart::ByHeal,
         };
-        self.cluster.faults.ended(index);
+        self.cluster.faults.note_process_ended(index);
     }
 
     /// Handles the exit of a member's process, other than by a kill.
     pub fn exited(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
-        self.cluster.faults.ended(index);
+        self.cluster.faults.note_process_ended(index);
         let member = &mut self.cluster[index];
         // A member that failed to join has written nothing yet.
         member.disk.is_initialized &= !exits::is_join_error(&exit.reason);
@@ -227,23 +235,24 @@ impl Control<'_> {
             let wipe = launch.wipe;
             self.start_process(index, launch)?;
             self.note_start(index, wipe);
-            // A graceful stop takes up to two request timeouts, so it may outlast `heal`.
-            self.note_healed();
         } else if self.cluster[index].disk.is_healed
             && self.cluster[index].restart == Restart::ByHeal
         {
             // The disk error came before `heal`, but the process was still running then, so `heal`
             // could not restart it.
             self.restart_after_fault(index)?;
-            self.note_healed();
         } else if !was_requested && let Some(defect) = self.known_crash() {
             self.cluster
                 .workarounds
                 .insert(defect.explain("A member that had exited was restarted"));
             self.cluster[index].restart = Restart::ByHeal;
             self.restart_after_fault(index)?;
-            self.note_healed();
+        } else {
+            return Ok(());
         }
+        // Each of these restarts may come after `heal`. A graceful stop, for example, takes up to
+        // two request timeouts.
+        self.note_healed();
         Ok(())
     }
 
@@ -265,35 +274,40 @@ impl Control<'_> {
         let index = exit.member;
         exit.stacks = self.world.stacks(index);
         let pending = self.pending_disk_errors(index);
-        self.cluster.faults.failed(index, &pending);
+        self.cluster.faults.end_spent_disk_errors(index, &pending);
         // The exit's reason is not enough: a removed member that was not ready yet gives another
         // reason.
-        let is_removed = self.world.log_contains(index, REMOVED);
+        let has_logged_removal = self.world.log_contains(index, REMOVED);
         // A new member may adopt a removed member's id if a stale peer still lists it at this URL.
-        let is_mistaken =
-            is_removed && !self.cluster[index].membership.is_leaving && self.was_removed(index);
-        let is_early = self.cluster[index].is_joining() && self.cluster.was_disturbed;
+        let has_adopted_removed_id = has_logged_removal
+            && !self.cluster[index].membership.is_leaving
+            && self.was_removal_requested(index);
+        let is_joining_under_faults =
+            self.cluster[index].is_joining() && self.cluster.was_disturbed;
         let member = &mut self.cluster[index];
-        if is_removed && member.membership.is_leaving {
+        if has_logged_removal && member.membership.is_leaving {
             // A removal with an unknown outcome may take effect after the member list was read.
             member.membership.role = Role::Removed;
         }
-        if is_early && (is_mistaken || exits::is_join_error(&exit.reason)) {
+        if is_joining_under_faults && (has_adopted_removed_id || exits::is_join_error(&exit.reason))
+        {
             // `heal` starts the member again, and its peers are reachable by then.
             member.membership.join = Join::Added;
             member.restart = Restart::ByHeal;
         }
         member.disk.forget_errors(&pending);
         let mut causes = member.disk_causes();
-        let has_left = member.membership.role == Role::Removed;
-        if is_removed && has_left || is_mistaken && is_early {
+        let is_removed = member.membership.role == Role::Removed;
+        if (has_logged_removal && is_removed) || (has_adopted_removed_id && is_joining_under_faults)
+        {
             causes.push(ExitCause::Removal);
         }
-        if is_early || has_left {
+        if is_joining_under_faults || is_removed {
             causes.push(ExitCause::Joining);
         }
         causes.dedup();
-        (exit.causes, exit.panicked) = (causes, exit.code == RUST_PANIC);
+        exit.causes = causes;
+        exit.panicked = exit.code == RUST_PANIC;
         // Old releases word a failed read differently, so the injected error counts as well as the
         // exit's text.
         let is_of_disk = exit.causes.contains(&ExitCause::IoError)
@@ -305,7 +319,7 @@ impl Control<'_> {
 
     /// Whether any client has asked to remove this host's last member ID. Also true if the ID is
     /// unknown.
-    fn was_removed(&mut self, member: MemberIndex) -> bool {
+    fn was_removal_requested(&mut self, member: MemberIndex) -> bool {
         let Some(identity) = self.world.status(member).identity else { return true };
         let mut calls = self.history.operations.iter().map(|operation| &operation.call);
         calls.any(|call| matches!(call, Call::MemberRemove { id } if *id == identity))
@@ -317,7 +331,7 @@ impl Control<'_> {
         let is_service = member.app.as_ref().is_some_and(|settings| settings.has("service"));
         let has_failed_start = is_service && exit.code != 0 && is_failed_start(self.history, exit);
         let restart = member.restart_delay().or(has_failed_start.then_some(SERVICE_RESTART));
-        exit.expected = restart.is_some() || is_service && exit.requested;
+        exit.expected = restart.is_some() || (is_service && exit.requested);
         if has_failed_start {
             exit.causes.push(ExitCause::FailedStart);
         }

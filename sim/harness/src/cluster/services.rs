@@ -15,21 +15,11 @@ const START_MAX: Duration = Duration::from_secs(60);
 /// lease of an earlier process may have to expire.
 const AFTERMATH: Duration = Duration::from_secs(20);
 
-/// Whether a process has exited before its first calls had all succeeded, during a fault.
+/// Whether an application has exited before its first calls had all succeeded, and a fault can
+/// explain that. The history must have the start of its process.
 pub fn is_failed_start(history: &History, exit: &ProcessExit) -> bool {
     let facts = history.facts();
     let started = facts.processes.starts(exit.member).next_back().expect("it has exited");
-    let app = history.app_on(exit.member).expect("it is an application");
-    let calls = Vec::from_iter(history.calls_of(app).filter(|call| started <= call.invoked));
-    let answered = |call: &&Operation| {
-        let created =
-            history.watched.iter().find(|watched| watched.op == call.id).map(|watched| watched.at);
-        created.or(call.reply().map(|_| call.completed))
-    };
-    let up_at =
-        calls.iter().filter_map(answered).min().map_or(Time::NEVER, |at| at.after(FIRST_CALLS));
-    let has_come_up = up_at < exit.at
-        && calls.iter().all(|call| up_at < call.invoked || answered(call).is_some());
     let is_server = |host| history.app_on(host).is_none();
     let beginnings = facts.faults.all().map(|(at, _)| at);
     let ends = facts.faults.lasting.iter().map(|fault| fault.to);
@@ -38,5 +28,19 @@ pub fn is_failed_start(history: &History, exit: &ProcessExit) -> bool {
     let is_recent = |at| started.since(at) < AFTERMATH;
     let is_disturbed = facts.undisturbed_since(exit.at, is_server).is_none()
         || beginnings.chain(ends).chain(restarts).any(is_recent);
-    is_disturbed && !has_come_up && exit.at.since(started) < START_MAX
+    is_disturbed && !has_come_up(history, started, exit) && exit.at.since(started) < START_MAX
+}
+
+/// Whether the process has outlived the time of its first calls, and all of them were answered.
+fn has_come_up(history: &History, started: Time, exit: &ProcessExit) -> bool {
+    let app = history.app_on(exit.member).expect("it is an application");
+    let calls = Vec::from_iter(history.calls_of(app).filter(|call| started <= call.invoked));
+    // A watch counts as answered when it is created.
+    let answered_at = |call: &&Operation| {
+        let watch = history.watched.iter().find(|watched| watched.op == call.id);
+        watch.map(|watched| watched.at).or(call.reply().map(|_| call.completed))
+    };
+    let Some(first_answer) = calls.iter().filter_map(answered_at).min() else { return false };
+    let up_at = first_answer.after(FIRST_CALLS);
+    up_at < exit.at && calls.iter().all(|call| up_at < call.invoked || answered_at(call).is_some())
 }

@@ -12,6 +12,7 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let started = world.now();
     let flags = launch.settings().to_vec();
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
+    // The servers of a run are numbered from 1, and `number` treats 0 as absent.
     let server = process.number(SERVER).unwrap_or(1) as usize;
     process.release = world.releases().get(server - 1).copied().flatten();
     // A detcd in a cluster with a real etcd is told to behave as that etcd's version.
@@ -123,8 +124,9 @@ fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
     })
 }
 
-/// Merges two settings into the most permissive one, so that the checkers accept the behaviour of
-/// either process.
+/// Merges two settings so that the checkers accept the behaviour of either process. A limit that
+/// excuses a refusal or an expiry, such as the quota, takes the smaller value. A limit that must
+/// not be exceeded, or that excuses a delay, takes the larger one.
 fn covering(one: &Settings, other: &Settings) -> Settings {
     Settings {
         max_txn_ops: one.max_txn_ops.max(other.max_txn_ops),

@@ -38,7 +38,7 @@ impl Cluster {
 impl Control<'_> {
     /// Notes that a crash point or a power loss has ended a sidecar.
     pub fn interrupted(&mut self, app: MemberIndex) {
-        self.cluster.faults.ended(app);
+        self.cluster.faults.note_process_ended(app);
         let sidecar = &mut self.cluster[app];
         let is_retried = sidecar.retry_delay().is_some() && !sidecar.is_stopping();
         sidecar.process = Process::Interrupted;
@@ -46,13 +46,14 @@ impl Control<'_> {
         self.schedule_retry(app);
     }
 
+    /// Schedules the restart of an interrupted sidecar. If its host is off, `power_on` does that.
     fn schedule_retry(&mut self, app: MemberIndex) {
         let sidecar = &self.cluster[app];
-        let now = self.world.now();
-        if sidecar.restart == Restart::ByHeal && !self.cluster[self.cluster.host_of(app)].is_off {
-            self.cluster
-                .returning
-                .extend(sidecar.retry_delay().map(|delay| (now.after(delay), app)));
+        if sidecar.restart == Restart::ByHeal
+            && !self.cluster[self.cluster.host_of(app)].is_off
+            && let Some(delay) = sidecar.retry_delay()
+        {
+            self.cluster.returning.push((self.world.now().after(delay), app));
         }
     }
 
@@ -64,6 +65,7 @@ impl Control<'_> {
                 self.interrupted(app);
             }
         }
+        // `heal` undoes a scheduled power loss, and that boot starts a service that was stopped.
         if self.cluster[member].restart == Restart::AtBoot && self.source == Source::Schedule {
             self.cluster[member].restart = Restart::ByHeal;
         }
@@ -73,7 +75,8 @@ impl Control<'_> {
     /// sidecars.
     pub fn power_on(&mut self, index: MemberIndex) {
         let member = self.cluster.host_of(index);
-        if std::mem::take(&mut self.cluster[member].is_off) {
+        if self.cluster[member].is_off {
+            self.cluster[member].is_off = false;
             for app in self.cluster.sidecars_of(member) {
                 self.schedule_retry(app);
             }

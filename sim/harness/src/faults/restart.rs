@@ -7,7 +7,7 @@ use detsim_language::flags::setting;
 use detsim_language::value::Parameter;
 use detsim_record::{FaultKind, MemberIndex};
 use detsim_settings::value_of;
-use detsim_world::WorldError;
+use detsim_world::{Launch, WorldError};
 
 use super::Kind;
 use super::injection::{Injection, is_named};
@@ -158,7 +158,7 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
         let launch = if keeps_flags && flags.is_empty() && !wipe {
             control.launch_again(index)
         } else {
-            launch(control.world, &control.cluster.members, index, flags, wipe)
+            Launch { wipe, ..launch(control.world, &control.cluster.members, index, flags) }
         };
         let bootstraps = |flag: &Flag| {
             matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token")
@@ -181,7 +181,10 @@ pub fn restart(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
     let wipe = action.wipe;
     let injection = Injection::on_members(&mut action.targets, move |control, index| {
-        let again = changed_launch(control.world, &control.cluster.members, index, flags, wipe);
+        let again = Launch {
+            wipe,
+            ..changed_launch(control.world, &control.cluster.members, index, flags)
+        };
         let member = &mut control.cluster[index];
         if member.is_up() {
             member.process = Process::Stopping(Some(again));

@@ -247,7 +247,7 @@ impl<'w> Runner<'w> {
 
     /// The command line with which a host starts if its `start` statement has no flags.
     pub fn default_launch(&self, host: MemberIndex) -> Launch {
-        launch::launch(self.world, &self.cluster.members, host, &[], false)
+        launch::launch(self.world, &self.cluster.members, host, &[])
     }
 
     /// Sends a call from a new client, and does not wait for the response.

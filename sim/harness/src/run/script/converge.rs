@@ -24,8 +24,8 @@ use crate::run::actions::await_stopped;
 use crate::run::audit;
 use crate::run::runner::{Ended, Runner};
 use crate::run::script::Role;
-use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
+use crate::workload::LOGGED_OUT;
 
 /// How long workloads continue past the recovery deadline.
 const PAST_DEADLINE: Duration = Duration::from_secs(2);
@@ -269,7 +269,7 @@ fn not_recovered(
     let what = format!(
         "no recovery within {}: {failure}: {}",
         show_duration(within),
-        runner.control().state()
+        runner.control().describe_members()
     );
     match survivors {
         Ok(survivors) => {

@@ -226,8 +226,10 @@ fn await_condition(
         return Ok(());
     }
     let within = show_duration(within);
-    let what =
-        format!("`expect {what}` does not hold within {within}: {}", runner.control().state());
+    let what = format!(
+        "`expect {what}` does not hold within {within}: {}",
+        runner.control().describe_members()
+    );
     Err(runner.unmet(rule, what))
 }
 
@@ -243,7 +245,8 @@ fn require_for(
     if !runner.pass_until(until, &mut |runner| !holds(runner))? {
         return Ok(());
     }
-    let what = format!("`expect {what}` does not hold any more: {}", runner.control().state());
+    let what =
+        format!("`expect {what}` does not hold any more: {}", runner.control().describe_members());
     Err(runner.unmet(rule, what))
 }
 
@@ -266,7 +269,10 @@ fn expect_exit(
     }
     let Some(index) = runner.cluster[member].exit() else {
         let within = show_duration(within);
-        let what = format!("{name} does not exit within {within}: {}", runner.control().state());
+        let what = format!(
+            "{name} does not exit within {within}: {}",
+            runner.control().describe_members()
+        );
         return Err(runner.unmet(Rule::ExpectExits, what));
     };
     let exit = runner.history.exits[index].clone();

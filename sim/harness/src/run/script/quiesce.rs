@@ -22,8 +22,8 @@ use super::survivors::survivors_of;
 use crate::cluster::hardware;
 use crate::run::runner::{OVERDUE, Runner};
 use crate::run::script::pending;
-use crate::run::traffic::LOGGED_OUT;
 use crate::stop::Stop;
+use crate::workload::LOGGED_OUT;
 
 /// The minimum time that watches stay open after the last operation, so that spurious events can
 /// show.
@@ -280,7 +280,7 @@ pub fn await_service(
         }
         if from >= due {
             if let Some(member) = unanswered {
-                let state = runner.control().state();
+                let state = runner.control().describe_members();
                 let name = &runner.cluster[member].name;
                 let token = runner.traffic.stale_token(&runner.history);
                 let what = format!(

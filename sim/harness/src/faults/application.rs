@@ -214,15 +214,12 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
             let crash = vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())];
             [crash, sever(&back, from, COMMIT, COMMIT)].concat()
         }
-        "timeout" if strike.view.has_free_peer_links() => partition(
-            &strike.view.sides(
-                &strike.view.others(&strike.members),
-                &strike.members,
-                Direction::OneWay,
-            ),
-            NOW,
-            REQUEST_TIMEOUT,
-        ),
+        "timeout" if strike.view.has_free_peer_links() => {
+            // The member can still propose the call, but does not learn that it is committed.
+            let peers = strike.view.others(&strike.members);
+            let inbound = strike.view.sides(&peers, &strike.members, Direction::OneWay);
+            partition(&inbound, NOW, REQUEST_TIMEOUT)
+        }
         // This is `reset`, and also `timeout` while another fault has the peer links.
         _ => sever(&back, from, COMMIT, COMMIT),
     }
@@ -236,6 +233,7 @@ fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
     // Clients renew after a third of the TTL, so a shorter fault can also end the lease.
     strike.lasts = match strike.word("length") {
         "shorter" => strike.stream.duration(ttl / 2, ttl),
+        // This is `longer`.
         _ => EXPIRY_LAG + strike.stream.duration(ttl, ttl * 3 / 2),
     };
     strike.members = vec![host];
@@ -243,12 +241,14 @@ fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
         "pause" => {
             strike.between(Action::Pause(strike.targets()), Action::Resume(strike.targets()))
         }
+        // This is `cut`.
         _ => isolate(strike, host, strike.lasts),
     }
 }
 
 fn broken_watch(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose(strike, |caller| caller.is_watching) else { return Vec::new() };
+    // The partition outlasts the writes and the compaction below.
     let until = strike.lasts + 3 * COMMIT;
     let reset = *strike.stream.pick(&[NOW, until]);
     let mut parts = sever(&strike.view.links_of(&[caller.host]), NOW, reset, until);
@@ -281,7 +281,8 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
     let stale = *strike.stream.pick(&[any, strike.view.leader.unwrap_or(any)]);
     let others = strike.view.others(&[stale]);
     // Until `turn`, the application talks to the others, and learns of a newer revision. From then
-    // on it can reach only the stale member.
+    // on it can reach only the stale member. The fractions are chosen values: the write only has to
+    // come before `turn`.
     let turn = strike.lasts * 2 / 5;
     let away =
         |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);

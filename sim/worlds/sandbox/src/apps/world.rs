@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use detsim_hosts::{CpuUsage, Event, OnKernel, POWER_LOSS, Testbed, killed};
+use detsim_hosts::{
+    CLIENTS, CpuUsage, Event, OnKernel, POWER_LOSS, Testbed, host_of, killed, member_on,
+};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{End, Fault, Stall};

@@ -170,7 +170,7 @@ impl SandboxWorld {
     /// Shows the observer what a member's WAL holds now.
     fn read_wal(&mut self, member: MemberIndex) {
         let disk = self.testbed.kernel.disk(host_of(member));
-        let dir = &self.testbed.hosts[member].wal_dir;
+        let wal_dir = &self.testbed.hosts[member].wal_dir;
         self.observer.read_wal(self.now(), member, disk, wal_dir);
     }
 }

@@ -51,7 +51,7 @@ fn from_address(sorted: &[Location], address: u64) -> &[Location] {
 }
 
 /// A Go function.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Function {
     /// Its full name: `go.etcd.io/etcd/server/v3/lease.(*lessor).Grant`.
     pub name: String,

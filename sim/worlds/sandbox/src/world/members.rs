@@ -214,11 +214,7 @@ impl Hosts for SandboxWorld {
 
     fn evidence(&mut self) -> Evidence {
         self.free_members();
-        let mut evidence = Evidence {
-            roles: std::mem::take(&mut self.roles),
-            stalls: std::mem::take(&mut self.stalls),
-            ..Evidence::default()
-        };
+        let mut evidence = std::mem::take(&mut self.evidence);
         for Member { log, servers, .. } in self.members.iter_mut().map(std::mem::take) {
             for server in &servers {
                 if !evidence.servers.contains(server) {
@@ -235,13 +231,14 @@ impl SandboxWorld {
     /// Adds the world's defaults and its URL scheme to the `flags` that a server gets. Returns the
     /// whole configuration that results, from which the world reads addresses and directories.
     fn complete_flags(&self, member: MemberIndex, launch: &Launch, flags: &mut Flags) -> Launch {
-        let name = self.testbed.names[member].0.clone();
-        let data_dir = "data".to_owned();
-        let peer_url = self.peer_url(member);
-        let client_url = self.client_url(member);
-        let place = Place { name, data_dir, peer_url, client_url }.flags();
-        let directory = Path::new(CERTIFICATES);
-        let defaults = place.into_iter().chain(self.tls.iter().flat_map(|_| tls::flags(directory)));
+        let place = Place {
+            name: self.testbed.names[member].0.clone(),
+            data_dir: "data".to_owned(),
+            peer_url: self.peer_url(member),
+            client_url: self.client_url(member),
+        };
+        let of_tls = self.tls.iter().flat_map(|_| tls::flags(Path::new(CERTIFICATES)));
+        let defaults = place.flags().into_iter().chain(of_tls);
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
         let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
         for flags in [flags, &mut settled.flags] {
@@ -296,18 +293,17 @@ impl SandboxWorld {
     pub(super) fn spawn(
         &mut self,
         member: MemberIndex,
-        command: Command,
+        mut command: Command,
         monitor: Option<Monitor>,
     ) -> Result<(), WorldError> {
         self.testbed.need_idle(member)?;
         if command.wipes_disk {
             self.testbed.need_unmounted(member)?;
         }
-        let synced_renames = self.synced_renames.clone();
-        let inputs = self.inputs.clone();
-        let checkpoints = self.checkpoints.clone();
-        let hostname = self.members[member].hostname.clone();
-        let mut command = Command { synced_renames, inputs, checkpoints, hostname, ..command };
+        command.synced_renames = self.synced_renames.clone();
+        command.inputs = self.inputs.clone();
+        command.checkpoints = self.checkpoints.clone();
+        command.hostname = self.members[member].hostname.clone();
         command.coverage =
             self.coverage.clone().filter(|coverage| coverage.is_of(&command.program));
         command.files.extend(self.members[member].files.clone());
@@ -404,14 +400,18 @@ impl SandboxWorld {
             } else if let Some(change) = log::transfer_change(&line) {
                 let begins = change == log::Transfer::Begun;
                 monitor.seen.transfers += if begins { 1 } else { -1 };
-                self.observer.transfers.push(SnapshotTransfer { at: now, sender: member, begins });
+                self.observer.seen.transfers.push(SnapshotTransfer {
+                    at: now,
+                    sender: member,
+                    begins,
+                });
             } else if log::may_tell_role(&line)
                 && let Some(next) = log::role(&log::parse(&line), *role, member, incarnation)
             {
                 let next = role.insert(RaftState { at: now, ..next });
                 monitor.logged(next);
                 host.identity = Some(next.identity);
-                self.roles.push(*next);
+                self.evidence.roles.push(*next);
             }
         }
         host.log.lines.write(now, line);

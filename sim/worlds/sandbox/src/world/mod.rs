@@ -21,7 +21,7 @@ use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
-use detsim_record::{Internals, MemberIndex, PerMember, RaftState, ThreadStall};
+use detsim_record::{Evidence, Internals, MemberIndex, PerMember};
 use detsim_servers::tls::{self, NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError};
 use detsim_spec::defects::Workaround;
@@ -67,9 +67,9 @@ pub struct SandboxWorld {
     /// Without `--tls`, the certificates that the script has given to the clients.
     certificates: tls::Client,
     members: Vec<Member>,
-    /// The roles that servers have logged.
-    roles: Vec<RaftState>,
-    stalls: Vec<ThreadStall>,
+    /// The roles that servers have logged, and the stalls that have occurred. The logs are added
+    /// when the run ends.
+    evidence: Evidence,
     observer: Observer,
     /// The file endings whose renames are synced, to work around known bugs of etcd. See
     /// `Workaround::SyncRename`.
@@ -148,8 +148,7 @@ impl SandboxWorld {
             tls: None,
             certificates: tls::Client::default(),
             members: Vec::new(),
-            roles: Vec::new(),
-            stalls: Vec::new(),
+            evidence: Evidence::default(),
             observer: Observer::default(),
             synced_renames: Vec::new(),
             variables: Vec::new(),
@@ -253,7 +252,7 @@ impl OnKernel for SandboxWorld {
         }
         // No member has the ID 0, so it stands for an unknown one.
         let identities = self.members.iter().map(|member| member.identity.unwrap_or(0)).collect();
-        std::mem::take(&mut self.observer).into_internals(&self.roles, identities)
+        std::mem::take(&mut self.observer).into_internals(&self.evidence.roles, identities)
     }
 
     fn installation(&self, member: MemberIndex) -> Installation {

@@ -160,7 +160,7 @@ impl SandboxWorld {
             stack.iter().find_map(|at| code.site_near(at.checked_sub(1)?, symbols.name(*at)?));
         if let Some(line) = line.map(Line::place) {
             place = format!(" near {line}{place}");
-            self.stalls.push(ThreadStall { at: now, until: now.after(span), place: line });
+            self.evidence.stalls.push(ThreadStall { at: now, until: now.after(span), place: line });
         }
         if span >= OVERTAKEN_MIN {
             self.testbed.happened.push_back(WorldEvent::Stalled { member });

@@ -1,7 +1,7 @@
 //! Performs a guest's operations on its tree and its open files.
 
 use detsim_guest::abi::*;
-use detsim_guest::protocol::{self, Change, Entry, FileOperation, Reply, Status};
+use detsim_guest::protocol::{self, Change, Entry, FileOperation as Operation, Reply, Status};
 use detsim_kernel::disk::{Attributes, File, Metadata};
 
 use super::tree::{Node, Place, Source, split};
@@ -15,8 +15,7 @@ fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
 
 impl Files {
     /// Whether an operation concerns no file on the disk, and so takes no time.
-    pub(super) fn is_immediate(&mut self, operation: &FileOperation) -> bool {
-        use FileOperation as Operation;
+    pub(super) fn is_immediate(&mut self, operation: &Operation) -> bool {
         match operation {
             Operation::Open { path, .. }
             | Operation::Stat { path, .. }
@@ -34,8 +33,7 @@ impl Files {
         }
     }
 
-    pub(super) fn perform(&mut self, operation: &FileOperation) -> Result<Reply, Failure> {
-        use FileOperation as Operation;
+    pub(super) fn perform(&mut self, operation: &Operation) -> Result<Reply, Failure> {
         let mut reply = Reply::default();
         match *operation {
             Operation::Open { ref path, flags, mode } => return self.open(path, flags, mode),
@@ -328,17 +326,19 @@ impl Files {
         self.prepare_entry(path)?;
         let disk = &self.tree.disk;
         let user = self.tree.user();
-        let now = self.wall;
         let file = if mode & S_IFMT == S_IFDIR {
             disk.create_dir_all(path)?;
             None
         } else {
             Some(disk.create(path)?)
         };
-        let mode = Some(mode);
-        let owner = Some((user, user));
-        let target = target.to_owned();
-        let attributes = Attributes { mode, owner, accessed: now, modified: now, target };
+        let attributes = Attributes {
+            mode: Some(mode),
+            owner: Some((user, user)),
+            accessed: self.wall,
+            modified: self.wall,
+            target: target.to_owned(),
+        };
         disk.with_attributes(disk.metadata(path)?.inode, |stored| *stored = attributes);
         Ok(file)
     }

@@ -9,9 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_hosts::wal::WalReader;
 use detsim_kernel::disk::Disk;
-use detsim_record::{
-    Internals, MemberIndex, RaftState, Ready, SnapshotTransfer, StatusSample, Time, WalSync,
-};
+use detsim_record::{Internals, MemberIndex, RaftState, Ready, StatusSample, Time, WalSync};
 
 use self::raft_log::RaftLog;
 
@@ -36,11 +34,8 @@ pub struct Observer {
     unreliable: BTreeSet<usize>,
     /// The cluster ID of each process, by member and incarnation.
     clusters: BTreeMap<(MemberIndex, u32), u64>,
-    ready: Vec<Ready>,
-    statuses: Vec<StatusSample>,
-    syncs: Vec<WalSync>,
-    installs: Vec<(MemberIndex, Time)>,
-    pub transfers: Vec<SnapshotTransfer>,
+    /// The observations that go into the record as they are.
+    pub seen: Internals,
     /// The processes that have served.
     served: BTreeSet<(MemberIndex, u32)>,
 }
@@ -74,7 +69,7 @@ impl Observer {
         let WalReader { cluster, vote, last, commit, .. } = *wal;
         self.clusters.insert((member, *incarnation), cluster);
         if before != (vote, last, commit) {
-            self.syncs.push(WalSync { at: now, cluster, member, vote, last, commit });
+            self.seen.syncs.push(WalSync { at: now, cluster, member, vote, last, commit });
         }
     }
 
@@ -83,7 +78,7 @@ impl Observer {
     pub fn ended(&mut self, now: Time, member: MemberIndex) {
         // A write in progress is already visible in the WAL, but the end of the process may undo
         // it.
-        self.syncs.pop_if(|sync| sync.member == member && sync.at == now);
+        self.seen.syncs.pop_if(|sync| sync.member == member && sync.at == now);
         member.entry_in(&mut self.hosts).server = None;
     }
 
@@ -92,19 +87,19 @@ impl Observer {
         let Some((incarnation, _)) = member.entry_in(&mut self.hosts).server else { return };
         let is_first = self.served.insert((member, incarnation));
         if is_first {
-            self.ready.push(Ready { at, member });
+            self.seen.ready.push(Ready { at, member });
         }
     }
 
     /// A member's server has logged that it has installed a leader's snapshot.
     pub fn installed(&mut self, at: Time, member: MemberIndex) {
-        self.installs.push((member, at));
+        self.seen.installs.push((member, at));
     }
 
     /// A member's server has answered the monitor.
     pub fn answered(&mut self, status: StatusSample) {
         self.serves(status.at, status.member);
-        self.statuses.push(status);
+        self.seen.statuses.push(status);
     }
 
     /// Returns all observations, with the roles that servers have logged. They are empty if a
@@ -128,14 +123,9 @@ impl Observer {
         Internals {
             committed: chains.flatten().collect(),
             raft,
-            ready: self.ready,
             identities,
             is_inferred: true,
-            statuses: self.statuses,
-            syncs: self.syncs,
-            installs: self.installs,
-            transfers: self.transfers,
-            ..Internals::default()
+            ..self.seen
         }
     }
 }

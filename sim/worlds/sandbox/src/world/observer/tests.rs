@@ -74,7 +74,7 @@ fn what_a_wal_shows_when_its_process_ends_is_not_taken_for_synced() {
         observer.read_wal(now, member, &disk, "wal");
     }
     observer.ended(Time(2), member);
-    assert_eq!(Vec::from_iter(observer.syncs.iter().map(|sync| sync.last)), [(1, 1)]);
+    assert_eq!(Vec::from_iter(observer.seen.syncs.iter().map(|sync| sync.last)), [(1, 1)]);
 }
 
 #[test]

@@ -17,7 +17,7 @@ use detsim_servers::tls::Tls;
 use prost::Message;
 
 use super::caller::Caller;
-use super::{CallId, STRIDE, wait};
+use super::{CallId, STRIDE, send_and_receive};
 
 /// Object number n has the kind `KINDS[n % 6]`, so half of all objects are pods. Events have a
 /// lease.
@@ -382,17 +382,14 @@ impl ApiServer {
     /// Sends what is pending, and waits for input. Counts the events of watches, and returns the
     /// other input, each with the index of its connection.
     fn exchange(&mut self) -> io::Result<Vec<(usize, ChannelEvent)>> {
-        self.callers.iter_mut().try_for_each(Caller::flush)?;
         let mut others = Vec::new();
-        for index in wait(&self.callers, None)? {
-            for event in self.callers[index].receive()? {
-                if let ChannelEvent::Message { stream, message, .. } = &event
-                    && let Some(seen) = self.watches.get_mut(&(index, *stream))
-                {
-                    *seen += pb::WatchResponse::decode(message.clone())?.events.len() as u64;
-                } else {
-                    others.push((index, event));
-                }
+        for (index, event) in send_and_receive(&mut self.callers, None)? {
+            if let ChannelEvent::Message { stream, message, .. } = &event
+                && let Some(seen) = self.watches.get_mut(&(index, *stream))
+            {
+                *seen += pb::WatchResponse::decode(message.clone())?.events.len() as u64;
+            } else {
+                others.push((index, event));
             }
         }
         Ok(others)

@@ -214,35 +214,36 @@ impl Clients {
         }
     }
 
-    /// Flushes pending calls and handles the next input, waiting no later than `until`.
+    /// Sends pending calls and handles the next input, waiting no later than `until`.
     fn exchange(&mut self, until: Option<Instant>) -> io::Result<()> {
-        self.callers.iter_mut().try_for_each(Caller::flush)?;
-        for index in wait(&self.callers, until)? {
-            for event in self.callers[index].receive()? {
-                match event {
-                    ChannelEvent::Message { stream, .. }
-                        if self.waiting.contains_key(&(index, stream)) => {}
-                    ChannelEvent::Message { stream, message, .. } => {
-                        let events = pb::WatchResponse::decode(message)?.events.len();
-                        *self.events.entry((index, stream)).or_default() += events;
-                    }
-                    ChannelEvent::Ended { stream, .. } => {
-                        let due = self.waiting.remove(&(index, stream));
-                        let due =
-                            due.ok_or_else(|| io::Error::other("the server ended a watch early"))?;
-                        self.answered.push_back((index, due));
-                    }
-                    ChannelEvent::Ready | ChannelEvent::GoAway => {}
+        for (index, event) in send_and_receive(&mut self.callers, until)? {
+            match event {
+                ChannelEvent::Message { stream, .. }
+                    if self.waiting.contains_key(&(index, stream)) => {}
+                ChannelEvent::Message { stream, message, .. } => {
+                    let events = pb::WatchResponse::decode(message)?.events.len();
+                    *self.events.entry((index, stream)).or_default() += events;
                 }
+                ChannelEvent::Ended { stream, .. } => {
+                    let Some(due) = self.waiting.remove(&(index, stream)) else {
+                        return Err(io::Error::other("the server ended a watch early"));
+                    };
+                    self.answered.push_back((index, due));
+                }
+                ChannelEvent::Ready | ChannelEvent::GoAway => {}
             }
         }
         Ok(())
     }
 }
 
-/// Waits for input or until `until`; returns the indices of the readable connections. Without
-/// `until`, it fails after `SILENCE`.
-fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
+/// Sends what is pending, and waits for input or until `until`. Returns the events, each with the
+/// index of its connection. Without `until`, it fails after `SILENCE`.
+fn send_and_receive(
+    callers: &mut [Caller],
+    until: Option<Instant>,
+) -> io::Result<Vec<(usize, ChannelEvent)>> {
+    callers.iter_mut().try_for_each(Caller::flush)?;
     let mut sockets: Vec<PollFd<'_>> = callers
         .iter()
         .map(|caller| PollFd::from_borrowed_fd(caller.socket(), PollFlags::IN))
@@ -253,6 +254,12 @@ fn wait(callers: &[Caller], until: Option<Instant>) -> io::Result<Vec<usize>> {
     if ready == 0 && until.is_none() {
         return Err(io::Error::other(format!("the server has not responded for {SILENCE:?}")));
     }
-    let sockets = sockets.iter().enumerate();
-    Ok(sockets.filter(|(_, socket)| !socket.revents().is_empty()).map(|(index, _)| index).collect())
+    let readiness = Vec::from_iter(sockets.iter().map(PollFd::revents));
+    let mut events = Vec::new();
+    for (index, flags) in readiness.iter().enumerate() {
+        if !flags.is_empty() {
+            events.extend(callers[index].receive()?.into_iter().map(|event| (index, event)));
+        }
+    }
+    Ok(events)
 }

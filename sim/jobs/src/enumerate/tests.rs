@@ -68,7 +68,7 @@ fn members_crash_and_restart_at_every_point() {
     let scenario = scenario(SCRIPT);
     let options = options();
     let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
-    let crash_free = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
     let reference = Uninterrupted::new(&crash_free);
     let mut crashed = 0;
     for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
@@ -86,7 +86,7 @@ fn members_crash_and_restart_at_every_point() {
 fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
     let scenario = scenario(SCRIPT);
     let options = options();
-    let crash_free = uninterrupted(&scenario, &options, &Choice::default()).expect("it passes");
+    let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
     let point = with_crash_point(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
     let mut record = simulate(&point, 1);
     for sample in &mut record.internals.samples {

@@ -20,11 +20,12 @@ use crate::stop::Stop;
 
 /// How long an operator takes to notice that a tool was killed.
 pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
-/// The tool's errors for a non-empty directory.
+/// Parts of the tool's errors for a non-empty directory. The tool reports errors only as text.
 const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
 
 /// The flags of a member's start that are also passed to a restore.
-const SHARED_FLAGS: [&str; 6] = [
+const SHARED_FLAGS: [&str; 7] = [
+    "compat-version",
     "name",
     "data-dir",
     "wal-dir",
@@ -123,7 +124,7 @@ fn load_snapshot(runner: &mut Runner<'_>, name: &str) -> Result<OpId, Stop> {
     Ok(saved)
 }
 
-/// The restore's arguments for one host.
+/// The restore's arguments for one host. `all` are the members of the new cluster.
 fn arguments(
     runner: &Runner<'_>,
     member: MemberIndex,
@@ -132,12 +133,14 @@ fn arguments(
     restore: &ast::Restore,
 ) -> Restore {
     let start = runner.default_launch(member);
-    let is_shared = |name: &str| SHARED_FLAGS.contains(&name) || name == "compat-version";
-    let mut flags: Vec<(String, String)> =
-        start.settings().iter().filter(|(name, _)| is_shared(name)).cloned().collect();
-    let listed = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
-    let listed = listed.collect::<Vec<String>>().join(",");
-    set_flag(&mut flags, "initial-cluster", listed);
+    let mut flags: Vec<(String, String)> = start
+        .settings()
+        .iter()
+        .filter(|(name, _)| SHARED_FLAGS.contains(&name.as_str()))
+        .cloned()
+        .collect();
+    let peers = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
+    set_flag(&mut flags, "initial-cluster", Vec::from_iter(peers).join(","));
     for (name, value) in &restore.settings.0 {
         let name = if name == "token" { "initial-cluster-token" } else { name };
         let value = match value {
@@ -152,7 +155,8 @@ fn arguments(
     Restore { from: from.to_owned(), wipe: restore.wipe, flags }
 }
 
-/// Restores one data directory, retrying if the tool is killed.
+/// Restores one data directory, retrying if the tool is killed. The inner result is the tool's
+/// own, which the scenario may expect to be a failure.
 fn restore_host(
     runner: &mut Runner<'_>,
     member: MemberIndex,

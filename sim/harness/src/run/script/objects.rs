@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim_record::kubernetes::{Object, REGISTRY};
 use detsim_record::{Call, DeleteRange, Deviation, Observed, Time, words};
 
-use super::resumption::read;
+use super::resumption::read_prefix;
 use crate::cluster::member::{Member, Restart};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
@@ -45,7 +45,7 @@ struct Difference {
 /// the objects that are not garbage. Garbage with a finalizer is left in etcd, because Kubernetes
 /// would not delete it at once either.
 pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
-    if !read(runner, REGISTRY)? {
+    if !read_prefix(runner, REGISTRY)? {
         return Err(Stop::CutShort(
             "the Kubernetes objects cannot be checked, because etcd does not respond".into(),
         ));

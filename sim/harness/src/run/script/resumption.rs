@@ -21,7 +21,8 @@ const TTL_AWAITED_MAX: Duration = Duration::from_secs(600);
 const POLL: Duration = Duration::from_secs(2);
 
 /// Records a deviation if more than `except` of the applications fail to show an activity in time.
-/// The scenario continues in either case.
+/// The scenario continues in either case. It stops if a fault is still active, or if the activity
+/// cannot be observed.
 pub fn expect_resumption(
     runner: &mut Runner<'_>,
     hosts: &[MemberIndex],
@@ -31,25 +32,27 @@ pub fn expect_resumption(
 ) -> Result<(), Stop> {
     // Activity during the cluster's recovery does not count, because the application may give up
     // after it.
-    let since = healed(runner, hosts)?.after(runner.options.recovery());
+    let since = healed_at(runner, hosts)?.after(runner.options.recovery());
     let history = &runner.history;
     // The lease of a process that was killed may be in the way until it expires.
     let ttl = history.apps.iter().filter_map(|app| history.ttl_of(app, Time::NEVER)).max();
     let patience = PATIENCE + ttl.unwrap_or_default().min(TTL_AWAITED_MAX);
     let until = since.after(patience);
-    let start = prefix.unwrap_or_default();
-    let common = start.split(OWN_NAME).next().unwrap_or_default();
+    let template = prefix.unwrap_or_default();
+    // The keys of all applications begin with the part before an application's own name.
+    let common = template.split(OWN_NAME).next().unwrap_or_default();
     let mut lacking = hosts.to_vec();
     loop {
-        let is_known = activity != Activity::Registered || read(runner, common)?;
+        // Registrations are judged by the keys that exist, so those must be read first.
+        let is_known = activity != Activity::Registered || read_prefix(runner, common)?;
         let history = &runner.history;
         let period = since..runner.world.now();
         lacking.retain(|host| {
-            let app = history.app_on(*host).expect("`healed` has checked that");
-            let start = start.replace(OWN_NAME, history.app_name(app));
+            let app = history.app_on(*host).expect("`healed_at` has checked that");
+            let own_prefix = template.replace(OWN_NAME, history.app_name(app));
             !shown(history, app, activity, &period)
                 .iter()
-                .any(|key| key.0.starts_with(start.as_bytes()))
+                .any(|key| key.0.starts_with(own_prefix.as_bytes()))
         });
         if lacking.len() as u64 <= except {
             runner
@@ -57,9 +60,11 @@ pub fn expect_resumption(
                 .met
                 .push(format!("applications {} after the last fault", activity.describe(prefix)));
             return Ok(());
-        } else if period.end >= until && is_known {
-            break;
-        } else if period.end >= until {
+        }
+        if period.end >= until {
+            if is_known {
+                break;
+            }
             return Err(Stop::CutShort(
                 "the scenario's client cannot read the keys that the applications register: it \
                  may need a new `login`"
@@ -75,7 +80,7 @@ pub fn expect_resumption(
 }
 
 /// Builds the deviation for applications that have not resumed an activity. It describes the
-/// application that tried last.
+/// application that tried last, so `apps` must not be empty.
 fn lapse(
     runner: &Runner<'_>,
     mut apps: Vec<MemberIndex>,
@@ -104,7 +109,7 @@ fn lapse(
 
 /// The time at which the last fault ended. Fails if the scenario itself prevents the applications
 /// from working.
-fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
+fn healed_at(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     let cluster = &runner.cluster;
     let history = &runner.history;
     for &host in hosts {
@@ -124,6 +129,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     }
     let matters = |host: MemberIndex| cluster[host].is_in_configuration();
     let facts = history.facts();
+    // The extra nanosecond includes what has happened at this very moment, such as a `heal`.
     let now = runner.world.now().after(Duration::from_nanos(1));
     let is_member_down =
         cluster.members.iter().any(|host| host.is_in_configuration() && !host.is_up());
@@ -147,7 +153,7 @@ fn healed(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
 
 /// Reads the keys with a prefix, so that the history shows them with their leases. Returns whether
 /// the read succeeded.
-pub(super) fn read(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
+pub(super) fn read_prefix(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
     let range = Range::with_prefix(&Blob::text(prefix));
     let via = runner.control().any_ready(None);
     Ok(runner.ask(via, Call::Range(range), runner.traffic.timeout())?.outcome.is_ok())

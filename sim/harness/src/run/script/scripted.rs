@@ -52,7 +52,7 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         concrete.request = Request::MoveLeader { to };
     }
     let timeout = operation.timeout.unwrap_or(runner.traffic.timeout());
-    let ended = match call(runner, via, &concrete.request, timeout)? {
+    let ended = match resolve_call(runner, via, &concrete.request, timeout)? {
         Ok(call) => {
             runner.cluster.note_leaving(&concrete.request)?;
             match &concrete.request {
@@ -82,7 +82,8 @@ fn check(
     ended: &Ended,
 ) -> Result<(), Stop> {
     let timeout = operation.timeout.unwrap_or(runner.traffic.timeout());
-    for answer in if operation.expect.is_empty() { &[Answer::Ok] } else { &operation.expect[..] } {
+    let expected = if operation.expect.is_empty() { &[Answer::Ok] } else { &operation.expect[..] };
+    for answer in expected {
         let alarm = match answer {
             Answer::Alarm(alarm) => resolve_alarm(runner, via, alarm, timeout)?,
             _ => None,
@@ -92,7 +93,8 @@ fn check(
     Ok(())
 }
 
-/// Disarms the listed alarms. Returns the result of the last call.
+/// Disarms the alarms in the response `listed`, until a call fails. Returns the result of the last
+/// call.
 fn disarm(
     runner: &mut Runner<'_>,
     via: MemberIndex,
@@ -116,7 +118,8 @@ fn disarm(
     Ok(last)
 }
 
-/// Resolves an alarm's member to its id.
+/// Resolves an alarm's member to its ID. The result is `None` if the lookup fails, and no response
+/// then meets the expectation of that alarm.
 fn resolve_alarm(
     runner: &mut Runner<'_>,
     via: MemberIndex,
@@ -124,13 +127,13 @@ fn resolve_alarm(
     timeout: Duration,
 ) -> Result<Option<AlarmEntry>, Stop> {
     let raised = Request::AlarmRaise(alarm.clone());
-    Ok(match call(runner, via, &raised, timeout)? {
+    Ok(match resolve_call(runner, via, &raised, timeout)? {
         Ok(Call::AlarmRaise(entry)) => Some(entry),
         _ => None,
     })
 }
 
-/// Like `ask`, but retries until the cluster version is decided.
+/// Like `Runner::ask`, but retries until the cluster version is decided or `timeout` has passed.
 fn ask_capable(
     runner: &mut Runner<'_>,
     via: MemberIndex,
@@ -189,8 +192,9 @@ fn watch(
     Ok(watches::result(&runner.history, op))
 }
 
-/// The call for a request, or the result of its failed lookup.
-fn call(
+/// Translates a request into a call. Some requests need a lookup first, for example of a member's
+/// ID. If the lookup fails, the inner error holds its result, which stands for that of the request.
+fn resolve_call(
     runner: &mut Runner<'_>,
     via: MemberIndex,
     request: &Request,

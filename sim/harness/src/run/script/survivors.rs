@@ -23,24 +23,28 @@ pub fn survivors_of(
     let healthy: Vec<MemberIndex> = voters.iter().copied().filter(can_serve).collect();
     let connected =
         largest_connected(&healthy, |one, other| !is_partitioned(facts, one, other, now));
-    // The quorum of a restored cluster also counts the founders that never entered it, or that have
-    // moved to another cluster.
-    let generation =
-        cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
-    let restored = generation.checked_sub(1).map(|at| &runner.history.restored[at]);
-    let absent = restored.map_or(0, |restored| {
-        let founders = restored.entered.iter().take(restored.founders as usize);
-        restored.founders as usize - founders.filter(|(host, ..)| cluster.contains(host)).count()
-    });
-    if connected.len() > (voters.len() + absent) / 2 {
+    let size = voters.len() + absent_founders(runner, cluster);
+    if connected.len() > size / 2 {
         return Ok(connected);
     }
     Err(format!(
-        "voters: {}; running with intact disks: {}; of these, connected: {}",
-        voters.len() + absent,
+        "voters: {size}; running with intact disks: {}; of these, connected: {}",
         healthy.len(),
         connected.len()
     ))
+}
+
+/// The number of a restored cluster's founders that never entered it, or that have moved to another
+/// cluster. They still count as voters in its quorum.
+fn absent_founders(runner: &Runner<'_>, cluster: &[MemberIndex]) -> usize {
+    let generation =
+        cluster.first().map_or(0, |member| runner.cluster[*member].membership.generation);
+    // Generation 0 is the original cluster, which no restore has founded.
+    let Some(index) = generation.checked_sub(1) else { return 0 };
+    let restored = &runner.history.restored[index];
+    let founders = restored.founders as usize;
+    let entered = restored.entered.iter().take(founders);
+    founders - entered.filter(|(host, ..)| cluster.contains(host)).count()
 }
 
 /// Whether a member does not run, is stopping, or has a fault that slows it down. Such a member is
@@ -76,7 +80,8 @@ fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time
     links.any(|link| [(Some(one), Some(other)), (Some(other), Some(one))].contains(link))
 }
 
-/// The largest fully connected subset, built greedily from each member.
+/// The largest of the fully connected subsets that are built greedily from each member. The search
+/// can miss a larger subset, in which case less is demanded of the cluster.
 fn largest_connected(
     among: &[MemberIndex],
     are_connected: impl Fn(MemberIndex, MemberIndex) -> bool,

@@ -13,7 +13,7 @@ use litemap::LiteMap;
 use crate::run::registry::Registry;
 use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
-use crate::workload::{ROUND, Scraper, VIA_INDEX};
+use crate::workload::{ROUND, Scraper, VIA_INDEX, Workload};
 
 /// The parameter with which a workload leaves out certain requests.
 const AVOID: &str = "avoid";
@@ -42,40 +42,21 @@ impl Workloads {
         };
         let settings = self.avoiding(runner, named, entry).with_defaults(entry.parameters);
         let mut settings = self.with_fresh_keys(&named.kind, settings);
-        let resolved =
-            if named.kind == KV { resolve_kv(runner, named, &mut settings)? } else { None };
+        // The workload also gets settings that the runner derives, and that the plan leaves out.
+        let mut derived = Vec::new();
+        if named.kind == KV {
+            derived.extend(resolve_kv(runner, named, &mut settings)?);
+        }
         let earlier = self.rounds.entry(named.kind.clone()).or_default();
-        let round = (ROUND.to_owned(), Value::Count(*earlier));
+        derived.push((ROUND.to_owned(), Value::Count(*earlier)));
         *earlier += 1;
-        let workload = build(&Settings([&settings.0[..], &[round], resolved.as_slice()].concat()));
-        // Expectations before the first workload only prepare the test, and do not count as checks.
-        runner.execution.has_expectations &= runner.execution.has_workloads;
-        let is_first = !runner.execution.has_workloads || runner.traffic.is_settling();
-        runner.execution.has_workloads = true;
-        let scrapes =
-            runner.options.is_benchmark() && runner.world.capabilities().has(Capability::Http);
+        let workload = build(&Settings([settings.0.clone(), derived].concat()));
         // `detsim bench` explains the limits of a closed loop itself, so no remark is needed.
         let is_explained = named.kind == KV && runner.options.is_benchmark();
         if !settings.has("rate") && named.kind != MONITOR && !is_explained {
             runner.omissions.unpaced.push(named.kind.clone());
         }
-        if runner.options.is_benchmark() {
-            runner.omissions.reports_percentiles();
-        }
-        if !runner.history.load.is_paced {
-            runner.read_usage(Reading::Beginning);
-        }
-        let streams = runner.streams.clone();
-        let (traffic, mut context) = runner.traffic();
-        traffic.add(&named.kind, workload, &streams, &mut context);
-        if scrapes && is_first {
-            traffic.add(
-                MONITOR,
-                Box::new(Scraper { members: context.members }),
-                &streams,
-                &mut context,
-            );
-        }
+        start(runner, &named.kind, workload);
         named.settings = settings;
         Ok(())
     }
@@ -87,28 +68,30 @@ impl Workloads {
         if let Some((_, Value::Text(prefix))) = prefix
             && matches!(kind, "append" | "wr" | "set")
         {
-            let numbered = (2..).map(|number| format!("{number}{prefix}"));
-            let mut all = std::iter::once(prefix.clone()).chain(numbered);
-            let fresh = all.find(|candidate| self.prefixes.insert(candidate.clone()));
-            *prefix = fresh.expect("there is always an unused number");
+            let given = prefix.clone();
+            let mut number = 1;
+            while self.prefixes.contains(prefix.as_str()) {
+                number += 1;
+                *prefix = format!("{number}{given}");
+            }
+            self.prefixes.insert(prefix.clone());
         }
         settings
     }
 
     /// A workload's settings, with an `avoid=` for the servers' known bugs unless the scenario
-    /// gives one.
+    /// gives one. The avoided words are remembered for [`Workloads::workarounds`].
     fn avoiding(&mut self, runner: &Runner<'_>, named: &Named, entry: &Entry) -> Settings {
         let mut settings = named.settings.clone();
         let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
         let Some(ValueType::Words(words)) = parameter.map(|parameter| parameter.kind) else {
             return settings;
         };
-        let avoidable =
-            runner.cluster.avoided.iter().filter_map(|defect| match defect.workaround? {
-                Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
-                _ => None,
-            });
-        let avoidable: Vec<String> = avoidable.collect();
+        let defects = runner.cluster.avoided.iter();
+        let avoidable = Vec::from_iter(defects.filter_map(|defect| match defect.workaround? {
+            Workaround::Avoid(word) if words.contains(&word) => Some(word.to_owned()),
+            _ => None,
+        }));
         if !settings.has(AVOID) && !avoidable.is_empty() {
             settings.0.push((AVOID.to_owned(), Value::Words(avoidable)));
         }
@@ -117,6 +100,8 @@ impl Workloads {
     }
 
     /// Sentences for the user about what the run has left out or changed because of known bugs.
+    /// If the run was asked to reproduce a bug that these servers do not have, this also adds that
+    /// to the run's limits.
     pub fn workarounds(&self, runner: &mut Runner<'_>) -> Vec<String> {
         let defects = runner.world.known_defects();
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
@@ -152,6 +137,30 @@ impl Workloads {
             Some(defect.explain(&what))
         });
         inherited.chain(done).chain(runner.cluster.workarounds.iter().cloned()).collect()
+    }
+}
+
+/// Adds a workload to the run's traffic. In a benchmark, the first of the workloads that run
+/// together also starts the scraper of metrics.
+fn start(runner: &mut Runner<'_>, kind: &str, workload: Box<dyn Workload>) {
+    // Expectations before the first workload only prepare the test, and do not count as checks.
+    runner.execution.has_expectations &= runner.execution.has_workloads;
+    let is_first = !runner.execution.has_workloads || runner.traffic.is_settling();
+    runner.execution.has_workloads = true;
+    let is_benchmark = runner.options.is_benchmark();
+    let scrapes = is_first && is_benchmark && runner.world.capabilities().has(Capability::Http);
+    if is_benchmark {
+        runner.omissions.reports_percentiles();
+    }
+    if !runner.history.load.is_paced {
+        runner.read_usage(Reading::Beginning);
+    }
+    let streams = runner.streams.clone();
+    let (traffic, mut context) = runner.traffic();
+    traffic.add(kind, workload, &streams, &mut context);
+    if scrapes {
+        let scraper = Scraper { members: context.members };
+        traffic.add(MONITOR, Box::new(scraper), &streams, &mut context);
     }
 }
 

@@ -42,18 +42,20 @@ impl Loaded {
     }
 }
 
-fn cannot(runner: &Runner<'_>, what: String) -> Stop {
+fn unsupported(runner: &Runner<'_>, what: String) -> Stop {
     WorldError::Unsupported { world: runner.world.name(), what }.into()
 }
 
-/// Loads the files of `files=`.
+/// Loads the files of `files=`: the unit or the manifest, followed by any environment files.
 pub fn adopt(runner: &mut Runner<'_>, member: MemberIndex, paths: &str) -> Result<(), Stop> {
     let mut paths = paths.split(',').map(str::to_owned);
     let launcher = paths.next();
     let environment = paths.collect();
     runner.supervisors.service(member).loaded =
         Loaded { launcher, environment, ..Loaded::default() };
-    if reload(runner, member)? {
+    // Nothing was loaded before, so a change means that the file exists.
+    let exists = reload(runner, member)?;
+    if exists {
         apply(runner, member)
     } else {
         Err(Stop::Impossible(
@@ -76,7 +78,9 @@ pub fn reload(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop
         [format!("{path}.d"), path].iter().flat_map(|path| disk.read_files(path, member)).collect()
     };
     let loaded = &mut runner.supervisors.service(member).loaded;
-    Ok(std::mem::replace(&mut loaded.texts, texts) != loaded.texts)
+    let has_changed = loaded.texts != texts;
+    loaded.texts = texts;
+    Ok(has_changed)
 }
 
 /// Reads the manifest of etcd. The kubelet loads every file in the manifest directory that is not
@@ -88,18 +92,22 @@ fn manifest(
 ) -> Result<Option<String>, Stop> {
     let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
     let mut files = runner.sidecars()?.read_files(directory, member);
-    // The temporary file of `sed -i` is about to replace the manifest.
-    files.retain(|(path, text)| {
-        !path.contains("/.") && !path.contains("/sed") && text.contains("etcd")
-    });
+    files.retain(|(path, text)| is_loaded(path) && text.contains("etcd"));
     files.dedup_by(|(_, one), (_, other)| one == other);
     if let [(one, _), (other, _), ..] = &files[..] {
         let what = format!(
             "tell whether the kubelet runs {one} or {other}: keep copies in another directory"
         );
-        return Err(cannot(runner, what));
+        return Err(unsupported(runner, what));
     }
     Ok(files.pop().map(|(_, text)| text))
+}
+
+/// Whether a file in the manifest directory counts, by its name. The temporary file of `sed -i`
+/// does not, because it is about to replace the manifest.
+fn is_loaded(path: &str) -> bool {
+    let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
+    !name.starts_with('.') && !name.starts_with("sed")
 }
 
 /// Gives the member's next start the flags of its files.
@@ -115,7 +123,8 @@ pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
         Some(read) => read(&path, &texts),
         None => Err("this program has registered no reader of units and manifests".to_owned()),
     };
-    let flags = flags.map_err(|why| cannot(runner, format!("start etcd from {path}: {why}")))?;
+    let flags =
+        flags.map_err(|why| unsupported(runner, format!("start etcd from {path}: {why}")))?;
     let host = &mut runner.cluster[member];
     host.new_flags.clear();
     if let Some(launch) = &mut host.launch {
@@ -123,4 +132,17 @@ pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     }
     host.flags = flags;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_name_of_a_file_decides_whether_it_is_loaded() {
+        assert!(is_loaded("/home/k8s/.config/manifests/etcd.yaml"));
+        assert!(is_loaded("/srv/sedona/manifests/etcd.yaml"));
+        assert!(!is_loaded("/etc/kubernetes/manifests/.etcd.yaml.swp"));
+        assert!(!is_loaded("/etc/kubernetes/manifests/sedA1b2C3"));
+    }
 }

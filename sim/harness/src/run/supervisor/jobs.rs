@@ -44,6 +44,14 @@ pub struct Job {
     pub next_at: Time,
 }
 
+/// How far a job has come.
+enum Progress {
+    Pending,
+    Done,
+    /// The job is over, and `systemctl` prints this message.
+    Failed(&'static str),
+}
+
 /// systemd's `ActiveState` of a unit. `systemctl` prints a variant's name in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum State {
@@ -81,9 +89,10 @@ pub fn begin(
     let policy = runner.supervisors.policy(member);
     let targets = runner.cluster.named(&[member]);
     let host = &mut runner.cluster[member];
-    let goes_on = verb == Verb::Start && host.process == Process::Running;
-    let stops = (host.is_up() && !goes_on).then_some(host.starts);
-    let starts = (verb != Verb::Stop).then_some(host.starts + u32::from(!goes_on));
+    let keeps_process = verb == Verb::Start && host.process == Process::Running;
+    let stops = (host.is_up() && !keeps_process).then_some(host.starts);
+    let starts = (verb != Verb::Stop).then_some(host.starts + u32::from(!keeps_process));
+    // A stop cancels the start that would follow a shutdown in progress.
     if let (Verb::Stop, Process::Stopping(next)) = (verb, &mut host.process) {
         *next = None;
     }
@@ -114,23 +123,24 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         runner.supervisors.jobs.iter().position(|job| job.next_at <= runner.world.now())
     {
         let mut job = runner.supervisors.jobs.remove(at);
-        match (advance(runner, &mut job)?, job.command) {
-            (None, _) => {
-                runner.supervisors.jobs.push(Job { next_at: job.next_at.after(POLL), ..job })
+        let (code, output) = match advance(runner, &mut job)? {
+            Progress::Pending => {
+                job.next_at = job.next_at.after(POLL);
+                runner.supervisors.jobs.push(job);
+                continue;
             }
-            (Some(Ok(())), Some(id)) => runner.sidecars()?.answer(id, 0, ""),
-            (Some(Err(why)), Some(id)) => runner.sidecars()?.answer(id, 1, why),
-            (Some(_), None) => {}
+            Progress::Done => (0, ""),
+            Progress::Failed(why) => (1, why),
+        };
+        if let Some(id) = job.command {
+            runner.sidecars()?.answer(id, code, output);
         }
     }
     Ok(())
 }
 
-/// Advances a job. Returns its result once it is over.
-fn advance(
-    runner: &mut Runner<'_>,
-    job: &mut Job,
-) -> Result<Option<Result<(), &'static str>>, Stop> {
+/// Checks a job's member. If a time limit has passed, this kills or stops the member.
+fn advance(runner: &mut Runner<'_>, job: &mut Job) -> Result<Progress, Stop> {
     let host = &runner.cluster[job.member];
     let now = runner.world.now();
     let process = host.is_up().then_some(host.starts);
@@ -148,19 +158,19 @@ fn advance(
                 begin(runner, job.member, Verb::Start, None)?;
             }
         }
-        return Ok(None);
+        return Ok(Progress::Pending);
     }
     let is_awaited = job.starts == process;
     Ok(match state(runner, job.member) {
-        _ if job.starts.is_none() => Some(Ok(())),
-        State::Active if is_awaited => Some(Ok(())),
+        _ if job.starts.is_none() => Progress::Done,
+        State::Active if is_awaited => Progress::Done,
         State::Activating if is_awaited && is_late => {
             begin(runner, job.member, Verb::Stop, None)?;
-            Some(Err(TIMED_OUT))
+            Progress::Failed(TIMED_OUT)
         }
-        State::Activating if is_awaited => None,
-        _ if is_late => Some(Err(TIMED_OUT)),
-        State::Failed => Some(Err(FAILED)),
-        _ => Some(Err(CANCELED)),
+        State::Activating if is_awaited => Progress::Pending,
+        _ if is_late => Progress::Failed(TIMED_OUT),
+        State::Failed => Progress::Failed(FAILED),
+        _ => Progress::Failed(CANCELED),
     })
 }

@@ -5,7 +5,8 @@ use detsim_record::MemberIndex;
 
 use crate::run::runner::Runner;
 
-/// The exit code and the output of a command line, if it is one of `kubectl` or `crictl`.
+/// The exit code and the output of a command line, if it is one of `kubectl` or `crictl`. The run
+/// then gets a remark that the tool is not simulated.
 pub fn answer(
     runner: &mut Runner<'_>,
     member: MemberIndex,

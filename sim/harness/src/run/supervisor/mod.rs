@@ -76,7 +76,7 @@ impl Supervisors {
     }
 
     fn service(&mut self, member: MemberIndex) -> &mut Service {
-        self.services.get_mut(&member).expect("it is supervised")
+        self.services.get_mut(&member).expect("the member has a `supervise` statement")
     }
 
     fn is_stopped(&self, member: MemberIndex, unit: &str) -> bool {
@@ -137,12 +137,17 @@ pub fn poll(runner: &mut Runner<'_>) -> Result<(), Stop> {
         if is_stopped || has_job || runner.cluster[member].is_off {
             continue;
         }
-        if is_kubelet && files::reload(runner, member)? {
+        // Each of these checks also advances its own state, and is skipped if an earlier one has
+        // asked for a job.
+        let has_changed = is_kubelet && files::reload(runner, member)?;
+        if has_changed {
             let is_gone = runner.supervisors.service(member).loaded.is_gone();
             jobs::begin(runner, member, if is_gone { Verb::Stop } else { Verb::Restart }, None)?;
-        } else if probes::have_failed(runner, member) || poll_restart_timer(runner, member) {
-            // A restart after a failed probe happens at once. It does not use the timer, and does
-            // not count toward the back-off.
+            continue;
+        }
+        // A restart after a failed probe happens at once, and does not count toward the back-off.
+        let must_restart = probes::poll(runner, member) || poll_restart_timer(runner, member);
+        if must_restart {
             jobs::begin(runner, member, Verb::Restart, None)?;
         }
     }
@@ -167,7 +172,8 @@ fn poll_restart_timer(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
         return false;
     }
     let has_failed = exit.is_none_or(|exit| exit.code != 0);
-    if now < *restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts)) {
+    let due = restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts));
+    if now < *due {
         return false;
     }
     *restart_at = None;

@@ -64,8 +64,12 @@ impl Probe {
         let progress = &mut self.progress;
         let now = runner.world.now();
         if let Some(op) = progress.pending {
+            // While a request is in flight, the probe sends no other.
             match runner.history.operation(op).outcome.as_ref()? {
-                Outcome::Ok(_) => (progress.failures, progress.has_succeeded) = (0, true),
+                Outcome::Ok(_) => {
+                    progress.failures = 0;
+                    progress.has_succeeded = true;
+                }
                 Outcome::Fail(error) | Outcome::Unknown(error) => {
                     progress.failures += 1;
                     if progress.failures >= self.threshold {
@@ -96,22 +100,25 @@ impl Probe {
 
 /// Runs a member's probes. If one has reached its failure threshold, this records a failed
 /// expectation and returns true.
-pub fn have_failed(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
+pub fn poll(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
     let host = &runner.cluster[member];
     if host.process != Process::Running {
         return false;
     }
+    // The probes need the runner, so they are taken out of it while they run.
     let mut probes = std::mem::take(&mut runner.supervisors.service(member).probes);
     for probe in probes.iter_mut().filter(|probe| probe.progress.process != host.starts) {
         let next_at = host.started.after(probe.delay);
         probe.progress = Progress { process: host.starts, next_at, ..Progress::default() };
     }
+    // The liveness probes begin only when the startup probes have succeeded.
     let is_starting = probes.iter().any(|probe| probe.is_startup && !probe.progress.has_succeeded);
     let mut active = probes.iter_mut().filter(|probe| probe.is_startup == is_starting);
     let failure = active.find_map(|probe| probe.advance(runner, member));
     runner.supervisors.service(member).probes = probes;
     let Some(why) = failure else { return false };
     let what = format!("the kubelet restarts {}, because {why}", runner.cluster[member].name);
+    // The returned `Stop` is dropped, because the scenario continues with the restart.
     runner.unmet(Rule::ExpectProbe, what);
     true
 }

@@ -69,14 +69,15 @@ fn parse(line: &str) -> Result<Request<'_>, &'static str> {
     Ok(Request { command, units, options })
 }
 
-/// Performs the command of a sidecar.
+/// Performs the command of a sidecar, and answers it at once or when its job is over. A command
+/// that is not simulated stops the run as unsupported.
 pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) -> Result<(), Stop> {
     let member = runner.cluster.host_of(app);
     if let Some((code, output)) = kubectl::answer(runner, member, line) {
         runner.sidecars()?.answer(id, code, output);
         return Ok(());
     }
-    let Request { command, mut units, options } = parse(line).map_err(|hint| {
+    let Request { command, units, options } = parse(line).map_err(|hint| {
         let what = format!("run `{line}`, for {}: {hint}", runner.cluster[app].name);
         WorldError::Unsupported { world: runner.world.name(), what }
     })?;
@@ -84,29 +85,35 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
     runner.control().remember_data_directory(member);
     let is_pod = runner.supervisors.policy(member).kind == Kind::Kubelet;
     let own = runner.supervisors.services.get(&member).and_then(|service| service.loaded.unit());
-    let is_of_etcd = units.extract_if(.., |unit| *unit == "etcd" || Some(*unit) == own).count() > 0;
+    let (etcd_units, other_units): (Vec<_>, Vec<_>) =
+        units.into_iter().partition(|unit| *unit == "etcd" || Some(*unit) == own);
+    let is_of_etcd = !etcd_units.is_empty();
     let listed = format!("{}.service", if is_pod { "kubelet" } else { own.unwrap_or("etcd") });
-    let state = match is_of_etcd {
-        true if !is_pod => jobs::state(runner, member),
-        false if units.iter().any(|unit| !runner.supervisors.is_stopped(member, unit)) => {
-            State::Active
-        }
-        _ => State::Inactive,
+    let is_running = |unit: &&str| !runner.supervisors.is_stopped(member, unit);
+    // A pod is no unit, so systemd knows nothing of an etcd that the kubelet runs.
+    let state = if is_of_etcd && !is_pod {
+        jobs::state(runner, member)
+    } else if !is_of_etcd && other_units.iter().any(is_running) {
+        State::Active
+    } else {
+        State::Inactive
     };
     if let Command::Job(verb) = command {
-        for unit in units {
+        for unit in other_units {
             change_other(runner, member, verb, unit);
         }
     }
-    let code = if state == State::Active { 0 } else { INACTIVE };
-    let state = format!("{state:?}").to_lowercase();
+    let state_code = if state == State::Active { 0 } else { INACTIVE };
+    let state_name = format!("{state:?}").to_lowercase();
     let (code, output) = match command {
         Command::IsActive if options.iter().any(|option| matches!(*option, "-q" | "--quiet")) => {
-            (code, String::new())
+            (state_code, String::new())
         }
-        Command::IsActive => (code, state),
-        Command::Status if code == 0 => (code, "     Active: active (running)".to_owned()),
-        Command::Status => (code, format!("     Active: {state}")),
+        Command::IsActive => (state_code, state_name),
+        Command::Status if state == State::Active => {
+            (0, "     Active: active (running)".to_owned())
+        }
+        Command::Status => (INACTIVE, format!("     Active: {state_name}")),
         Command::List => (0, listed),
         _ if is_of_etcd && is_pod => (NOT_FOUND, "Unit etcd.service not found.".to_owned()),
         Command::DaemonReload if !is_pod => {

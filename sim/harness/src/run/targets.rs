@@ -12,7 +12,7 @@ use crate::cluster::Source;
 use crate::cluster::member::Member;
 use crate::stop::Stop;
 
-/// How long a statement that names the leader waits for one.
+/// The shortest time for which a statement that names the leader waits for one.
 const LEADER_WITHIN: Duration = Duration::from_secs(10);
 
 /// The error for a target that selects no member.
@@ -29,12 +29,14 @@ fn selects_nobody(target: &Target) -> Stop {
 }
 
 impl Runner<'_> {
-    /// Resolves a target to one member.
+    /// Resolves a target to one member, which is the first if it selects several. It is an error if
+    /// the target selects none.
     pub fn one(&mut self, target: &Target) -> Result<MemberIndex, Stop> {
         self.expand_target(target)?.first().copied().ok_or_else(|| selects_nobody(target))
     }
 
-    /// Resolves targets to members, in order and without duplicates.
+    /// Resolves targets to members, in order and without duplicates. Each target must select a
+    /// member.
     pub fn indices_of(&mut self, targets: &[Target]) -> Result<Vec<MemberIndex>, Stop> {
         self.resolve(targets, Source::Statement)
     }
@@ -62,37 +64,38 @@ impl Runner<'_> {
         Ok(members)
     }
 
+    /// The members that a target selects, which may be none.
     fn expand_target(&mut self, target: &Target) -> Result<Vec<MemberIndex>, Stop> {
-        let inside = self.cluster.select(Member::is_in_configuration);
+        let configured = self.cluster.select(Member::is_in_configuration);
         Ok(match target {
             Target::Name(name) => vec![self.cluster.index_of(name)?],
-            Target::All => inside,
+            Target::All => configured,
             Target::Leader => vec![self.awaited_leader()?],
             Target::Followers => {
                 let leader = self.awaited_leader()?;
-                inside.into_iter().filter(|member| *member != leader).collect()
+                configured.into_iter().filter(|member| *member != leader).collect()
             }
             Target::Follower => {
                 let leader = self.awaited_leader()?;
                 let follows =
                     |member: &MemberIndex| *member != leader && self.cluster[*member].is_up();
-                let followers = inside.into_iter().filter(follows).collect();
+                let followers = configured.into_iter().filter(follows).collect();
                 self.drawn(followers, 1)
             }
             Target::Minority => {
-                let count = inside.len().saturating_sub(1) / 2;
-                self.drawn(inside, count)
+                let count = configured.len().saturating_sub(1) / 2;
+                self.drawn(configured, count)
             }
             Target::Majority => {
-                let count = inside.len() / 2 + 1;
-                self.drawn(inside, count)
+                let count = configured.len() / 2 + 1;
+                self.drawn(configured, count)
             }
             Target::Any => {
                 let up =
-                    inside.into_iter().filter(|member| self.cluster[*member].is_up()).collect();
+                    configured.into_iter().filter(|member| self.cluster[*member].is_up()).collect();
                 self.drawn(up, 1)
             }
-            Target::Rest => inside
+            Target::Rest => configured
                 .into_iter()
                 .filter(|member| self.cluster[*member].aliases.is_empty())
                 .collect(),
@@ -108,6 +111,7 @@ impl Runner<'_> {
         members
     }
 
+    /// Waits until there is a leader. If none appears, this records a failed expectation.
     fn awaited_leader(&mut self) -> Result<MemberIndex, Stop> {
         // Without pre-vote, a candidate whose log lags may spoil several elections in a row.
         let within = LEADER_WITHIN.max(self.options.recovery());
@@ -132,7 +136,7 @@ impl Runner<'_> {
             side.iter().filter(plain).cloned().collect()
         };
         let from = self.resolve(&named(&sides.from), source)?;
-        let to: Vec<MemberIndex> = self.resolve(&named(&sides.to), source)?;
+        let to = self.resolve(&named(&sides.to), source)?;
         let from_ends = self.side_ends(&sides.from, &from, &to);
         let to_ends = self.side_ends(&sides.to, &to, &from);
         Ok((from_ends, to_ends))

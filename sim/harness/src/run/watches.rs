@@ -21,6 +21,7 @@ pub struct Watches {
     named: LiteMap<String, OpId>,
     /// When each watch without a name is closed.
     ends: BTreeSet<(Time, OpId)>,
+    /// The names of the streams, in the order of their numbers.
     streams: Vec<String>,
 }
 
@@ -43,7 +44,8 @@ impl Watches {
         self.ends.first().map_or(Time::NEVER, |(at, _)| *at)
     }
 
-    /// The number of the stream with this name, as `Watch::stream` takes it.
+    /// The number of the stream with this name, as `Watch::stream` takes it. A new name gets the
+    /// next number.
     pub fn stream(&mut self, name: &str) -> u32 {
         let index = self.streams.iter().position(|known| known == name).unwrap_or_else(|| {
             self.streams.push(name.to_owned());
@@ -64,9 +66,11 @@ pub fn open(
     let op = runner.invoke_detached(via, call, timeout);
     match end {
         WatchEnd::After(lasts) => {
-            _ = runner.watches.ends.insert((runner.world.now().after(*lasts), op))
+            runner.watches.ends.insert((runner.world.now().after(*lasts), op));
         }
-        WatchEnd::Named(name) => _ = runner.watches.named.insert(name.clone(), op),
+        WatchEnd::Named(name) => {
+            runner.watches.named.insert(name.clone(), op);
+        }
     }
     op
 }

@@ -110,6 +110,9 @@ pub const ROUND: &str = "round";
 /// A setting that the runner adds for `kv`: the index of the member that `via=` selects.
 pub const VIA_INDEX: &str = "via-index";
 
+/// The error for an invalid token. Clients then log in again, as etcd's own clients do.
+pub const LOGGED_OUT: &str = "invalid auth token";
+
 /// A set of simulated clients. The runner calls these methods as events occur.
 pub trait Workload {
     /// The number of the workload's slots.

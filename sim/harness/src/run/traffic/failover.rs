@@ -18,7 +18,8 @@ pub const RETRY: Duration = Duration::from_millis(250);
 
 /// How the simulated client says that a request was never sent.
 const UNSENT: [&str; 2] = [REFUSED, UNCONNECTED];
-/// The errors of a read that have the code `Unavailable`.
+/// Parts of the errors of a read that have the code `Unavailable`. An `Outcome` keeps only an
+/// error's text.
 const UNAVAILABLE: [&str; 4] =
     ["no leader", "leader changed", "request timed out", "server stopped"];
 
@@ -57,13 +58,15 @@ impl Failover {
 
     /// Handles the outcome of an attempt to reach a member that was down.
     pub fn reconnected(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
-        self.down.remove(&member);
-        if !outcome.is_ok() {
+        if outcome.is_ok() {
+            self.down.remove(&member);
+        } else {
             self.down.insert(member, now.after(RECONNECT));
         }
     }
 
-    /// Handles the outcome of a request. Returns whether the client sends it again.
+    /// Notes from the outcome of a request whether its member is down. Returns whether the client
+    /// sends the request again. It never does that for a watch, which its workload reopens.
     pub fn ended(
         &mut self,
         member: MemberIndex,
@@ -81,7 +84,7 @@ impl Failover {
         }
         let is_unavailable =
             text == CONNECTION_LOST || UNAVAILABLE.iter().any(|error| text.contains(error));
-        !matches!(call, Call::Watch(_)) && (is_unsent || call.is_read() && is_unavailable)
+        !matches!(call, Call::Watch(_)) && (is_unsent || (call.is_read() && is_unavailable))
     }
 }
 

@@ -7,6 +7,7 @@
 //! Long because it follows a request all the way from its timer to its workload's reaction.
 
 mod failover;
+mod login;
 mod pacing;
 mod session;
 
@@ -20,11 +21,12 @@ use detsim_record::{
     Body, Call, ClientId, Header, History, MemberIndex, OpId, Operation, Outcome, Reply, Time,
     WatchMessage, Watched,
 };
+use detsim_world::World;
 use detsim_world::interner::Interner;
 use detsim_world::options::Options;
-use detsim_world::{LoginScope, World};
 
 use self::failover::{Failover, RETRY};
+use self::login::Login;
 use self::pacing::{Schedule, Turns};
 use crate::workload::Workload;
 
@@ -34,7 +36,7 @@ enum Owner {
     /// A statement of the scenario, which waits for the response.
     Script,
     /// An `at` line, a nemesis, an audit or a probe, none of which blocks the scenario.
-    Fault,
+    Background,
     /// A watch that stays open while the scenario continues.
     Watch,
     /// An attempt to reconnect to a member that was down.
@@ -48,6 +50,7 @@ pub struct Traffic {
     timeout: Duration,
     /// The longer timeout that some slots get, so that the checkers also see late responses.
     patient_timeout: Option<Duration>,
+    /// The interval of `option bursts`.
     bursts: Option<Duration>,
     workloads: Vec<Active>,
     client_table: ClientTable,
@@ -63,19 +66,6 @@ pub struct Traffic {
     /// them all.
     values: Interner,
 }
-
-/// The credentials that clients use after a `login` statement, unless they log in by themselves.
-struct Login {
-    user: String,
-    password: String,
-    /// Whether a new login is in flight, because the token was rejected.
-    is_asking: bool,
-    /// The operation that logged in. A late response to an earlier login is ignored.
-    by: OpId,
-}
-
-/// The error for an invalid token. Clients then log in again, as etcd's own clients do.
-pub const LOGGED_OUT: &str = "invalid auth token";
 
 /// One slot in this many gets `Traffic::patient_timeout`.
 const PATIENT_ONE_IN: u64 = 4;
@@ -235,7 +225,8 @@ impl Traffic {
             if !load.is_paced {
                 load.begins = Some(now);
             }
-            (load.ends, load.is_paced) = (None, true);
+            load.ends = None;
+            load.is_paced = true;
         }
         let kind = name.to_owned();
         self.workloads.push(Active { kind, is_answered: false, workload, slots, open_loop });
@@ -316,7 +307,7 @@ impl Traffic {
     ) -> OpId {
         let client = self.client_table.new_client();
         let timeout = timeout.unwrap_or(self.timeout);
-        let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Fault };
+        let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Background };
         invoke(&mut self.client_table, context, owner, client, member, call, timeout)
     }
 
@@ -327,7 +318,8 @@ impl Traffic {
 
     /// Gives the script a new client ID if its next request goes to another of the run's clusters.
     pub fn enter(&mut self, generation: usize) {
-        if std::mem::replace(&mut self.generation, generation) != generation {
+        if self.generation != generation {
+            self.generation = generation;
             self.script = self.client_table.new_client();
         }
     }
@@ -381,7 +373,7 @@ impl Traffic {
         self.values.intern_range(&mut outcome);
         let record = context.history.complete(op, outcome, context.world.now());
         // Workloads append to the history while they read this operation, so it is moved out and
-        // put back afterwards.
+        // put back afterwards. Until then, a call without arguments stands in for it.
         let call = std::mem::replace(&mut record.call, Call::LeaseLeases);
         let ended = Operation { call, outcome: record.outcome.take(), ..*record };
         self.notify(&ended, context);
@@ -398,7 +390,7 @@ impl Traffic {
         let is_unknown = matches!(outcome, Outcome::Unknown(_));
         match owner {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
-            Owner::Script | Owner::Fault | Owner::Watch => {}
+            Owner::Script | Owner::Background | Owner::Watch => {}
             Owner::Reconnect => {
                 let failover = self
                     .client_table
@@ -408,7 +400,8 @@ impl Traffic {
                 failover.reconnected(record.member, outcome, record.completed);
             }
             Owner::Slot { workload, slot } => {
-                if self.plan_retry(workload, slot, record, context.members) {
+                let is_retried = self.plan_retry(workload, slot, record, context.members);
+                if is_retried {
                     return;
                 }
                 let active = &mut self.workloads[workload];
@@ -417,7 +410,8 @@ impl Traffic {
                 }
                 active.is_answered |= outcome.is_ok();
                 let ended = &mut active.slots[slot];
-                (ended.is_busy, ended.watch) = (false, None);
+                ended.is_busy = false;
+                ended.watch = None;
                 ended.schedule.answered(record.completed);
                 if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome {
                     ended.login = Some((record.id, token.clone()));
@@ -453,68 +447,11 @@ impl Traffic {
         // A slot has only one timer.
         let retries = at < own.deadline && own.timer.is_none();
         if retries {
-            (own.retry, own.timer) = (Some(ended.id), Some(at));
+            own.retry = Some(ended.id);
+            own.timer = Some(at);
             self.client_table.timers.insert((at, workload, slot));
         }
         retries
-    }
-
-    /// Tracks the shared credentials, and logs in again when their token is rejected.
-    fn note_login(
-        &mut self,
-        ended: &Operation,
-        outcome: &Outcome,
-        context: &mut ClientContext<'_>,
-    ) {
-        if let Call::Authenticate { user, password } = &ended.call {
-            let is_newest = self.login.as_ref().is_none_or(|login| login.by < ended.id);
-            if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome
-                && is_newest
-            {
-                context.world.log_in(token, LoginScope::All);
-                self.login = Some(Login {
-                    user: user.clone(),
-                    password: password.clone(),
-                    is_asking: false,
-                    by: ended.id,
-                });
-            } else if let Some(login) = &mut self.login {
-                login.is_asking = false;
-            }
-            return;
-        }
-        let Some(login) = self.login.as_mut().filter(|login| !login.is_asking) else { return };
-        // A `login` statement in flight may be for another user, and an automatic login must not
-        // undo it.
-        let is_scripted_login = |(op, owner): (&OpId, &Owner)| {
-            *owner == Owner::Script
-                && matches!(context.history.operation(*op).call, Call::Authenticate { .. })
-        };
-        if outcome.failed_with(LOGGED_OUT)
-            && !self.client_table.pending.iter().any(is_scripted_login)
-        {
-            login.is_asking = true;
-            let call =
-                Call::Authenticate { user: login.user.clone(), password: login.password.clone() };
-            self.invoke_detached(ended.member, call, None, context);
-        }
-    }
-
-    /// A hint for error messages if the shared token is older than a restore, which makes requests
-    /// hang. Otherwise the hint is empty.
-    pub fn stale_token(&self, history: &History) -> &'static str {
-        let issued = self.login.as_ref().map(|login| history.operation(login.by).completed);
-        let restored = history.restored.last().and_then(|restored| restored.entered.first());
-        if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
-            return "";
-        }
-        " (the clients' token is older than the restore, and etcd holds its requests until the new \
-         log reaches the token's index: `login` again)"
-    }
-
-    /// Whether a login that replaces a rejected token is in flight.
-    pub fn is_logging_in(&self) -> bool {
-        self.login.as_ref().is_some_and(|login| login.is_asking)
     }
 
     /// Records a message that has arrived on a watch, and passes it to the watch's workload.
@@ -612,7 +549,7 @@ impl Traffic {
                     self.workloads[workload].slots[slot].watch == Some(*op)
                 }
                 Owner::Watch => true,
-                Owner::Script | Owner::Fault | Owner::Reconnect => false,
+                Owner::Script | Owner::Background | Owner::Reconnect => false,
             })
     }
 

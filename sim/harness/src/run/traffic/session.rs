@@ -15,12 +15,12 @@ const STRAGGLER_ONE_IN: u64 = 16;
 const RECONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Traffic {
-    /// Calls `what` with a workload and with the session of its clients.
+    /// Calls `action` with a workload and with the session of its clients.
     pub(super) fn with_workload(
         &mut self,
         index: usize,
         context: &mut ClientContext<'_>,
-        what: impl FnOnce(&mut dyn Workload, &mut Session<'_, '_>),
+        action: impl FnOnce(&mut dyn Workload, &mut Session<'_, '_>),
     ) {
         let Active { workload, slots, open_loop, .. } = &mut self.workloads[index];
         let mut session = Session {
@@ -35,7 +35,7 @@ impl Traffic {
                 (None, false) => self.bursts.map_or(Pacing::Pauses, Pacing::Bursts),
             },
         };
-        what(workload.as_mut(), &mut session);
+        action(workload.as_mut(), &mut session);
     }
 }
 
@@ -92,6 +92,8 @@ impl Session<'_, '_> {
         routed
     }
 
+    /// Sends a slot's request with the slot's own token, if it has one, and with the time that is
+    /// left until its deadline.
     fn attempt(&mut self, slot: usize, member: MemberIndex, call: Call) {
         // An HTTP request, such as a scrape of metrics, is about one member and must not fail over.
         let member = if matches!(call, Call::Http { .. }) { member } else { self.route(member) };
@@ -99,6 +101,7 @@ impl Session<'_, '_> {
         let now = self.now();
         let is_watch = matches!(call, Call::Watch(_));
         let Slot { client, due, deadline, ref login, .. } = self.slots[slot];
+        // The history notes which login an operation belongs to. A login belongs to itself.
         let login = match (&call, login) {
             (Call::Authenticate { .. }, _) => Some(self.context.history.next_op()),
             (_, Some((login, token))) => {
@@ -121,9 +124,9 @@ impl Session<'_, '_> {
             self.context.history.load.late.insert(op, due);
         }
         if is_watch {
-            self.slots[slot].watch = Some(op)
+            self.slots[slot].watch = Some(op);
         } else {
-            self.slots[slot].schedule.sent(op, now)
+            self.slots[slot].schedule.sent(op, now);
         }
     }
 }
@@ -164,7 +167,7 @@ impl Clients for Session<'_, '_> {
         let drawn = own.turns.rest(now, mean, drawn);
         let at = match self.pacing {
             Pacing::Schedule if !self.is_settling => own.schedule.rest(now, mean, drawn),
-            Pacing::Bursts(interval) if own.stream.below(STRAGGLER_ONE_IN) > 0 => {
+            Pacing::Bursts(interval) if !own.stream.one_in(STRAGGLER_ONE_IN) => {
                 Time(now.after(drawn).0.next_multiple_of(interval.as_nanos() as u64))
             }
             _ => now.after(drawn),

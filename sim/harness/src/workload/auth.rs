@@ -13,9 +13,10 @@ use detsim_record::{
     AuthCall, Blob, Call, Compare, DeleteRange, Operation, Operator, Outcome, Put, Range, Right,
     Target, Txn, TxnOp, Watch,
 };
+use detsim_spec::errors::NOT_ENABLED;
 
 use super::generator::ValueGenerator;
-use super::{Clients, Pace, Workload, parameter, send, wake_within};
+use super::{Clients, LOGGED_OUT, Pace, Workload, parameter, send, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -59,9 +60,9 @@ const OPEN: (Duration, Duration) = (Duration::from_millis(50), Duration::from_se
 /// The workload. Slots are the administrators, then the workers.
 pub struct AuthWorkload {
     /// The administrators' queued requests. At first these create the users and roles.
-    setup: VecDeque<AuthCall>,
+    queued: VecDeque<AuthCall>,
     /// How often each user's password was changed.
-    passwords: [u64; NAMES as usize],
+    password_changes: [i64; NAMES as usize],
     /// The ranges that each role may have been granted.
     grants: [Vec<(Blob, Blob)>; NAMES as usize],
     workers: Vec<Worker>,
@@ -76,12 +77,17 @@ struct Worker {
     has_watch: bool,
 }
 
-fn user(number: u64) -> String {
+fn user_name(number: u64) -> String {
     format!("user{number}")
 }
 
-fn role(number: u64) -> String {
+fn role_name(number: u64) -> String {
     format!("role{number}")
+}
+
+/// A user's password after this many changes.
+fn password(changes: i64) -> String {
+    format!("word{changes}")
 }
 
 fn key(number: u64) -> Blob {
@@ -129,13 +135,13 @@ impl AuthWorkload {
             has_watch: false,
         };
         let users = (0..NAMES)
-            .map(|number| AuthCall::UserAdd { user: user(number), password: "word0".to_owned() });
-        let roles = (0..NAMES).map(|number| AuthCall::RoleAdd { role: role(number) });
-        let grants =
-            (0..NAMES).map(|number| AuthCall::UserGrant { user: user(number), role: role(number) });
+            .map(|number| AuthCall::UserAdd { user: user_name(number), password: password(0) });
+        let roles = (0..NAMES).map(|number| AuthCall::RoleAdd { role: role_name(number) });
+        let grants = (0..NAMES)
+            .map(|number| AuthCall::UserGrant { user: user_name(number), role: role_name(number) });
         AuthWorkload {
-            setup: users.chain(roles).chain(grants).collect(),
-            passwords: Default::default(),
+            queued: users.chain(roles).chain(grants).collect(),
+            password_changes: Default::default(),
             grants: Default::default(),
             workers: (0..clients).map(worker).collect(),
             administrator_pace: Pace::new(number("changes"), ADMINISTRATORS),
@@ -149,9 +155,9 @@ impl AuthWorkload {
     fn change(&mut self, stream: &mut Stream) -> AuthCall {
         let of_user = stream.below(NAMES);
         let of_role = stream.below(NAMES);
-        let user = user(of_user);
-        let role = role(of_role);
-        let password = &mut self.passwords[of_user as usize];
+        let user = user_name(of_user);
+        let role = role_name(of_role);
+        let changes = &mut self.password_changes[of_user as usize];
         let grants = &mut self.grants[of_role as usize];
         match stream.below(100) {
             0..32 if grants.len() < GRANTS_MAX => {
@@ -171,17 +177,16 @@ impl AuthWorkload {
             52..63 => AuthCall::UserGrant { user, role },
             63..70 => AuthCall::UserRevoke { user, role },
             70..73 => {
-                *password += 1;
-                AuthCall::UserPassword { user, password: format!("word{password}") }
+                *changes += 1;
+                AuthCall::UserPassword { user, password: password(*changes) }
             }
             73..75 => AuthCall::UserDelete { user },
-            75..80 => AuthCall::UserAdd { user, password: format!("word{password}") },
+            75..80 => AuthCall::UserAdd { user, password: password(*changes) },
             80..83 => {
                 // Deleting a role changes every user who has it, so all users are read next.
-                self.setup.extend(
-                    (0..NAMES).map(|number| AuthCall::UserGet { user: self::user(number) }),
-                );
-                self.setup.push_back(AuthCall::RoleAdd { role: role.clone() });
+                self.queued
+                    .extend((0..NAMES).map(|number| AuthCall::UserGet { user: user_name(number) }));
+                self.queued.push_back(AuthCall::RoleAdd { role: role.clone() });
                 AuthCall::RoleDelete { role }
             }
             83..87 => AuthCall::RoleAdd { role },
@@ -193,14 +198,15 @@ impl AuthWorkload {
         }
     }
 
-    /// A worker's request. One login in five tries the password before the latest.
+    /// A worker's request. One login in five tries the password before the latest. If there was no
+    /// change yet, that is a password that the user never had.
     fn work(&mut self, index: usize, stream: &mut Stream) -> Call {
         let number = index as u64 % NAMES;
         let worker = &mut self.workers[index];
         if worker.needs_login {
-            let latest = self.passwords[number as usize] as i64;
-            let password = format!("word{}", latest - i64::from(stream.one_in(5)));
-            return Call::Authenticate { user: user(number), password };
+            let latest = self.password_changes[number as usize];
+            let password = password(latest - i64::from(stream.one_in(5)));
+            return Call::Authenticate { user: user_name(number), password };
         }
         let (key, range_end) = span(stream);
         let prev_kv = stream.one_in(3);
@@ -218,17 +224,14 @@ impl AuthWorkload {
             // Only root may make the following calls, so a worker must be refused.
             95 => Call::HashKv { revision: 0 },
             96 => Call::Defragment,
-            _ => {
-                let role = role(NAMES);
-                Call::Auth(Box::new(match stream.below(8) {
-                    0 => AuthCall::UserList,
-                    1 => AuthCall::RoleList,
-                    2 => AuthCall::UserAdd { user: user(NAMES), password: "word0".to_owned() },
-                    3 => AuthCall::RoleDelete { role: self::role(number) },
-                    4 => AuthCall::UserGrant { user: user(number), role: self::role(0) },
-                    _ => AuthCall::RoleAdd { role },
-                }))
-            }
+            _ => Call::Auth(Box::new(match stream.below(8) {
+                0 => AuthCall::UserList,
+                1 => AuthCall::RoleList,
+                2 => AuthCall::UserAdd { user: user_name(NAMES), password: password(0) },
+                3 => AuthCall::RoleDelete { role: role_name(number) },
+                4 => AuthCall::UserGrant { user: user_name(number), role: role_name(0) },
+                _ => AuthCall::RoleAdd { role: role_name(NAMES) },
+            })),
         }
     }
 }
@@ -239,7 +242,10 @@ impl Workload for AuthWorkload {
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
-        (0..self.slots()).for_each(|slot| self.administrator_pace.rest(slot, clients));
+        // Workers begin with a login, which also comes at the administrators' pace.
+        for slot in 0..self.slots() {
+            self.administrator_pace.rest(slot, clients);
+        }
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
@@ -247,7 +253,7 @@ impl Workload for AuthWorkload {
             Some(index) if self.workers[index].has_watch => return clients.close(slot),
             Some(index) => self.work(index, clients.stream(slot)),
             None => {
-                let next = self.setup.pop_front();
+                let next = self.queued.pop_front();
                 Call::Auth(Box::new(next.unwrap_or_else(|| self.change(clients.stream(slot)))))
             }
         };
@@ -269,7 +275,7 @@ impl Workload for AuthWorkload {
             if let Call::Auth(change) = &operation.call
                 && let Outcome::Ok(_) = outcome
                 && let AuthCall::RoleRevoke { role: name, key, range_end } = &**change
-                && let Some(number) = (0..NAMES).find(|number| role(*number) == *name)
+                && let Some(number) = (0..NAMES).find(|number| role_name(*number) == *name)
             {
                 self.grants[number as usize]
                     .retain(|(start, end)| start != key || end != range_end);
@@ -279,10 +285,10 @@ impl Workload for AuthWorkload {
         let worker = &mut self.workers[index];
         worker.has_watch = false;
         worker.needs_login = match operation.call {
-            Call::Authenticate { .. } => !outcome.is_ok() && !outcome.failed_with("is not enabled"),
+            Call::Authenticate { .. } => !outcome.is_ok() && !outcome.failed_with(NOT_ENABLED),
             // After a rejected token, a worker often tries it again first, because another member
             // may still accept it.
-            _ => outcome.failed_with("invalid auth token") && clients.stream(slot).one_in(3),
+            _ => outcome.failed_with(LOGGED_OUT) && clients.stream(slot).one_in(3),
         };
         let goes_idle = clients.stream(slot).one_in(IDLE_ONE_IN);
         if worker.needs_login {

@@ -13,21 +13,19 @@ use detsim_record::{
     Blob, Body, Call, ConcurrencyCall, KeyValue, Operation, Outcome, Put, Range, TxnOpReply,
     TxnReply, WatchMessage,
 };
+use detsim_spec::errors::ELECTION_NOT_LEADER;
 
 use super::recipe::{self, Recipe, Token};
 use crate::workload::generator::ValueGenerator;
 use crate::workload::lease::{Held, granted, is_missing};
 use crate::workload::{Clients, choose_member, draw_ttl_s, wake_within};
 
-/// Retries of an operation before the contender abandons its session.
+/// Retries of a step before the contender abandons its session.
 const REPEATS_MAX: u32 = 5;
 /// The delay before a retry.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 /// How far a careless contender's pause may exceed its lease's TTL.
 const TOO_LONG: Duration = Duration::from_secs(2);
-
-/// The service's refusal of a proclamation by a leader that has been replaced.
-const NOT_LEADER: &str = "election: not leader";
 
 /// Settings shared by all contenders.
 #[derive(Clone, Debug)]
@@ -93,6 +91,7 @@ pub struct Contender {
     name: String,
     /// The value of the contender's key.
     value: Blob,
+    /// The contender's key, once it exists. Its create revision is 0 while that is unknown.
     token: Option<Token>,
     /// The predecessor's key.
     predecessor: Option<Blob>,
@@ -104,6 +103,7 @@ pub struct Contender {
     has_watch: bool,
     /// Its wait for the predecessor has timed out, so it will leave the queue.
     has_given_up: bool,
+    /// How often the current step has failed in a row.
     repeats: u32,
 }
 
@@ -169,6 +169,7 @@ impl Contender {
         let is_watching = matches!(self.step, Step::Wait { watches: true, .. });
         let pause = match self.lease {
             _ if !is_settled => AFTER_FAILURE,
+            // A careless contender outwaits its lease before its last write.
             Some(held) if self.is_careless && matches!(self.step, Step::Hold { left: 1 }) => {
                 let ttl = Duration::from_secs(held.ttl_s as u64);
                 (ttl, ttl + TOO_LONG)
@@ -233,6 +234,7 @@ impl Contender {
             }
             (Step::Leave, Some(token)) => recipe::leave(config.recipe, token),
             (Step::Revoke, _) => Call::LeaseRevoke { id: lease },
+            // This is `Step::Grant`, because the other steps that remain always have a token.
             _ => self.grant(config, stream),
         }
     }
@@ -284,11 +286,8 @@ impl Contender {
             _ => None,
         };
         match (self.step, body) {
-            (Step::Grant, _) => {
-                // A lease that may not exist is not used, so the contender grants another.
-                if !outcome.is_ok() {
-                    return false;
-                }
+            // A lease that may not exist is not used, so a failed grant is repeated with another.
+            (Step::Grant, Some(_)) => {
                 self.lease = granted(call, outcome);
                 self.step = Step::Enter;
             }
@@ -315,7 +314,7 @@ impl Contender {
             }
             (Step::Hold { left }, _) => {
                 let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded)
-                    || matches!(outcome, Outcome::Fail(text) if text == NOT_LEADER);
+                    || matches!(outcome, Outcome::Fail(text) if text == ELECTION_NOT_LEADER);
                 match left {
                     _ if is_stopped => self.begin_again(),
                     0 | 1 => self.step = Step::Leave,
@@ -323,7 +322,8 @@ impl Contender {
                 }
             }
             (Step::Leave, Some(_)) => {
-                (self.token, self.has_given_up) = (None, false);
+                self.token = None;
+                self.has_given_up = false;
                 let stays = stream.one_in(2) && !self.is_careless;
                 self.step = if stays { Step::Enter } else { Step::Revoke };
             }
@@ -345,7 +345,8 @@ impl Contender {
             // the lock.
             (Some(own), Some(token)) if token.create_revision == 0 => {
                 token.create_revision = own.create_revision;
-                (self.step, self.predecessor) = (Step::Look, None);
+                self.step = Step::Look;
+                self.predecessor = None;
             }
             _ => self.begin_again(),
         }
@@ -364,9 +365,11 @@ impl Contender {
             Some(TxnOpReply::Range { reply, .. }) => reply.kvs.first(),
             _ => None,
         };
+        // The first response is a read only if the key existed. The second one reads the owner.
         let create_revision = first(0).map_or(revision, |kv| kv.create_revision);
         let owns = first(1).is_some_and(|kv| kv.key == key);
-        (self.token, self.predecessor) = (Some(Token { key, create_revision }), None);
+        self.token = Some(Token { key, create_revision });
+        self.predecessor = None;
         self.step = Step::Look;
         if owns {
             self.looked_up(None, revision, config, stream);

@@ -24,7 +24,8 @@ use self::recipe::Recipe;
 use super::lease::is_gone;
 use super::{Clients, Workload, parameter, send, wake_within};
 
-/// The spacing of `first_author` between workloads. It exceeds any workload's number of clients.
+/// The spacing of `first_author` between workloads. Their values stay distinct as long as none of
+/// them has more clients than this.
 const AUTHORS_PER_ROUND: usize = 10_000;
 
 const CLIENTS: Parameter = parameter("clients", Count, "4", "number of contending clients");
@@ -44,13 +45,12 @@ const CARELESS: Parameter = parameter(
     "15%",
     "share of sessions whose client stops renewing the lease but keeps working",
 );
-
 const SERVICE: Parameter = parameter(
     "service",
     Percent,
     "0%",
     "share of sessions that use etcd's Lock or Election API instead of the client-side \
-              algorithm",
+     algorithm",
 );
 
 /// The parameters of `lock`.
@@ -123,10 +123,11 @@ impl ConcurrencyWorkload {
         ConcurrencyWorkload::new(settings, Recipe::Election, "elections", observers as usize)
     }
 
+    /// `contests_parameter` names the parameter that gives the number of locks or elections.
     fn new(
         settings: &Settings,
         recipe: Recipe,
-        contests: &str,
+        contests_parameter: &str,
         observers: usize,
     ) -> ConcurrencyWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
@@ -135,7 +136,7 @@ impl ConcurrencyWorkload {
             recipe,
             prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
             first_author: settings.number(super::ROUND).unwrap_or(0) as usize * AUTHORS_PER_ROUND,
-            contests: number(contests),
+            contests: number(contests_parameter),
             ttl_s: super::ttl_s(settings),
             pause: span("pause"),
             wait_timeout: span("patience"),

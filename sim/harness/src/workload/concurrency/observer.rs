@@ -1,5 +1,6 @@
 //! An election observer reads the current leader, then either watches the contenders from that
-//! revision or reads again. With the `Election` service, it calls `Leader` or `Observe` instead.
+//! revision or reads again. With the `Election` service, it calls `Leader` or `Observe` in
+//! place of the read.
 
 use std::time::Duration;
 
@@ -17,22 +18,22 @@ const OPEN: (Duration, Duration) = (Duration::from_millis(500), Duration::from_s
 #[derive(Debug, Default)]
 pub struct Observer {
     /// The revision at which the election was read, if the slot watches it next.
-    seen: Option<i64>,
+    read_at: Option<i64>,
     /// The name of the election that the slot has read last.
-    requested: String,
+    election: String,
     has_watch: bool,
 }
 
 impl Observer {
-    /// Handles the slot's timer.
+    /// Closes the slot's watch if it is open, and otherwise sends the next request.
     pub fn woken(&mut self, slot: usize, config: &ContenderConfig, clients: &mut dyn Clients) {
         if self.has_watch {
             clients.close(slot);
             return;
         }
-        let call = match self.seen.take() {
+        let call = match self.read_at.take() {
             Some(revision) => {
-                let range = recipe::contenders(&self.requested, 0);
+                let range = recipe::contenders(&self.election, 0);
                 self.has_watch = true;
                 wake_within(slot, OPEN, clients);
                 Call::Watch(Watch {
@@ -45,10 +46,10 @@ impl Observer {
             }
             None => {
                 let stream = clients.stream(slot);
-                self.requested = config.draw_name(stream);
-                let name = Blob::text(&self.requested);
+                self.election = config.draw_name(stream);
+                let name = Blob::text(&self.election);
                 if !config.calls_service(stream) {
-                    Call::Range(recipe::contenders(&self.requested, 1))
+                    Call::Range(recipe::contenders(&self.election, 1))
                 } else if stream.one_in(4) {
                     Call::Concurrency(Box::new(ConcurrencyCall::Observe { name }))
                 } else {
@@ -67,11 +68,13 @@ impl Observer {
         config: &ContenderConfig,
         clients: &mut dyn Clients,
     ) {
-        if !std::mem::take(&mut self.has_watch)
+        let was_watch = std::mem::take(&mut self.has_watch);
+        // Half of the successful reads are followed by a watch.
+        if !was_watch
             && let Outcome::Ok(reply) = outcome
             && clients.stream(slot).one_in(2)
         {
-            self.seen = Some(reply.header.revision);
+            self.read_at = Some(reply.header.revision);
         }
         wake_within(slot, config.pause, clients);
     }

@@ -22,13 +22,14 @@ pub struct Token {
     pub create_revision: i64,
 }
 
-/// The key of the contender with this lease.
+/// The key of the contender with this lease. As in etcd's client, it ends with the lease ID as Go's
+/// `%x` prints it, which is with a sign.
 pub fn contender(name: &str, lease: i64) -> Blob {
     let sign = if lease < 0 { "-" } else { "" };
     Blob::text(&format!("{name}/{sign}{:x}", lease.unsigned_abs()))
 }
 
-/// Reads up to `limit` contenders, with the owner first.
+/// Reads up to `limit` contenders, with the owner first. A limit of 0 reads all of them.
 pub fn contenders(name: &str, limit: i64) -> Range {
     Range {
         limit,
@@ -63,7 +64,7 @@ pub fn enter(recipe: Recipe, name: &str, lease: i64, value: Blob) -> Call {
 /// A write that takes effect only while the token is valid.
 pub fn fenced(token: &Token, put: Put) -> Call {
     let failure = vec![TxnOp::Range(Range::get(token.key.clone()))];
-    Call::txn(is_valid(token), vec![TxnOp::Put(put)], failure)
+    Call::txn(fence(token), vec![TxnOp::Put(put)], failure)
 }
 
 /// Deletes the contender's key; in an election, only if the token is still valid.
@@ -71,9 +72,7 @@ pub fn leave(recipe: Recipe, token: &Token) -> Call {
     let delete = DeleteRange::key(token.key.clone());
     match recipe {
         Recipe::Lock => Call::DeleteRange(delete),
-        Recipe::Election => {
-            Call::txn(is_valid(token), vec![TxnOp::DeleteRange(delete)], Vec::new())
-        }
+        Recipe::Election => Call::txn(fence(token), vec![TxnOp::DeleteRange(delete)], Vec::new()),
     }
 }
 
@@ -83,6 +82,6 @@ pub fn await_change(key: &Blob, after: i64) -> Call {
 }
 
 /// The condition that the contender's key still has the create revision of its token.
-fn is_valid(token: &Token) -> Vec<Compare> {
+fn fence(token: &Token) -> Vec<Compare> {
     vec![Compare::equal(token.key.clone(), Target::Create(token.create_revision))]
 }

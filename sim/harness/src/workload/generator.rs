@@ -1,5 +1,6 @@
 //! Generates unique values and lease IDs, so that checkers can trace each to the request that wrote
-//! it. Both depend on the workload's key prefix, which keeps workloads apart.
+//! it. Both depend on the workload's key prefix, which keeps workloads apart. Two generators
+//! with the same prefix and slot number produce the same sequence.
 
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::Blob;
@@ -111,12 +112,5 @@ mod tests {
         let settings = Settings(vec![("padding".to_owned(), Value::Size(400))]);
         let mut generator = ValueGenerator::new("m", 1).padded(&settings, 2);
         assert_eq!([100, 100, 100, 15].map(|it| generator.value(it).0.len()), [100, 100, 5, 15]);
-    }
-
-    #[test]
-    fn a_prefix_ends_before_the_next_one() {
-        assert_eq!(Blob::text("ab").prefix_end(), Blob::text("ac"));
-        assert_eq!(Blob(vec![b'a', 0xff].into()).prefix_end(), Blob::text("b"));
-        assert_eq!(Blob(vec![0xff].into()).prefix_end(), Blob::UNBOUNDED);
     }
 }

@@ -71,3 +71,15 @@ impl From<Txn> for Call {
         Call::Txn(Box::new(txn))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_prefix_ends_before_the_next_one() {
+        assert_eq!(Blob::text("ab").prefix_end(), Blob::text("ac"));
+        assert_eq!(Blob(vec![b'a', 0xff].into()).prefix_end(), Blob::text("b"));
+        assert_eq!(Blob(vec![0xff].into()).prefix_end(), Blob::UNBOUNDED);
+    }
+}

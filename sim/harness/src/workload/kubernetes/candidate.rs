@@ -22,7 +22,7 @@ pub struct Candidate {
     /// The last value that this candidate has written, or may have written.
     own: Option<Blob>,
     /// The value of the write in flight.
-    writes: Option<Blob>,
+    in_flight: Option<Blob>,
     /// The record as last seen, and when that version was first seen.
     seen: Option<(KeyValue, Time)>,
     /// Whether the last read has found no record.
@@ -60,16 +60,19 @@ impl Candidate {
 
     fn next_value(&mut self) -> Blob {
         let value = self.generator.value(0);
-        self.writes = Some(value.clone());
+        self.in_flight = Some(value.clone());
         value
     }
 
     /// Processes an operation's outcome.
     pub fn completed(&mut self, outcome: &Outcome, now: Time) {
-        let Some(value) = self.writes.take() else {
+        let Some(value) = self.in_flight.take() else {
             match requests::found(outcome) {
                 Some([current, ..]) => self.see(current.clone(), now),
-                Some([]) => (self.seen, self.is_missing) = (None, true),
+                Some([]) => {
+                    self.seen = None;
+                    self.is_missing = true;
+                }
                 None => {}
             }
             return;
@@ -79,10 +82,16 @@ impl Candidate {
                 self.own = Some(value.clone());
                 self.see(KeyValue { value, mod_revision, ..KeyValue::default() }, now);
             }
-            WriteOutcome::Conflict(Some(current), _) => self.see(current, now),
-            WriteOutcome::Conflict(None, _) => {}
+            WriteOutcome::Conflict { current: Some(current), .. } => self.see(current, now),
+            // A creation has lost a race, and the record is read next. The workload never deletes
+            // the record. If another client does, a candidate that has seen it keeps trying to
+            // update it.
+            WriteOutcome::Conflict { current: None, .. } => {}
             // The write may have taken effect, so read the record again.
-            WriteOutcome::Lost => (self.own, self.seen) = (Some(value), None),
+            WriteOutcome::Lost => {
+                self.own = Some(value);
+                self.seen = None;
+            }
         }
     }
 

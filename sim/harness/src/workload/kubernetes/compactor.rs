@@ -43,8 +43,8 @@ impl Compactor {
                 self.due = (self.seen > 0).then_some(self.seen);
                 self.seen = revision;
             }
-            WriteOutcome::Conflict(found, revision) => {
-                self.version = found.map_or(0, |kv| kv.version);
+            WriteOutcome::Conflict { current, revision } => {
+                self.version = current.map_or(0, |kv| kv.version);
                 self.seen = revision;
             }
             WriteOutcome::Lost => {}

@@ -9,7 +9,7 @@ use detsim_record::{Blob, Body, Call, Outcome, Watch, WatchMessage};
 use detsim_spec::model::Refusal;
 
 use super::KubernetesConfig;
-use super::requests;
+use super::requests::{self, Cursor};
 use crate::workload::refusal;
 
 /// The interval of progress requests, on watches that send them.
@@ -18,8 +18,8 @@ const PROGRESS_MS: u64 = 300;
 /// An informer's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Fetches the first page, or the one after this key at this revision.
-    List(Option<(Blob, i64)>),
+    /// Fetches the first page, or the one after the cursor.
+    List(Option<Cursor>),
     /// Watches, and has received all events up to this revision.
     Watch(i64),
 }
@@ -52,21 +52,20 @@ impl Informer {
     /// The next request.
     pub fn call(&mut self, config: &KubernetesConfig, stream: &mut Stream) -> Call {
         match &self.phase {
-            Phase::List(after) => {
-                let after = after.as_ref().map(|(last, revision)| (last, *revision));
+            Phase::List(cursor) => {
                 let limit = if self.lists_whole { 0 } else { config.page };
-                requests::page(&self.resource, limit, after)
+                requests::page(&self.resource, limit, cursor.as_ref())
             }
             Phase::Watch(revision) => {
                 self.is_open = true;
-                let asks = stream.one_in(2);
+                let requests_progress = stream.one_in(2);
                 Call::Watch(Watch {
                     key: self.resource.clone(),
                     range_end: self.resource.prefix_end(),
                     start_revision: revision + 1,
                     prev_kv: true,
                     progress_notify: true,
-                    request_progress_ms: if asks { PROGRESS_MS } else { 0 },
+                    request_progress_ms: if requests_progress { PROGRESS_MS } else { 0 },
                     ..Watch::default()
                 })
             }
@@ -89,9 +88,11 @@ impl Informer {
         const AT_ONCE: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(5));
         const AFTER_FAILURE: (Duration, Duration) =
             (Duration::from_millis(50), Duration::from_millis(800));
-        if std::mem::take(&mut self.is_open) {
+        if self.is_open {
+            self.is_open = false;
             // Occasionally relist without a reason.
-            if std::mem::take(&mut self.is_expired) || stream.one_in(8) {
+            if self.is_expired || stream.one_in(8) {
+                self.is_expired = false;
                 self.phase = Phase::List(None);
             }
             return if outcome.is_ok() { AT_ONCE } else { AFTER_FAILURE };
@@ -100,18 +101,21 @@ impl Informer {
             Outcome::Ok(reply) => {
                 let Body::Range(body) = &reply.body else { return AFTER_FAILURE };
                 let revision = match &self.phase {
-                    Phase::List(Some((_, revision))) => *revision,
+                    Phase::List(Some(cursor)) => cursor.revision,
                     _ => reply.header.revision,
                 };
                 self.lists_whole = false;
                 self.phase = match body.kvs.last() {
-                    Some(last) if body.more => Phase::List(Some((last.key.clone(), revision))),
+                    Some(last) if body.more => {
+                        Phase::List(Some(Cursor { last_key: last.key.clone(), revision }))
+                    }
                     _ => Phase::Watch(revision),
                 };
                 AT_ONCE
             }
             _ if refusal(outcome) == Some(Refusal::Compacted) => {
-                (self.phase, self.lists_whole) = (Phase::List(None), true);
+                self.phase = Phase::List(None);
+                self.lists_whole = true;
                 AT_ONCE
             }
             Outcome::Fail(_) | Outcome::Unknown(_) => AFTER_FAILURE,
@@ -137,7 +141,7 @@ mod tests {
         };
         let mut stream = detsim_kernel::seed::Streams::new(1).stream("informer");
         let mut informer = Informer::new("/r0/");
-        informer.phase = Phase::List(Some((Blob::text("/r0/3"), 7)));
+        informer.phase = Phase::List(Some(Cursor { last_key: Blob::text("/r0/3"), revision: 7 }));
         let limits = |informer: &mut Informer, stream: &mut Stream| {
             let Call::Range(range) = informer.call(&config, stream) else { panic!("it lists") };
             (range.limit, range.revision)

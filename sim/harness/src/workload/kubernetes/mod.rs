@@ -57,6 +57,9 @@ pub const ENTRY: Entry = Entry {
     ],
 };
 
+/// The informers begin at random moments within this time.
+const INFORMERS_BEGIN_WITHIN: Duration = Duration::from_millis(500);
+
 /// Settings shared by all slots.
 #[derive(Clone, Debug)]
 struct KubernetesConfig {
@@ -75,12 +78,17 @@ impl KubernetesConfig {
     }
 }
 
-/// The workload. Slots are the writers, then the informers, the compactors and the candidates.
+/// The state of the `kubernetes` workload.
 pub struct Kubernetes {
     config: KubernetesConfig,
     pace: Pace,
     open: (Duration, Duration),
     compact: (Duration, Duration),
+    slots: Slots,
+}
+
+/// The workload's slots, in the order of their numbers.
+struct Slots {
     writers: Vec<Writer>,
     informers: Vec<Informer>,
     compactors: Vec<Compactor>,
@@ -93,6 +101,23 @@ enum Role<'a> {
     Informer(&'a mut Informer),
     Compactor(&'a mut Compactor),
     Candidate(&'a mut Candidate),
+}
+
+impl Slots {
+    fn role(&mut self, slot: usize) -> Role<'_> {
+        let first_informer = self.writers.len();
+        let first_compactor = first_informer + self.informers.len();
+        let first_candidate = first_compactor + self.compactors.len();
+        if slot < first_informer {
+            Role::Writer(&mut self.writers[slot])
+        } else if slot < first_compactor {
+            Role::Informer(&mut self.informers[slot - first_informer])
+        } else if slot < first_candidate {
+            Role::Compactor(&mut self.compactors[slot - first_compactor])
+        } else {
+            Role::Candidate(&mut self.candidates[slot - first_candidate])
+        }
+    }
 }
 
 impl Kubernetes {
@@ -115,39 +140,24 @@ impl Kubernetes {
             pace: Pace::new(number("rate"), writers),
             open: span("open"),
             compact: span("compact"),
-            writers: (0..writers).map(|slot| Writer::new(prefix, slot)).collect(),
-            informers: (0..number("informers")).map(informer).collect(),
-            compactors: (0..number("compactors")).map(|_| Compactor::new(prefix)).collect(),
-            candidates: (0..number("candidates") as usize)
-                .map(|index| Candidate::new(prefix, writers + index))
-                .collect(),
+            slots: Slots {
+                writers: (0..writers).map(|slot| Writer::new(prefix, slot)).collect(),
+                informers: (0..number("informers")).map(informer).collect(),
+                compactors: (0..number("compactors")).map(|_| Compactor::new(prefix)).collect(),
+                candidates: (0..number("candidates") as usize)
+                    .map(|index| Candidate::new(prefix, writers + index))
+                    .collect(),
+            },
             config,
-        }
-    }
-
-    fn role(&mut self, slot: usize) -> Role<'_> {
-        let informers = self.writers.len();
-        let compactors = informers + self.informers.len();
-        let candidates = compactors + self.compactors.len();
-        if slot < informers {
-            Role::Writer(&mut self.writers[slot])
-        } else if slot < compactors {
-            Role::Informer(&mut self.informers[slot - informers])
-        } else if slot < candidates {
-            Role::Compactor(&mut self.compactors[slot - compactors])
-        } else {
-            Role::Candidate(&mut self.candidates[slot - candidates])
         }
     }
 
     /// Schedules a slot's next operation after its role's usual pause.
     fn rest(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let pace = self.pace;
-        let compact = self.compact;
-        let bounds = match self.role(slot) {
-            Role::Writer(_) => return pace.rest(slot, clients),
-            Role::Informer(_) => (Duration::ZERO, Duration::from_millis(500)),
-            Role::Compactor(_) => compact,
+        let bounds = match self.slots.role(slot) {
+            Role::Writer(_) => return self.pace.rest(slot, clients),
+            Role::Informer(_) => (Duration::ZERO, INFORMERS_BEGIN_WITHIN),
+            Role::Compactor(_) => self.compact,
             Role::Candidate(_) => candidate::EVERY,
         };
         wake_within(slot, bounds, clients);
@@ -156,7 +166,8 @@ impl Kubernetes {
 
 impl Workload for Kubernetes {
     fn slots(&self) -> usize {
-        self.writers.len() + self.informers.len() + self.compactors.len() + self.candidates.len()
+        let Slots { writers, informers, compactors, candidates } = &self.slots;
+        writers.len() + informers.len() + compactors.len() + candidates.len()
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
@@ -166,11 +177,9 @@ impl Workload for Kubernetes {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let config = self.config.clone();
-        let open = self.open;
         let now = clients.now();
-        let call = match self.role(slot) {
-            Role::Writer(writer) => writer.call(&config, now, clients.stream(slot)),
+        let call = match self.slots.role(slot) {
+            Role::Writer(writer) => writer.call(&self.config, now, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(),
             Role::Candidate(candidate) => candidate.call(now),
             Role::Informer(informer) if informer.is_open => {
@@ -178,9 +187,9 @@ impl Workload for Kubernetes {
                 return;
             }
             Role::Informer(informer) => {
-                let call = informer.call(&config, clients.stream(slot));
+                let call = informer.call(&self.config, clients.stream(slot));
                 if informer.is_open {
-                    wake_within(slot, open, clients);
+                    wake_within(slot, self.open, clients);
                 }
                 call
             }
@@ -196,7 +205,7 @@ impl Workload for Kubernetes {
         clients: &mut dyn Clients,
     ) {
         let now = clients.now();
-        match self.role(slot) {
+        match self.slots.role(slot) {
             Role::Writer(writer) => writer.completed(&operation.call, outcome, now),
             Role::Candidate(candidate) => candidate.completed(outcome, now),
             Role::Informer(informer) => {
@@ -213,7 +222,7 @@ impl Workload for Kubernetes {
     }
 
     fn watched(&mut self, slot: usize, message: &WatchMessage, _clients: &mut dyn Clients) {
-        if let Role::Informer(informer) = self.role(slot) {
+        if let Role::Informer(informer) = self.slots.role(slot) {
             informer.watched(message);
         }
     }

@@ -6,17 +6,22 @@ use detsim_record::{
     TxnOpReply,
 };
 
-/// A page of a list. The first is read at the latest revision; later ones continue after the last
-/// key, at the same revision.
-pub fn page(prefix: &Blob, limit: i64, after: Option<(&Blob, i64)>) -> Call {
-    let first = Range { limit, ..Range::with_prefix(prefix) };
-    Call::Range(match after {
-        None => first,
-        Some((last, revision)) => {
-            let key = Blob([last.0.as_ref(), b"\0"].concat().into());
-            Range { key, revision, ..first }
-        }
-    })
+/// The position of a list between two of its pages.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    pub last_key: Blob,
+    /// The revision of the first page, at which all later pages are read.
+    pub revision: i64,
+}
+
+/// A page of a list. Without a cursor it is the first, which is read at the latest revision.
+pub fn page(prefix: &Blob, limit: i64, cursor: Option<&Cursor>) -> Call {
+    let mut range = Range { limit, ..Range::with_prefix(prefix) };
+    if let Some(cursor) = cursor {
+        range.key = Blob([cursor.last_key.0.as_ref(), b"\0"].concat().into());
+        range.revision = cursor.revision;
+    }
+    Call::Range(range)
 }
 
 /// Creates an object that does not exist.
@@ -52,8 +57,9 @@ fn write_or_read(key: &Blob, expected: Target, write: TxnOp) -> Call {
 pub enum WriteOutcome {
     /// The write succeeded at this revision.
     Done(i64),
-    /// The comparison failed. Holds the current object, if requested, and the response's revision.
-    Conflict(Option<KeyValue>, i64),
+    /// The comparison failed. `current` is `None` if the object does not exist, or if the write was
+    /// a creation, which does not read it.
+    Conflict { current: Option<KeyValue>, revision: i64 },
     /// The write failed, or its outcome is unknown.
     Lost,
 }
@@ -64,13 +70,13 @@ pub fn wrote(outcome: &Outcome) -> WriteOutcome {
     let revision = reply.header.revision;
     match &reply.body {
         Body::Txn(txn) if txn.succeeded => WriteOutcome::Done(revision),
-        Body::Txn(txn) => WriteOutcome::Conflict(
-            txn.responses.first().and_then(|response| match response {
-                TxnOpReply::Range { reply, .. } => reply.kvs.first().cloned(),
+        Body::Txn(txn) => {
+            let current = match txn.responses.first() {
+                Some(TxnOpReply::Range { reply, .. }) => reply.kvs.first().cloned(),
                 _ => None,
-            }),
-            revision,
-        ),
+            };
+            WriteOutcome::Conflict { current, revision }
+        }
         _ => WriteOutcome::Lost,
     }
 }

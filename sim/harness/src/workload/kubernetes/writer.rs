@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{Blob, Body, Call, Outcome, Range, Time, TxnOp};
+use detsim_record::{Blob, Call, Outcome, Range, Time, TxnOp};
 
 use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};
 use crate::workload::draw_ttl_s;
 use crate::workload::generator::ValueGenerator;
-use crate::workload::lease::is_missing;
+use crate::workload::lease::{Held, granted, is_missing};
 
 /// A lease is reused for new events during this percentage of its TTL, unless it fills up.
-const REUSED_FOR: u64 = 20;
+const REUSE_PERCENT: u32 = 20;
 const EVENTS_PER_LEASE: u32 = 20;
 
 /// A lease to which new events are attached.
@@ -36,6 +36,7 @@ pub struct Writer {
     /// An object in an unknown state, to be read next.
     unsure: Option<Blob>,
     lease: Option<EventLease>,
+    /// The number of events so far. With `slot`, it makes their names unique.
     events: u64,
     slot: usize,
 }
@@ -94,8 +95,9 @@ impl Writer {
 
     /// Processes an operation's outcome.
     pub fn completed(&mut self, call: &Call, outcome: &Outcome, now: Time) {
-        if let Some(lease) = granted(outcome, now) {
-            self.lease = Some(lease);
+        if let Some(Held { id, ttl_s }) = granted(call, outcome) {
+            let reused = Duration::from_secs(ttl_s.max(0) as u64) * REUSE_PERCENT / 100;
+            self.lease = Some(EventLease { id, until: now.after(reused), events: 0 });
             return;
         }
         if is_missing(outcome) {
@@ -108,14 +110,17 @@ impl Writer {
             }
             return;
         }
+        // A creation is the only write that does not read the object after a conflict.
         let creates = matches!(call, Call::Txn(txn) if txn.failure.is_empty());
         let deletes = matches!(call, Call::Txn(txn)
             if matches!(txn.success.first(), Some(TxnOp::DeleteRange(_))));
         match requests::wrote(outcome) {
             WriteOutcome::Done(_) if deletes => self.learn(object, None),
             WriteOutcome::Done(revision) => self.learn(object, Some(revision)),
-            WriteOutcome::Conflict(..) if creates => self.unsure = Some(object),
-            WriteOutcome::Conflict(found, _) => self.learn(object, found.map(|kv| kv.mod_revision)),
+            WriteOutcome::Conflict { .. } if creates => self.unsure = Some(object),
+            WriteOutcome::Conflict { current, .. } => {
+                self.learn(object, current.map(|kv| kv.mod_revision))
+            }
             WriteOutcome::Lost => {
                 self.known.remove(&object);
                 self.unsure = Some(object);
@@ -123,17 +128,11 @@ impl Writer {
         }
     }
 
+    /// Remembers an object's modification revision, or with `None` that it does not exist.
     fn learn(&mut self, object: Blob, revision: Option<i64>) {
         match revision {
             Some(revision) => self.known.insert(object, revision),
             None => self.known.remove(&object),
         };
     }
-}
-
-fn granted(outcome: &Outcome, now: Time) -> Option<EventLease> {
-    let Outcome::Ok(reply) = outcome else { return None };
-    let Body::LeaseGrant { id, ttl_s } = reply.body else { return None };
-    let reused = Duration::from_millis(ttl_s.max(0) as u64 * 1_000 * REUSED_FOR / 100);
-    Some(EventLease { id, until: now.after(reused), events: 0 })
 }

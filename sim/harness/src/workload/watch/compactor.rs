@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{Blob, Body, Call, Operation, Outcome, Range};
+use detsim_record::{Body, Call, Operation, Outcome, Range};
 
 /// The delay between the read and the compaction.
 const AT_ONCE: (Duration, Duration) = (Duration::ZERO, Duration::from_millis(20));
@@ -15,22 +15,21 @@ pub struct Compactor {
     /// The bounds of the delay between two compactions.
     pub every: (Duration, Duration),
     /// The range that the compactor reads to learn the newest revision.
-    keys: (Blob, Blob),
+    keys: Range,
     newest: Option<i64>,
     compacted: i64,
 }
 
 impl Compactor {
     /// A compactor that waits `every` between compactions.
-    pub fn new(every: (Duration, Duration), keys: (Blob, Blob)) -> Compactor {
+    pub fn new(every: (Duration, Duration), keys: Range) -> Compactor {
         Compactor { every, keys, newest: None, compacted: 0 }
     }
 
     /// The next request.
     pub fn call(&mut self, stream: &mut Stream) -> Call {
         let Some(newest) = self.newest.take() else {
-            let (key, range_end) = self.keys.clone();
-            return Call::Range(Range { key, range_end, count_only: true, ..Range::default() });
+            return Call::Range(Range { count_only: true, ..self.keys.clone() });
         };
         let revision = match stream.below(4) {
             0 => self.compacted + stream.below((newest + 5 - self.compacted).max(1) as u64) as i64,

@@ -44,8 +44,7 @@ pub const ENTRY: Entry = Entry {
             "open",
             Span,
             "200ms..3s",
-            "how long a watch stays open; one watch in eight stays open four times as \
-                      long",
+            "how long a watch stays open; one watch in eight stays open four times as long",
         ),
         parameter(
             "slow",
@@ -72,7 +71,7 @@ pub const ENTRY: Entry = Entry {
             Percent,
             "0%",
             "share of slow watches that share a stream with fast ones, among those not \
-                      chosen by `slow-shared`",
+             chosen by `slow-shared`",
         ),
         parameter(
             "require-leader",
@@ -90,8 +89,7 @@ pub const ENTRY: Entry = Entry {
             "avoid",
             Words(&["nothing", "previous", "progress-requests", "negative-revision"]),
             "nothing",
-            "watch features that are never used; on real etcd, those that trigger known \
-                      bugs",
+            "watch features that are never used; on real etcd, those that trigger known bugs",
         ),
     ],
 };
@@ -101,13 +99,18 @@ const BETWEEN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_
 /// The delay after a failed watch.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
-/// The workload. Slots are the writers, then the watchers, then the compactor.
+/// The state of the `watch` workload.
 pub struct WatchWorkload {
     pool: Pool,
     pace: Pace,
+    config: WatcherConfig,
+    slots: Slots,
+}
+
+/// The workload's slots, in the order of their numbers.
+struct Slots {
     writers: Vec<Writer>,
     watchers: Vec<Watcher>,
-    config: WatcherConfig,
     compactor: Option<Compactor>,
 }
 
@@ -130,13 +133,18 @@ impl WatchWorkload {
         let values = |slot| ValueGenerator::new(prefix, slot).padded(settings, writers);
         WatchWorkload {
             pace: Pace::new(number("rate"), writers),
-            writers: (0..writers)
-                .map(|slot| Writer { generator: values(slot), large_bytes })
-                .collect(),
-            watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
+            slots: Slots {
+                writers: (0..writers)
+                    .map(|slot| Writer { generator: values(slot), large_bytes })
+                    .collect(),
+                watchers: (0..number("watchers")).map(|_| Watcher::default()).collect(),
+                compactor: settings
+                    .span("compact")
+                    .map(|every| Compactor::new(every, pool.read_all())),
+            },
             config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),
-                slow: number("slow"),
+                slow_bytes_per_s: number("slow"),
                 whole_percent: number("whole") / 100,
                 invalid_per_10k: number("invalid") as u32,
                 shared_per_10k: number("shared") as u32,
@@ -147,11 +155,12 @@ impl WatchWorkload {
                 avoids_progress_requests: avoids("progress-requests"),
                 avoids_negative_revision: avoids("negative-revision"),
             },
-            compactor: settings.span("compact").map(|every| Compactor::new(every, pool.all())),
             pool,
         }
     }
+}
 
+impl Slots {
     fn role(&mut self, slot: usize) -> Role<'_> {
         if slot < self.writers.len() {
             return Role::Writer(&mut self.writers[slot]);
@@ -165,12 +174,13 @@ impl WatchWorkload {
 
 impl Workload for WatchWorkload {
     fn slots(&self) -> usize {
-        self.writers.len() + self.watchers.len() + usize::from(self.compactor.is_some())
+        let Slots { writers, watchers, compactor } = &self.slots;
+        writers.len() + watchers.len() + usize::from(compactor.is_some())
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
         for slot in 0..self.slots() {
-            match self.role(slot) {
+            match self.slots.role(slot) {
                 Role::Writer(_) => self.pace.rest(slot, clients),
                 Role::Watcher(_) => wake_within(slot, BETWEEN, clients),
                 Role::Compactor(compactor) => wake_within(slot, compactor.every, clients),
@@ -179,20 +189,18 @@ impl Workload for WatchWorkload {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let pool = self.pool.clone();
-        let config = self.config;
-        let call = match self.role(slot) {
-            Role::Writer(writer) => writer.call(&pool, clients.stream(slot)),
+        let call = match self.slots.role(slot) {
+            Role::Writer(writer) => writer.call(&self.pool, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(clients.stream(slot)),
             Role::Watcher(watcher) if watcher.is_open => {
                 clients.close(slot);
                 return;
             }
             Role::Watcher(watcher) => {
-                let call = watcher.call(&pool, &config, clients.stream(slot));
-                let long = if clients.stream(slot).one_in(8) { 4 } else { 1 };
-                let (low, high) = config.open;
-                wake_within(slot, (low * long, high * long), clients);
+                let call = watcher.call(&self.pool, &self.config, clients.stream(slot));
+                let factor = if clients.stream(slot).one_in(8) { 4 } else { 1 };
+                let (low, high) = self.config.open;
+                wake_within(slot, (low * factor, high * factor), clients);
                 call
             }
         };
@@ -206,7 +214,7 @@ impl Workload for WatchWorkload {
         outcome: &Outcome,
         clients: &mut dyn Clients,
     ) {
-        match self.role(slot) {
+        match self.slots.role(slot) {
             Role::Writer(_) => self.pace.rest(slot, clients),
             Role::Watcher(watcher) => {
                 watcher.ended(outcome);
@@ -220,7 +228,7 @@ impl Workload for WatchWorkload {
     }
 
     fn watched(&mut self, slot: usize, message: &WatchMessage, _clients: &mut dyn Clients) {
-        if let Role::Watcher(watcher) = self.role(slot) {
+        if let Role::Watcher(watcher) = self.slots.role(slot) {
             watcher.watched(message);
         }
     }

@@ -25,8 +25,8 @@ const SLOW_STREAM: u32 = SHARED_STREAMS as u32 + 1;
 pub struct WatcherConfig {
     /// How long a watch is open.
     pub open: (Duration, Duration),
-    /// The read rate of a slow watch, in bytes per second.
-    pub slow: u64,
+    /// The read rate of a slow watch.
+    pub slow_bytes_per_s: u64,
     /// The share of new watches that start at revision 1, rounded down to whole percent.
     pub whole_percent: u64,
     /// The share of deliberately invalid watches.
@@ -63,7 +63,8 @@ enum Start {
 /// The weights of the starts other than `Beginning`.
 const STARTS: [(u64, Start); 3] = [(30, Start::Resumed), (25, Start::Now), (40, Start::Around)];
 
-/// The weights of all starts. `Beginning` gets `whole_percent` of 100.
+/// The weights of all starts. `Beginning` gets `whole_percent`, and the others divide the rest of
+/// 100 among them, rounded down.
 fn starts(whole_percent: u64) -> [(u64, Start); 4] {
     let all: u64 = STARTS.iter().map(|(weight, _)| weight).sum();
     let left = 100_u64.saturating_sub(whole_percent);
@@ -161,7 +162,8 @@ impl Watcher {
     }
 }
 
-/// A watch with random keys and options, and no start revision.
+/// A watch with random keys and options, and no start revision. Avoided options are drawn too, so
+/// that `avoid=` changes no other choice.
 fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
     let (key, range_end) = match stream.below(10) {
         0..3 => (pool.key(stream), Blob::default()),
@@ -169,25 +171,25 @@ fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Wat
         4..7 => pool.all(),
         _ => valid_span(pool, stream),
     };
-    let mut one_in = |n: u64| stream.one_in(n);
-    let progress_notify = one_in(3);
-    let prev_kv = one_in(2);
-    let fragment = one_in(4);
-    let no_put = one_in(12);
-    let no_delete = one_in(12);
-    let asks = one_in(2);
-    let is_slow = one_in(6);
-    let request_progress_ms = if asks { stream.within(50..=500) } else { 0 };
-    let drain_bytes_per_s = if is_slow { config.slow } else { 0 };
+    let progress_notify = stream.one_in(3);
+    let prev_kv = stream.one_in(2);
+    let fragment = stream.one_in(4);
+    let no_put = stream.one_in(12);
+    let no_delete = stream.one_in(12);
+    let requests_progress = stream.one_in(2);
+    let is_slow = stream.one_in(6);
+    let request_progress_ms = if requests_progress { stream.within(50..=500) } else { 0 };
+    let drain_bytes_per_s = if is_slow { config.slow_bytes_per_s } else { 0 };
     let require_leader = stream.chance_per_10k(config.require_leader_per_10k);
-    // A slow reader delays the other watches on its stream.
-    let stream = match is_slow {
-        true if stream.chance_per_10k(config.slow_shared_per_10k) => SLOW_STREAM,
-        true if stream.chance_per_10k(config.slow_beside_per_10k) => MIXED_STREAM,
-        false if stream.chance_per_10k(config.shared_per_10k) => {
-            stream.within(1..=SHARED_STREAMS) as u32
-        }
-        _ => 0,
+    // A slow reader delays the other watches on its gRPC stream. With 0, a watch has its own.
+    let watch_stream = if is_slow && stream.chance_per_10k(config.slow_shared_per_10k) {
+        SLOW_STREAM
+    } else if is_slow && stream.chance_per_10k(config.slow_beside_per_10k) {
+        MIXED_STREAM
+    } else if !is_slow && stream.chance_per_10k(config.shared_per_10k) {
+        stream.within(1..=SHARED_STREAMS) as u32
+    } else {
+        0
     };
     Watch {
         key,
@@ -200,7 +202,7 @@ fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Wat
         fragment,
         request_progress_ms: if config.avoids_progress_requests { 0 } else { request_progress_ms },
         drain_bytes_per_s,
-        stream,
+        stream: watch_stream,
         require_leader,
     }
 }

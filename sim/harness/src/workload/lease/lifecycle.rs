@@ -24,7 +24,7 @@ pub enum Pause {
 /// A step's action.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Grants the lease.
+    /// Grants the lease. With `is_automatic`, the server chooses its ID.
     Grant {
         ttl_s: i64,
         is_automatic: bool,
@@ -46,9 +46,11 @@ pub enum Act {
     Retain(Blob),
     Delete(Blob),
     Renew,
+    /// Reads the lease's TTL, and with `keys` also its keys.
     Look {
         keys: bool,
     },
+    /// Lists all leases.
     List,
     /// Reads all keys of the slot.
     Read,
@@ -64,33 +66,36 @@ pub struct Step {
     pub act: Act,
 }
 
-/// Generates a lifecycle. Returns its steps, and separately the final steps that inspect what is
-/// left.
-pub fn draw(
-    ttl_s: (u64, u64),
-    renewals: u64,
-    keys: &Pool,
-    stream: &mut Stream,
-) -> (VecDeque<Step>, VecDeque<Step>) {
-    let mut lifecycle = Lifecycle { steps: VecDeque::new(), keys, ttl_s, stream };
-    let has_second = lifecycle.begin();
-    for _ in 0..lifecycle.stream.below(renewals + 1) {
-        lifecycle.renew();
-    }
-    let pause = lifecycle.end();
-    let steps = std::mem::take(&mut lifecycle.steps);
-    lifecycle.inspect_remains(pause, has_second);
-    (steps, lifecycle.steps)
+/// The remaining steps of a lease.
+#[derive(Default)]
+pub struct Lifecycle {
+    /// The steps up to the lease's end.
+    pub steps: VecDeque<Step>,
+    /// The final steps, which inspect what is left. They run even if the lease is lost early.
+    pub inspection: VecDeque<Step>,
 }
 
-struct Lifecycle<'a> {
+/// Generates a lifecycle with a TTL within the bounds `ttl_s`, and with up to `renewals` renewals.
+pub fn draw(ttl_s: (u64, u64), renewals: u64, keys: &Pool, stream: &mut Stream) -> Lifecycle {
+    let mut builder = Builder { steps: VecDeque::new(), keys, ttl_s, stream };
+    let has_second = builder.begin();
+    for _ in 0..builder.stream.below(renewals + 1) {
+        builder.renew();
+    }
+    let pause = builder.end();
+    let steps = std::mem::take(&mut builder.steps);
+    builder.inspect_remains(pause, has_second);
+    Lifecycle { steps, inspection: builder.steps }
+}
+
+struct Builder<'a> {
     steps: VecDeque<Step>,
     keys: &'a Pool,
     ttl_s: (u64, u64),
     stream: &'a mut Stream,
 }
 
-impl Lifecycle<'_> {
+impl Builder<'_> {
     fn then(&mut self, act: Act) {
         self.steps.push_back(Step { pause: Pause::Short, act });
     }
@@ -171,7 +176,7 @@ impl Lifecycle<'_> {
         }
     }
 
-    /// Reads the keys and the lease after the lease should be gone.
+    /// Reads the keys and the lease after the lease should be gone, or was abandoned.
     fn inspect_remains(&mut self, pause: Pause, has_second: bool) {
         self.later(pause, Act::Read);
         self.then(Act::Look { keys: true });

@@ -8,7 +8,6 @@ mod lifecycle;
 #[cfg(test)]
 mod tests;
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
@@ -17,7 +16,7 @@ use detsim_language::value::{Entry, Settings};
 use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, TxnOp};
 use detsim_spec::model::Refusal;
 
-use self::lifecycle::{Act, Pause, Step};
+use self::lifecycle::{Act, Lifecycle, Pause, Step};
 use super::generator::ValueGenerator;
 use super::pool::Pool;
 use super::{Clients, Workload, parameter, refusal, send, should_retry};
@@ -76,10 +75,7 @@ pub struct Held {
 struct Slot {
     generator: ValueGenerator,
     keys: Pool,
-    /// The remaining steps of the lifecycle.
-    steps: VecDeque<Step>,
-    /// The final steps, which run even if the lease is lost early.
-    after: VecDeque<Step>,
+    lifecycle: Lifecycle,
     /// The scheduled or running step.
     step: Option<Step>,
     held: Option<Held>,
@@ -110,12 +106,13 @@ impl LeaseWorkload {
         let now = clients.now();
         let stream = clients.stream(slot);
         let state = &mut self.slots[slot];
-        if state.steps.is_empty() && state.after.is_empty() {
-            (state.steps, state.after) =
-                lifecycle::draw(self.ttl_s, self.renewals, &state.keys, stream);
-            (state.held, state.second) = (None, None);
+        if state.lifecycle.steps.is_empty() && state.lifecycle.inspection.is_empty() {
+            state.lifecycle = lifecycle::draw(self.ttl_s, self.renewals, &state.keys, stream);
+            state.held = None;
+            state.second = None;
         }
-        let step = state.steps.pop_front().or_else(|| state.after.pop_front());
+        let Lifecycle { steps, inspection } = &mut state.lifecycle;
+        let step = steps.pop_front().or_else(|| inspection.pop_front());
         let step = step.expect("a lifecycle begins with a grant");
         let ttl_s = state.held.map_or(TTL_MIN_S, |held| held.ttl_s) as u64;
         let ttl = Duration::from_secs(ttl_s);
@@ -133,7 +130,7 @@ impl LeaseWorkload {
 
     /// The request of a step.
     fn call(&mut self, slot: usize, act: &Act, stream: &mut Stream) -> Call {
-        let others: Vec<i64> =
+        let all_held: Vec<i64> =
             self.slots.iter().filter_map(|slot| slot.held).map(|held| held.id).collect();
         let state = &mut self.slots[slot];
         let own = state.held.map_or(0, |held| held.id);
@@ -157,7 +154,7 @@ impl LeaseWorkload {
             }
             Act::Detach(key) => Call::Put(put(key, 0)),
             Act::Move(key) => {
-                let other = super::pick_any(&others, stream).unwrap_or(own);
+                let other = super::pick_any(&all_held, stream).unwrap_or(own);
                 Call::Put(put(key, state.second.map_or(other, |second| second.id)))
             }
             Act::Retain(key) => Call::Put(Put { ignore_lease: true, ..put(key, 0) }),
@@ -179,7 +176,7 @@ impl Slot {
     fn learn(&mut self, step: Step, call: &Call, outcome: &Outcome) {
         if should_retry(call, outcome) && self.repeats < REPEATS_MAX {
             self.repeats += 1;
-            self.steps.push_front(Step { pause: Pause::Short, ..step });
+            self.lifecycle.steps.push_front(Step { pause: Pause::Short, ..step });
             return;
         }
         self.repeats = 0;
@@ -187,13 +184,14 @@ impl Slot {
             Act::Grant { .. } => {
                 self.held = granted(call, outcome);
                 if self.held.is_none() {
-                    self.steps.clear();
-                    self.after.clear();
+                    self.lifecycle = Lifecycle::default();
                 }
             }
             Act::GrantSecond { .. } => self.second = granted(call, outcome),
-            Act::Renew if is_gone(outcome) => self.steps.clear(),
-            Act::Attach(_) | Act::AttachAll(_) if is_missing(outcome) => self.steps.clear(),
+            Act::Renew if is_gone(outcome) => self.lifecycle.steps.clear(),
+            Act::Attach(_) | Act::AttachAll(_) if is_missing(outcome) => {
+                self.lifecycle.steps.clear()
+            }
             _ => {}
         }
     }
@@ -213,7 +211,7 @@ pub fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
     }
 }
 
-/// Whether a renewal came too late.
+/// Whether a renewal came too late. etcd reports that with a TTL of 0, and not with an error.
 pub fn is_gone(outcome: &Outcome) -> bool {
     let Outcome::Ok(reply) = outcome else { return false };
     matches!(reply.body, Body::LeaseKeepAlive { ttl_s: 0, .. })

@@ -5,7 +5,12 @@ use detsim_record::{Blob, Call, DeleteRange, Range, Txn, TxnOp};
 
 /// The values of `avoid=`.
 pub const WORDS: &[&str] =
-    &["nothing", "past-in-txn", "keys-only", "compact-zero", "negative-stream", EMPTY_STORE];
+    &["nothing", PAST_IN_TXN, KEYS_ONLY, COMPACT_ZERO, NEGATIVE_STREAM, EMPTY_STORE];
+
+const PAST_IN_TXN: &str = "past-in-txn";
+const KEYS_ONLY: &str = "keys-only";
+const COMPACT_ZERO: &str = "compact-zero";
+const NEGATIVE_STREAM: &str = "negative-stream";
 
 /// The value of `avoid=` with which no deletion removes [`ANCHOR`].
 pub const EMPTY_STORE: &str = "empty-store";
@@ -33,10 +38,10 @@ impl Avoid {
     pub fn of(words: &[String]) -> Avoid {
         let has = |word: &str| words.iter().any(|given| given == word);
         Avoid {
-            past_in_txn: has("past-in-txn"),
-            keys_only: has("keys-only"),
-            compact_zero: has("compact-zero"),
-            negative_stream: has("negative-stream"),
+            past_in_txn: has(PAST_IN_TXN),
+            keys_only: has(KEYS_ONLY),
+            compact_zero: has(COMPACT_ZERO),
+            negative_stream: has(NEGATIVE_STREAM),
             empty_store: has(EMPTY_STORE),
         }
     }
@@ -47,25 +52,24 @@ impl Avoid {
     }
 
     /// Strips the avoided options from a call.
-    pub fn sanitize(self, mut call: Call) -> Call {
+    pub fn sanitize(mut self, mut call: Call) -> Call {
+        // Reads at given revisions are avoided only in transactions that write.
+        self.past_in_txn &= matches!(&call, Call::Txn(txn) if !txn.has_only_ranges());
         match &mut call {
-            Call::Range(range) => self.range(range, false),
+            Call::Range(range) => self.range(range),
             Call::DeleteRange(delete) => self.delete(delete),
             Call::Compact { revision: revision @ 0, .. } if self.compact_zero => *revision = 1,
-            Call::Txn(txn) => {
-                let is_writing = !txn.has_only_ranges();
-                self.txn(txn, is_writing);
-            }
+            Call::Txn(txn) => self.txn(txn),
             _ => {}
         }
         call
     }
 
-    fn txn(self, txn: &mut Txn, is_writing: bool) {
+    fn txn(self, txn: &mut Txn) {
         for op in txn.success.iter_mut().chain(&mut txn.failure) {
             match op {
-                TxnOp::Range(range) => self.range(range, is_writing),
-                TxnOp::Txn(inner) => self.txn(inner, is_writing),
+                TxnOp::Range(range) => self.range(range),
+                TxnOp::Txn(inner) => self.txn(inner),
                 TxnOp::DeleteRange(delete) => self.delete(delete),
                 TxnOp::Put(_) => {}
             }
@@ -78,9 +82,9 @@ impl Avoid {
         }
     }
 
-    fn range(self, range: &mut Range, is_beside_writes: bool) {
+    fn range(self, range: &mut Range) {
         range.keys_only &= !self.keys_only;
-        if self.past_in_txn && is_beside_writes {
+        if self.past_in_txn {
             range.revision = 0;
         }
     }

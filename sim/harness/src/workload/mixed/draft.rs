@@ -52,25 +52,21 @@ pub struct Draft<'a> {
 impl Draft<'_> {
     /// Chooses the next operation according to the shares.
     pub fn next(&mut self, shares: &Shares) -> Next {
-        let mut at = self.stream.below(10_000);
-        let mut falls_in = |share: u64| {
-            let is_here = at < share;
-            at = at.saturating_sub(share);
-            is_here
-        };
-        Next::Call(if falls_in(shares.invalid) {
+        // The shares are consecutive intervals of the numbers below 10,000.
+        let drawn = self.stream.below(10_000);
+        let compactions_end = shares.invalid + shares.compactions;
+        let deletes_end = compactions_end + shares.deletes;
+        let leases_end = deletes_end + shares.leases;
+        Next::Call(if drawn < shares.invalid {
             self.invalid()
-        } else if falls_in(shares.compactions) {
+        } else if drawn < compactions_end {
             self.compact()
-        } else if falls_in(shares.deletes) {
-            Call::DeleteRange(if self.stream.below(4) < 3 {
-                self.delete()
-            } else {
-                self.delete_several()
-            })
-        } else if falls_in(shares.leases) {
+        } else if drawn < deletes_end {
+            let is_single = self.stream.below(4) < 3;
+            Call::DeleteRange(if is_single { self.delete() } else { self.delete_several() })
+        } else if drawn < leases_end {
             self.any_lease_call()
-        } else if falls_in(shares.reads) {
+        } else if drawn < leases_end + shares.reads {
             self.any_read()
         } else {
             return self.any_write();

@@ -19,15 +19,13 @@ mod writes;
 use detsim_kernel::seed::Draw;
 use detsim_language::value::ValueType::{Count, Percent, Rate, Size, Text, Words};
 use detsim_language::value::{Entry, Settings};
-use detsim_record::{
-    Blob, Body, Call, MemberIndex, Operation, Outcome, Put, Range, SortOrder, SortTarget,
-};
+use detsim_record::{Blob, Call, MemberIndex, Operation, Outcome, Range, SortOrder, SortTarget};
 
 use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
 use super::generator::{PADDING, ValueGenerator};
-use super::lease::is_missing;
+use super::lease::{is_gone, is_missing};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, choose_member, parameter, should_retry};
 
@@ -80,8 +78,7 @@ pub const ENTRY: Entry = Entry {
             "avoid",
             Words(avoid::WORDS),
             "nothing",
-            "kinds of request that are never sent; on real etcd, those that trigger known \
-                      bugs",
+            "kinds of request that are never sent; on real etcd, those that trigger known bugs",
         ),
     ],
 };
@@ -99,13 +96,13 @@ const REPEATS_MAX: u32 = 2;
 pub struct Mixed {
     pool: Pool,
     /// The prefix of the keys that the workload may change.
-    own: Blob,
+    own_prefix: Blob,
     value_bytes: usize,
     pace: Pace,
     shares: Shares,
     avoid: Avoid,
     /// The share of ranges that are streamed, per 10,000.
-    streams: u64,
+    streamed_per_10k: u64,
     slots: Vec<Slot>,
     /// Leases that were granted, or may have been, and not revoked.
     leases: Vec<i64>,
@@ -139,10 +136,10 @@ impl Mixed {
         let prefix = settings.text("prefix").expect("every parameter is set");
         let clients = number("clients") as usize;
         let writes_anywhere = settings.words("writes").iter().any(|word| word == ANYWHERE);
-        let own = Blob::text(if writes_anywhere { "" } else { prefix });
+        let own_prefix = Blob::text(if writes_anywhere { "" } else { prefix });
         let slot = |slot| Slot {
             generator: ValueGenerator::new(prefix, slot).padded(settings, clients),
-            observed: Observed::of(own.clone()),
+            observed: Observed::of(own_prefix.clone()),
             ..Slot::default()
         };
         Mixed {
@@ -157,9 +154,9 @@ impl Mixed {
                 reads: number("reads"),
             },
             avoid: Avoid::of(settings.words("avoid")),
-            streams: number("streams"),
+            streamed_per_10k: number("streams"),
             slots: (0..clients).map(slot).collect(),
-            own,
+            own_prefix,
             leases: Vec::new(),
             anonymous_writes: 0,
         }
@@ -188,22 +185,25 @@ impl Mixed {
         }
         let mut call = match draft.next(&self.shares) {
             Next::Call(call) => self.avoid.sanitize(call),
-            Next::SwapAfter(key) => Call::Range(Range::get(swap.insert(key).clone())),
+            Next::SwapAfter(key) => {
+                *swap = Some(key.clone());
+                Call::Range(Range::get(key))
+            }
         };
         // Keep the deletion within the prefix. Only an open-ended range can leave it, and
         // transactions never delete such a range.
         if let Call::DeleteRange(delete) = &mut call
             && delete.range_end == Blob::UNBOUNDED
         {
-            delete.key = (&delete.key).max(&self.own).clone();
-            delete.range_end = self.own.prefix_end();
+            delete.key = (&delete.key).max(&self.own_prefix).clone();
+            delete.range_end = self.own_prefix.prefix_end();
         }
-        if self.streams > 0
+        if self.streamed_per_10k > 0
             && let Call::Range(range) = &mut call
             && may_be_streamed(range)
         {
             range.streamed =
-                draft.stream.below(10_000) < self.streams && self.avoid.may_stream(range);
+                draft.stream.below(10_000) < self.streamed_per_10k && self.avoid.may_stream(range);
         }
         if is_anonymous(&call) && self.anonymous_writes >= ANONYMOUS_WRITES_MAX {
             return Call::Put(draft.plain_put());
@@ -246,27 +246,18 @@ impl Mixed {
 
     /// Keeps track of the leases that can be used.
     fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
-        match (call, outcome) {
-            (Call::LeaseGrant { id, .. }, Outcome::Ok(_) | Outcome::Unknown(_))
-                if !self.leases.contains(id) =>
-            {
+        let may_be_applied = !matches!(outcome, Outcome::Fail(_));
+        let lost = match call {
+            Call::LeaseGrant { id, .. } if may_be_applied && !self.leases.contains(id) => {
                 self.leases.push(*id);
+                return;
             }
-            (Call::LeaseRevoke { id }, Outcome::Ok(_) | Outcome::Unknown(_)) => {
-                self.leases.retain(|held| held != id);
-            }
-            (Call::LeaseRevoke { id: lost } | Call::Put(Put { lease: lost, .. }), _)
-                if is_missing(outcome) =>
-            {
-                self.leases.retain(|held| held != lost)
-            }
-            (_, Outcome::Ok(reply)) => {
-                if let Body::LeaseKeepAlive { id, ttl_s: 0 } = reply.body {
-                    self.leases.retain(|held| *held != id);
-                }
-            }
-            _ => {}
-        }
+            Call::LeaseRevoke { id } if may_be_applied || is_missing(outcome) => id,
+            Call::LeaseKeepAlive { id } if is_gone(outcome) => id,
+            Call::Put(put) if is_missing(outcome) => &put.lease,
+            _ => return,
+        };
+        self.leases.retain(|held| held != lost);
     }
 }
 
@@ -292,12 +283,13 @@ impl Workload for Mixed {
         self.send(slot, member, call, clients);
     }
 
+    /// Lets a free slot send a conflicting request for each request in flight on this member.
     fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
         for slow in 0..self.slots.len() {
             let is_free =
                 |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.again.is_none();
             let Some(free) = self.slots.iter().position(is_free) else { return };
-            let Some((_, held)) = self.slots[slow].unopposed.take_if(|(via, _)| *via == member)
+            let Some((_, stalled)) = self.slots[slow].unopposed.take_if(|(via, _)| *via == member)
             else {
                 continue;
             };
@@ -310,7 +302,7 @@ impl Workload for Mixed {
                 leases: &self.leases,
                 value_bytes: self.value_bytes,
             };
-            let call = self.avoid.sanitize(draft.conflicting(&held));
+            let call = self.avoid.sanitize(draft.conflicting(&stalled));
             if !is_anonymous(&call) || self.anonymous_writes < ANONYMOUS_WRITES_MAX {
                 let may_compact = self.shares.compactions > 0 && call.is_write();
                 *compacts_at = (may_compact && draft.stream.one_in(3)).then_some(member);
@@ -330,7 +322,8 @@ impl Workload for Mixed {
         self.anonymous_writes -= usize::from(is_anonymous(call));
         self.note_leases(call, outcome);
         let state = &mut self.slots[slot];
-        (state.is_busy, state.unopposed) = (false, None);
+        state.is_busy = false;
+        state.unopposed = None;
         state.observed.learn(call, outcome);
         let is_ok = outcome.is_ok();
         if !is_ok {

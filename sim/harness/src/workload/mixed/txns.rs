@@ -87,19 +87,23 @@ impl Draft<'_> {
     /// A read-only transaction, which is serializable if all of its ranges are.
     pub fn reading(&mut self) -> Txn {
         let serializable = self.stream.one_in(2);
-        let ranges = |draft: &mut Draft<'_>, most: u64| {
-            let len = draft.stream.below(most + 1);
-            let range = |_| {
-                let serializable = serializable && draft.stream.below(6) > 0;
-                TxnOp::Range(Range { serializable, ..draft.inner_range() })
-            };
-            (0..len).map(range).collect::<Vec<_>>()
-        };
-        let success = ranges(self, 3);
-        let failure = ranges(self, 2);
+        let success = self.ranges(3, serializable);
+        let failure = self.ranges(2, serializable);
         Txn { compare: self.compares(), success, failure }
     }
 
+    /// Up to `most` reads. With `may_be_serializable`, five in six of them are serializable.
+    fn ranges(&mut self, most: u64, may_be_serializable: bool) -> Vec<TxnOp> {
+        let mut ops = Vec::new();
+        for _ in 0..self.stream.below(most + 1) {
+            let serializable = may_be_serializable && !self.stream.one_in(6);
+            ops.push(TxnOp::Range(Range { serializable, ..self.inner_range() }));
+        }
+        ops
+    }
+
+    /// A transaction with `depth` levels of transactions within it. Its writes are added to
+    /// `claims`.
     fn txn(&mut self, depth: u64, claims: &mut Claims) -> Txn {
         let compare = self.compares();
         // The branches exclude each other, so both may put the same keys.
@@ -116,10 +120,12 @@ impl Draft<'_> {
 
     fn branch(&mut self, depth: u64, claims: &mut Claims) -> Vec<TxnOp> {
         let len = 1 + self.stream.below(BRANCH_LEN_MAX);
-        let nested_at = if depth > 0 { self.stream.below(len) } else { len };
+        // Unless this is the last level, at least one operation is a transaction.
+        let nested_at = (depth > 0).then(|| self.stream.below(len));
         let mut ops = Vec::new();
         for index in 0..len {
-            ops.push(if index == nested_at || depth > 0 && self.stream.one_in(6) {
+            let is_nested = nested_at.is_some_and(|at| at == index || self.stream.one_in(6));
+            ops.push(if is_nested {
                 TxnOp::Txn(self.txn(depth - 1, claims))
             } else {
                 self.op(claims)

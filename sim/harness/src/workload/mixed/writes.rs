@@ -8,12 +8,12 @@ use crate::workload::{draw_ttl_s, pick_any};
 
 /// The most leases that the workload holds at a time. Beyond that, a grant becomes a revocation.
 const LEASES_HELD_MAX: usize = 8;
-/// TTL bounds in seconds: longer than any run, so that no lease expires.
+/// The bounds of a TTL. They exceed a day, so that no lease expires in a shorter run.
 pub const TTL_MIN_S: u64 = 100_000;
 const TTL_MAX_S: u64 = 200_000;
 
 impl Draft<'_> {
-    /// A put without a lease or `ignore_` options, which etcd never refuses.
+    /// A put without a lease or `ignore_` options, which is valid whatever keys exist.
     pub fn plain_put(&mut self) -> Put {
         let prev_kv = self.stream.one_in(4);
         Put { key: self.pool.key(self.stream), value: self.value(), prev_kv, ..Put::default() }
@@ -24,6 +24,7 @@ impl Draft<'_> {
     pub fn put(&mut self) -> Put {
         let put = self.plain_put();
         let form = self.stream.below(20);
+        // Four of the twenty forms have options, and the rest are plain.
         if form > 3 {
             return put;
         }

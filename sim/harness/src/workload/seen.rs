@@ -81,11 +81,6 @@ impl Seen {
     }
 }
 
-/// A get of one key.
-pub fn get(key: &Blob, serializable: bool) -> Range {
-    Range { key: key.clone(), serializable, ..Range::default() }
-}
-
 #[cfg(test)]
 mod tests {
     use detsim_record::{Header, Reply};
@@ -106,7 +101,7 @@ mod tests {
         assert_eq!(seen.extended(&key, &[3]), Blob::text("[1 2 3]"));
         assert_eq!(seen.guard(&key).target, Target::Mod(7));
         let none = Body::Range(RangeReply::default());
-        seen.learn(&Call::Range(get(&key, false)), &reply(8, none));
+        seen.learn(&Call::Range(Range::get(key.clone())), &reply(8, none));
         assert_eq!(seen.guard(&key).target, Target::Mod(0));
     }
 }

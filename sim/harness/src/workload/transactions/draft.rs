@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, Call, Put, Txn, TxnOp};
+use detsim_record::{Blob, Call, Put, Range, TxnOp};
 
 use super::{Form, Micro, Written};
-use crate::workload::seen::{Seen, get};
+use crate::workload::seen::Seen;
 
 /// A transaction's first request.
 pub enum Step {
@@ -23,13 +23,12 @@ pub struct Draft<'a> {
 }
 
 impl Draft<'_> {
-    /// The first request of a transaction. A read-only transaction has no second.
+    /// The first request of a transaction. A read-only transaction has no second, and only its
+    /// reads can be `serializable`.
     pub fn first(&self, micros: &[Micro], form: Form, serializable: bool) -> Step {
         let is_read_only = micros.iter().all(|micro| matches!(micro, Micro::Read(_)));
         match (micros, form, self.written) {
-            (micros, ..) if is_read_only => {
-                Step::Last(read(micros.iter().map(Micro::key), serializable))
-            }
+            _ if is_read_only => Step::Last(read(micros.iter().map(Micro::key), serializable)),
             (_, Form::TwoPhase, _) => Step::Read(read(keys(micros).iter(), false)),
             ([Micro::Write(key, numbers)], Form::Native, Written::Registers) => {
                 Step::Last(Call::Put(self.put(key, numbers)))
@@ -37,6 +36,7 @@ impl Draft<'_> {
             (_, Form::Native, Written::Registers) => {
                 Step::Last(Call::txn(vec![], self.ops(micros), vec![]))
             }
+            // etcd cannot append, so even a native append is guarded by the lists as last seen.
             (_, Form::Native, Written::Lists) => Step::Last(self.guarded(micros)),
         }
     }
@@ -44,16 +44,14 @@ impl Draft<'_> {
     /// Performs all operations if their keys are unchanged, otherwise reads the keys again.
     pub fn guarded(&self, micros: &[Micro]) -> Call {
         let keys = keys(micros);
-        Call::Txn(Box::new(Txn {
-            compare: keys.iter().map(|key| self.seen.guard(key)).collect(),
-            success: self.ops(micros),
-            failure: keys.iter().map(|key| TxnOp::Range(get(key, false))).collect(),
-        }))
+        let guards = keys.iter().map(|key| self.seen.guard(key)).collect();
+        let reads = keys.into_iter().map(|key| TxnOp::Range(Range::get(key))).collect();
+        Call::txn(guards, self.ops(micros), reads)
     }
 
     fn ops(&self, micros: &[Micro]) -> Vec<TxnOp> {
         let op = |micro: &Micro| match micro {
-            Micro::Read(key) => TxnOp::Range(get(key, false)),
+            Micro::Read(key) => TxnOp::Range(Range::get(key.clone())),
             Micro::Write(key, numbers) => TxnOp::Put(self.put(key, numbers)),
         };
         micros.iter().map(op).collect()
@@ -77,7 +75,7 @@ fn keys(micros: &[Micro]) -> BTreeSet<Blob> {
 
 /// Reads keys at one revision: a single key with a get, and several with a transaction.
 fn read<'a>(keys: impl Iterator<Item = &'a Blob>, serializable: bool) -> Call {
-    let ranges = Vec::from_iter(keys.map(|key| get(key, serializable)));
+    let ranges = Vec::from_iter(keys.map(|key| Range { serializable, ..Range::get(key.clone()) }));
     match &ranges[..] {
         [only] => Call::Range(only.clone()),
         _ => Call::txn(vec![], ranges.into_iter().map(TxnOp::Range).collect(), vec![]),

@@ -65,6 +65,11 @@ pub const WR: Entry = Entry {
     ],
 };
 
+/// The share of a transaction's operations that are drawn as reads.
+const READS_PER_10K: u32 = 5_000;
+/// The share of appends that add two elements instead of one.
+const DOUBLE_APPENDS_PER_10K: u32 = 2_000;
+
 /// The kind of values that the workload writes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Written {
@@ -103,7 +108,8 @@ struct Active {
 
 #[derive(Default)]
 struct Slot {
-    written: u64,
+    /// How many unique numbers the slot has used.
+    numbers: u64,
     seen: Seen,
     /// The transaction whose first phase is under way.
     under_way: Option<Vec<Micro>>,
@@ -117,8 +123,8 @@ pub struct Transactions {
     ops: u64,
     forms: Vec<Form>,
     local_per_10k: u32,
-    /// The number of writes after which a key is replaced, or 0 if keys are never replaced.
-    writes_per_key: u64,
+    /// The number of writes after which a key is replaced, if keys are ever replaced.
+    writes_per_key: Option<u64>,
     active: Vec<Active>,
     next_key: u64,
     slots: Vec<Slot>,
@@ -128,7 +134,10 @@ impl Transactions {
     /// Creates `append`. `settings` must include the defaults.
     pub fn append(settings: &Settings) -> Transactions {
         let writes_per_key = settings.number("appends").expect("every parameter is set").max(1);
-        Transactions { writes_per_key, ..Transactions::new(Written::Lists, settings) }
+        Transactions {
+            writes_per_key: Some(writes_per_key),
+            ..Transactions::new(Written::Lists, settings)
+        }
     }
 
     /// Creates `wr`. `settings` must include the defaults.
@@ -151,7 +160,7 @@ impl Transactions {
             ops: number("ops").max(1),
             forms: settings.words("forms").iter().map(form).collect(),
             local_per_10k: number("local") as u32,
-            writes_per_key: 0,
+            writes_per_key: None,
             active: (0..keys).map(|number| Active { number, writes: 0 }).collect(),
             next_key: keys,
             slots: (0..clients).map(|_| Slot::default()).collect(),
@@ -167,18 +176,18 @@ impl Transactions {
             let key = Blob::text(&format!("{}{}", self.prefix, self.active[index].number));
             let is_written =
                 micros.iter().any(|micro| matches!(micro, Micro::Write(k, _) if *k == key));
-            if stream.chance_per_10k(5_000) || is_written {
+            if stream.chance_per_10k(READS_PER_10K) || is_written {
                 micros.push(Micro::Read(key));
                 continue;
             }
             let elements = match self.written {
-                Written::Lists => 1 + u64::from(stream.chance_per_10k(2_000)),
+                Written::Lists => 1 + u64::from(stream.chance_per_10k(DOUBLE_APPENDS_PER_10K)),
                 Written::Registers => 1,
             };
-            let numbers = (0..elements).map(|_| self.number(slot)).collect();
+            let numbers = (0..elements).map(|_| self.fresh_number(slot)).collect();
             micros.push(Micro::Write(key, numbers));
             self.active[index].writes += 1;
-            if self.active[index].writes == self.writes_per_key {
+            if Some(self.active[index].writes) == self.writes_per_key {
                 self.active[index] = Active { number: self.next_key, writes: 0 };
                 self.next_key += 1;
             }
@@ -187,10 +196,10 @@ impl Transactions {
     }
 
     /// A fresh number, unique across slots.
-    fn number(&mut self, slot: usize) -> u64 {
+    fn fresh_number(&mut self, slot: usize) -> u64 {
         let clients = self.slots.len() as u64;
-        self.slots[slot].written += 1;
-        self.slots[slot].written * clients + slot as u64
+        self.slots[slot].numbers += 1;
+        self.slots[slot].numbers * clients + slot as u64
     }
 }
 

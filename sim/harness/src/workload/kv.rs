@@ -36,7 +36,8 @@ pub const ENTRY: Entry = Entry {
             "via",
             Text,
             "",
-            "the member that gets all requests: a name, `leader` or `follower`; otherwise all in turn",
+            "the member that gets all requests: a name, `leader` or `follower`; otherwise all in \
+             turn",
         ),
         parameter("keys", Count, "1000", "number of keys"),
         parameter("key-size", Size, "16", "bytes of a key"),
@@ -92,9 +93,12 @@ impl Workload for Kv {
         self.rates
     }
 
+    /// Starts a closed loop. In an open loop, the runner wakes a slot whenever a request is due.
     fn begin(&mut self, clients: &mut dyn Clients) {
         if self.rates.is_none() {
-            (0..self.clients).for_each(|slot| self.woken(slot, clients));
+            for slot in 0..self.clients {
+                self.woken(slot, clients);
+            }
         }
     }
 

@@ -23,9 +23,11 @@ pub const ENTRY: Entry = Entry {
     )],
 };
 
+const METRICS_PATH: &str = "/metrics";
+
 /// The HTTP paths that each slot requests.
 const PATHS: [&[&str]; 2] = [
-    &["/metrics"],
+    &[METRICS_PATH],
     &[
         "/health",
         "/health?serializable=true&exclude=NOSPACE",
@@ -47,7 +49,7 @@ pub struct Monitor {
 impl Monitor {
     /// Creates the workload. `settings` must include the defaults.
     pub fn new(settings: &Settings) -> Monitor {
-        Monitor { pause: settings.span("every").expect("it has a default"), turns: [0; _] }
+        Monitor { pause: settings.span("every").expect("every parameter is set"), turns: [0; _] }
     }
 }
 
@@ -57,7 +59,9 @@ impl Workload for Monitor {
     }
 
     fn begin(&mut self, clients: &mut dyn Clients) {
-        (0..self.slots()).for_each(|slot| wake_within(slot, self.pause, clients));
+        for slot in 0..self.slots() {
+            wake_within(slot, self.pause, clients);
+        }
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
@@ -91,7 +95,7 @@ impl Workload for Scraper {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        clients.invoke(slot, clients.member(slot), Call::Http { path: "/metrics".to_owned() });
+        clients.invoke(slot, clients.member(slot), Call::Http { path: METRICS_PATH.to_owned() });
     }
 
     fn completed(

@@ -27,7 +27,7 @@ pub const ZIPF: Parameter = parameter(
 );
 
 impl Pool {
-    /// A pool of `keys` keys, each the prefix followed by a number.
+    /// A pool of `keys` keys, but at least one. Each is the prefix followed by a number.
     pub fn new(prefix: &str, keys: u64) -> Pool {
         Pool { prefix: prefix.to_owned(), keys: keys.max(1), zipf_per_10k: 0 }
     }
@@ -90,7 +90,9 @@ impl Pool {
         }
     }
 
-    /// A random range of up to about a quarter of the pool, without other workloads' keys.
+    /// A random range within the pool's prefix. The numbers of its bounds differ by at most a
+    /// quarter of the pool. Keys sort as text, so the range can be much wider if those numbers
+    /// differ in length, as from `k10` to `k9`.
     pub fn few(&self, stream: &mut Stream) -> Span {
         let first = stream.below(self.keys);
         let next = first + 1 + stream.below(self.keys.div_ceil(4));
@@ -109,6 +111,7 @@ impl Pool {
     }
 }
 
+/// The range of all keys with this prefix.
 fn prefix(prefix: Blob) -> Span {
     let end = prefix.prefix_end();
     (prefix, end)

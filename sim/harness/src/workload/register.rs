@@ -1,5 +1,5 @@
-//! `register`: clients read, write, delete and compare-and-swap a few keys. Values are unique, so a
-//! read identifies the write it saw.
+//! `register`: clients read, write, delete and compare-and-swap a few keys. Values are unique
+//! within one such workload, so a read identifies the write it saw.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +55,7 @@ pub struct Register {
     timeout: Option<Duration>,
     /// The source of each slot's unique values.
     values: Vec<ValueGenerator>,
-    /// For each slot, the value of each key when the slot last read it.
+    /// For each slot, the value of each key at its last get. The read in a failed swap is not used.
     seen: Vec<BTreeMap<Blob, Blob>>,
 }
 
@@ -93,8 +93,8 @@ impl Register {
         }
     }
 
-    /// A compare-and-swap: writes a new value if the key is as the slot last saw it, and otherwise
-    /// reads the key.
+    /// A compare-and-swap: writes a new value if the key is as at the slot's last get, and
+    /// otherwise reads the key.
     fn swap(&mut self, slot: usize, key: Blob) -> Call {
         let target = match self.seen[slot].get(&key) {
             Some(value) => Target::Value(value.clone()),

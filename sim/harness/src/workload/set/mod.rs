@@ -31,7 +31,7 @@ pub const ENTRY: Entry = Entry {
             Words(&["keys", "list"]),
             "keys,list",
             "how a set is stored: one key per element, or one key with a list; sets \
-                      alternate between the listed forms",
+             alternate between the listed forms",
         ),
     ],
 };

@@ -1,5 +1,6 @@
 //! A fake cluster for unit tests of workloads and checkers. One model of etcd serves all calls,
 //! expires leases and delivers watch events. Optionally, some calls fail or time out.
+//! Watch events never include the previous value.
 //!
 //! Each operation takes effect at a random moment between its invocation and its completion, so
 //! that the calls of several slots interleave.
@@ -31,6 +32,7 @@ enum Due {
     Timer(usize),
     Deliver(OpId, WatchMessage),
     Progress(OpId),
+    /// A watch's connection fails.
     Break(OpId),
 }
 
@@ -49,20 +51,23 @@ struct Open {
 }
 
 /// The state of the fake cluster and its clients.
-struct Fixture {
+struct Stage {
     now: Time,
     due: BTreeMap<(Time, u64), Due>,
     /// How many events were ever scheduled, which orders those of the same time.
-    placed: u64,
+    scheduled: u64,
     streams: Vec<Stream>,
     clients: Vec<ClientId>,
+    /// The key in `due` of each slot's timer.
     timers: Vec<Option<(Time, u64)>>,
+    /// The slot of each operation in flight.
     owners: BTreeMap<OpId, usize>,
     open: BTreeMap<OpId, Open>,
     model: Model,
+    /// When each lease expires.
     leases: BTreeMap<i64, Time>,
     /// The last ID that the cluster has chosen for a lease.
-    automatic: i64,
+    last_lease_id: i64,
     network: Stream,
     trouble_per_10k: u32,
     is_settling: bool,
@@ -79,13 +84,18 @@ pub struct Play {
 
 /// Runs a workload until it has invoked `operations` operations. `trouble_per_10k` is the share of
 /// calls that fail or time out.
+///
+/// # Panics
+///
+/// If `kind` is no built-in workload, if a setting in `given` is invalid, or if the workload stops
+/// sending requests.
 pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_10k: u32) -> Play {
     let mut workload = build(kind, given);
     let streams = Streams::new(7);
-    let mut stage = Fixture {
+    let mut stage = Stage {
         now: Time::ZERO,
         due: BTreeMap::new(),
-        placed: 0,
+        scheduled: 0,
         streams: (0..workload.slots()).map(|slot| streams.stream(&format!("{slot}"))).collect(),
         clients: (0..workload.slots()).map(|slot| ClientId(slot as u32)).collect(),
         timers: vec![None; workload.slots()],
@@ -93,7 +103,7 @@ pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_1
         open: BTreeMap::new(),
         model: Model::new(&History::default().settings),
         leases: BTreeMap::new(),
-        automatic: 1 << 60,
+        last_lease_id: 1 << 60,
         network: streams.stream("weather"),
         trouble_per_10k,
         is_settling: false,
@@ -115,11 +125,12 @@ fn build(kind: &str, given: &[(&str, &str)]) -> Box<dyn Workload> {
     build(&Settings(given.iter().map(read).collect()).with_defaults(entry.parameters))
 }
 
-impl Fixture {
+impl Stage {
     fn run(&mut self, workload: &mut dyn Workload, operations: usize) {
         workload.begin(self);
         while self.history.operations.len() < operations {
-            assert!(self.step(workload), "the workload has stopped sending requests");
+            let has_stepped = self.step(workload);
+            assert!(has_stepped, "the workload has stopped sending requests");
         }
         workload.settle(self);
         self.is_settling = true;
@@ -133,10 +144,11 @@ impl Fixture {
     }
 
     fn schedule(&mut self, after: Duration, due: Due) {
-        self.placed += 1;
-        self.due.insert((self.now.after(after), self.placed), due);
+        self.scheduled += 1;
+        self.due.insert((self.now.after(after), self.scheduled), due);
     }
 
+    /// Handles the next event. Returns false if there is none.
     fn step(&mut self, workload: &mut dyn Workload) -> bool {
         let Some(((at, _), due)) = self.due.pop_first() else { return false };
         self.now = at;
@@ -195,11 +207,12 @@ impl Fixture {
             return self.open_watch(op, &watch);
         }
         let after = self.latency();
-        if !fails || trouble == Trouble::ResponseLost {
+        if !fails {
             let outcome = self.apply(&call);
-            if !fails {
-                return self.schedule(after, Due::Complete(op, outcome));
-            }
+            return self.schedule(after, Due::Complete(op, outcome));
+        }
+        if trouble == Trouble::ResponseLost {
+            self.apply(&call);
         }
         let outcome = match trouble {
             Trouble::Refused => Outcome::Fail("etcdserver: no leader".to_owned()),
@@ -209,11 +222,12 @@ impl Fixture {
         self.schedule(TIMEOUT, Due::Complete(op, outcome));
     }
 
+    /// Executes a call on the model, and adds what the model lacks: lease IDs and expiry times.
     fn apply(&mut self, call: &Call) -> Outcome {
         let mut call = call.clone();
         if let Call::LeaseGrant { id: id @ 0, .. } = &mut call {
-            self.automatic += 1;
-            *id = self.automatic;
+            self.last_lease_id += 1;
+            *id = self.last_lease_id;
         }
         match self.model.apply(&call) {
             Err(refusal) => Outcome::Fail(refusal.text().to_owned()),
@@ -287,6 +301,7 @@ impl Fixture {
         self.schedule(again, Due::Progress(op));
     }
 
+    /// Sends each watch its new events, in two fragments if it accepts fragments.
     fn deliver(&mut self) {
         let revision = self.model.revision();
         let mut messages = Vec::new();
@@ -306,8 +321,8 @@ impl Fixture {
             let changes = self.model.changes_between(*next, revision).iter();
             let events: Vec<Event> = changes.filter(expected).map(event).collect();
             *next = revision + 1;
-            let chunks = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
-            let mut rest = events.chunks(chunks.max(1)).peekable();
+            let chunk_len = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
+            let mut rest = events.chunks(chunk_len.max(1)).peekable();
             while let Some(chunk) = rest.next() {
                 let fragment = rest.peek().is_some();
                 let events = chunk.to_vec();
@@ -321,7 +336,7 @@ impl Fixture {
     }
 }
 
-impl Clients for Fixture {
+impl Clients for Stage {
     fn now(&self) -> Time {
         self.now
     }
@@ -377,6 +392,6 @@ impl Clients for Fixture {
             self.due.remove(&old);
         }
         self.schedule(at.since(self.now), Due::Timer(slot));
-        self.timers[slot] = Some((at.max(self.now), self.placed));
+        self.timers[slot] = Some((at.max(self.now), self.scheduled));
     }
 }

@@ -115,26 +115,13 @@ impl Cluster {
     /// Checks the options, and reads the files that they name.
     pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
         let zones = zones(options)?;
-        let names = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
-        let flags = options.flags.iter().map(|flag| format!(" {}", flag.trim_start_matches('-')));
-        let mut declaration = format!("cluster {}{}", names.join(" "), String::from_iter(flags));
         let places = with_clients(&zones, options.client_zone.as_ref());
-        let mut local_rtt = options.rtt_of(&Distance::Local);
-        if places.len() == 1 {
-            local_rtt = local_rtt.or(options.rtt_of(&Distance::Others));
-        }
-        if let Some(rtt) = local_rtt {
-            // Each direction takes half of the round trip, give or take a fifth of that.
-            let latency = Value::Span(rtt * 2 / 5, rtt * 3 / 5);
-            declaration = format!("option latency={latency}\n{declaration}");
-        }
-        if let Some(cpu) = &options.cpu {
-            declaration = format!("{}\n{declaration}", CpuCosts::statement(cpu.percent()?));
-        }
+        let members = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
+        let declaration = declaration(options, &members, &places)?;
         let mut setup = Vec::new();
         let tail =
             options.tail.map(|tail| format!(" tail={}", show_percent(tail))).unwrap_or_default();
-        if options.tail.is_some() && names.len() > 1 {
+        if options.tail.is_some() && members.len() > 1 {
             setup.push(format!("link all | all{tail} usual"));
         }
         let links = links(&places, options)?;
@@ -182,6 +169,30 @@ impl Cluster {
         lines.extend(["start all", "expect all ready within=10m"].map(str::to_owned));
         lines
     }
+}
+
+/// The `option` statements of the processors and the local links, and the `cluster` statement.
+/// `places` are the zones including that of the clients.
+fn declaration(
+    options: &ClusterOptions,
+    members: &[&str],
+    places: &[Zone],
+) -> Result<String, Usage> {
+    let mut lines = Vec::new();
+    if let Some(cpu) = &options.cpu {
+        lines.push(CpuCosts::statement(cpu.percent()?));
+    }
+    let mut local_rtt = options.rtt_of(&Distance::Local);
+    if places.len() == 1 {
+        local_rtt = local_rtt.or(options.rtt_of(&Distance::Others));
+    }
+    if let Some(rtt) = local_rtt {
+        // Each direction takes half of the round trip, give or take a fifth of that.
+        lines.push(format!("option latency={}", Value::Span(rtt * 2 / 5, rtt * 3 / 5)));
+    }
+    let flags = options.flags.iter().map(|flag| format!(" {}", flag.trim_start_matches('-')));
+    lines.push(format!("cluster {}{}", members.join(" "), String::from_iter(flags)));
+    Ok(lines.join("\n"))
 }
 
 /// Distributes the members `n1`, `n2` and so on over the zones, in order.

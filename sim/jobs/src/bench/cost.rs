@@ -6,15 +6,15 @@ use detsim::language::ast::{Origin, Statement};
 use detsim::language::value::Settings;
 
 /// The CPU seconds that one sandboxed member needs to start.
-const START: f64 = 0.3;
+const CPU_S_PER_START: f64 = 0.3;
 /// The CPU seconds of one member for each simulated second.
-const SECOND: f64 = 0.02;
+const CPU_S_PER_SECOND: f64 = 0.02;
 /// The CPU seconds of one member for each request to the cluster.
-const REQUEST: f64 = 2.5e-4;
+const CPU_S_PER_REQUEST: f64 = 2.5e-4;
 /// The CPU seconds of one member for each byte of a value.
-const BYTE: f64 = 2e-8;
+const CPU_S_PER_BYTE: f64 = 2e-8;
 /// detcd in the loop world needs this fraction of a sandboxed member's CPU time.
-const LOOP_SHARE: f64 = 0.15;
+pub(super) const LOOP_SHARE: f64 = 0.15;
 /// A guess at the requests per second of one client in a closed loop.
 const CLIENT_RATE: u64 = 60;
 /// The most requests per second that the clients of a closed loop are assumed to send.
@@ -23,12 +23,12 @@ const CLOSED_LOOP_RATE: u64 = 30_000;
 const CLOSED_LOOP_BYTES: u64 = 200 << 20;
 /// A ramp is followed by constant loads. Together they cost about this many times as much as the
 /// ramp alone.
-const RAMP: f64 = 5.0;
+const RAMP_FACTOR: f64 = 5.0;
 
-/// The requests per second of a workload. For a ramp, it includes the factor [`RAMP`].
+/// The requests per second of a workload. For a ramp, it includes [`RAMP_FACTOR`].
 fn rate(settings: &Settings) -> f64 {
     match (settings.ramp("rate"), settings.number("clients")) {
-        (Some((from, to)), _) if from != to => RAMP * from.midpoint(to) as f64,
+        (Some((from, to)), _) if from != to => RAMP_FACTOR * from.midpoint(to) as f64,
         (Some((rate, _)), _) => rate as f64,
         (None, clients) => {
             let most = CLOSED_LOOP_BYTES / settings.number("size").unwrap_or(1).max(1);
@@ -37,20 +37,20 @@ fn rate(settings: &Settings) -> f64 {
     }
 }
 
-/// The estimated CPU seconds of one run.
-pub(super) fn seconds(script: &Script, is_sandboxed: bool) -> f64 {
-    let mut size = 0;
-    let mut per_second = SECOND;
-    let mut per_member = START;
+/// The estimated CPU seconds of one run with sandboxed members.
+pub(super) fn seconds(script: &Script) -> f64 {
+    let mut cluster_size = 0;
+    let mut per_second = CPU_S_PER_SECOND;
+    let mut per_member = CPU_S_PER_START;
     for step in script.steps() {
         match step.statement {
-            Statement::Cluster { members, .. } => size += members.len(),
+            Statement::Cluster { members, .. } => cluster_size += members.len(),
             Statement::Preload(Origin::Generated { bytes, .. }) => {
-                per_member += *bytes as f64 * BYTE
+                per_member += *bytes as f64 * CPU_S_PER_BYTE
             }
             Statement::Workload(named) => {
                 let bytes = named.settings.number("size").unwrap_or(0) as f64;
-                per_second += rate(&named.settings) * (REQUEST + bytes * BYTE);
+                per_second += rate(&named.settings) * (CPU_S_PER_REQUEST + bytes * CPU_S_PER_BYTE);
             }
             Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => {
                 per_member += time.as_secs_f64() * per_second
@@ -58,13 +58,14 @@ pub(super) fn seconds(script: &Script, is_sandboxed: bool) -> f64 {
             _ => {}
         }
     }
-    size as f64 * per_member * if is_sandboxed { 1.0 } else { LOOP_SHARE }
+    cluster_size as f64 * per_member
 }
 
 /// A warning about runs that need this many CPU seconds. `None` if that is less than 20.
 pub(super) fn warning(seconds: f64) -> Option<String> {
     let time = match seconds {
         ..20.0 => return None,
+        // The time is rounded to tens of seconds.
         ..100.0 => format!("{:.0}0 s", seconds / 10.0),
         ..6_000.0 => format!("{:.0} min", seconds / 60.0),
         _ => format!("{:.0} h", seconds / 3_600.0),
@@ -87,7 +88,7 @@ mod tests {
             let script = Registry::BUILT_IN
                 .parse("", &format!("cluster a b c\nworkload kv {load}\nrun 60s"))
                 .unwrap();
-            warning(seconds(&script, true))
+            warning(seconds(&script))
         };
         assert_eq!(warning("rate=100/s"), None);
         for load in ["rate=8000/s", "clients=100", "rate=50/s size=1MB"] {

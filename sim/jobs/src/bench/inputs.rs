@@ -37,6 +37,10 @@ const SLOW_SYNC_DELAY_NS: f64 = 7e6;
 /// The lowest plausible limit on a disk's IOPS, and the delay of a write that is assumed under it.
 const LOW_IOPS: f64 = 500.0;
 const LOW_IOPS_DELAY_NS: f64 = 8e6;
+/// The latency of a sync includes the writing of this many bytes.
+const BYTES_IN_SYNC: f64 = 8_192.0;
+/// A limit on IOPS counts one operation for this many bytes.
+const BYTES_PER_IO: f64 = 262_144.0;
 /// The time between two commits of the database, unless `--backend-batch-interval` is set.
 const COMMIT_INTERVAL_S: f64 = 0.1;
 
@@ -119,6 +123,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         )
     };
     let has_links = has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
+    // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
     let is_cpu_busy = subject.busy("CPU") > BUSY;
@@ -166,13 +171,14 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     inputs
 }
 
+/// The inputs that describe the disks. A figure that was not measured counts as 0.
 fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let figure = |key: &str| subject.median(key).unwrap_or(0.0);
     let writes = figure("write.achieved_per_s");
     let [bytes, syncs] = WRITTEN.map(figure);
     // A request can wait for the bytes of one commit of the database, or for those of its own
-    // write. The latency of a sync includes its first 8 KB.
-    let burst = (bytes - 8_192.0 * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
+    // write. Without writes the result is meaningless, and is not used.
+    let burst = (bytes - BYTES_IN_SYNC * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
     let burst_ns = 1e9 * burst / USUAL_BANDWIDTH as f64;
     vec![
         Input {
@@ -188,7 +194,7 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.bandwidth.is_some(),
             default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
             range: "disks of 60MB/s to 1GB/s",
-            matters: writes > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE
+            matters: (writes > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE)
                 || subject.busy("disk bandwidth") > BUSY,
             measurement: FIO,
         },
@@ -197,8 +203,8 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.iops.is_some(),
             default: "no limit on IOPS".to_owned(),
             range: "a limit of 500 IOPS",
-            // A sync counts as two I/O operations, plus one for each 256 KB.
-            matters: 2.0 * syncs + bytes / 262_144.0 > LOW_IOPS
+            // A sync counts as two I/O operations, in addition to those for its bytes.
+            matters: 2.0 * syncs + bytes / BYTES_PER_IO > LOW_IOPS
                 && is_large(subject, LOW_IOPS_DELAY_NS),
             measurement: FIO,
         },
@@ -250,7 +256,8 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
     ))
 }
 
-/// Returns a sentence on how the user's disk limits were enforced, if there are any.
+/// Returns a sentence on how the user's disk limits were enforced, if there are any. A simulation
+/// gets one only for a limit on IOPS.
 fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
     if !choice.is_deterministic() {
         let is_limited = disk.iops.is_some() || disk.bandwidth.is_some();

@@ -69,16 +69,20 @@ const NAMED: [(&str, u64, Option<u64>); 7] = [
 /// The legal rates, in requests per second.
 const RATES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
 
-fn rate(text: &str) -> Result<Value, Usage> {
+/// Parses a rate or a ramp within [`RATES`].
+fn read_rate(text: &str) -> Result<Value, Usage> {
     let is_usable = |rate: &Value| match *rate {
         Value::Ramp(from, to) => RATES.contains(&from) && RATES.contains(&to),
-        _ => matches!(rate, Value::Rate(it) if RATES.contains(it)),
+        Value::Rate(rate) => RATES.contains(&rate),
+        _ => false,
     };
     ValueType::Ramp.read(text).filter(is_usable).ok_or_else(|| {
         let rate = ValueType::Ramp.describe();
         let names = NAMED.map(|(name, ..)| name).join(", ");
         Usage(format!(
-            "--load: expected {rate} (1/s to 1000000/s), or one of {names}; found `{text}`"
+            "--load: expected {rate} ({}/s to {}/s), or one of {names}; found `{text}`",
+            RATES.start(),
+            RATES.end()
         ))
     })
 }
@@ -104,7 +108,7 @@ impl Load {
         let name = name.unwrap_or("200/s");
         let (rate, megabytes) = match NAMED.iter().find(|(known, ..)| *known == name) {
             Some(&(_, rate, megabytes)) => (Value::Rate(rate), megabytes),
-            None => (rate(name)?, None),
+            None => (read_rate(name)?, None),
         };
         let is_check_perf = name.starts_with("check-perf-");
         Ok(Load { name: name.to_owned(), rate, is_check_perf, megabytes, settings })
@@ -198,8 +202,9 @@ impl Load {
             requests += " serializable";
         }
         let watchers = self.settings.number("watchers").unwrap_or(watchers);
-        let manner = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
-        let watch = format!("workload watch writers=1 watchers={watchers} {manner}");
+        // The watches are ordinary ones: valid, on streams of their own, and never slow readers.
+        let watch_settings = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
+        let watch = format!("workload watch writers=1 watchers={watchers} {watch_settings}");
         [requests].into_iter().chain((watchers > 0).then_some(watch)).collect()
     }
 
@@ -212,6 +217,7 @@ impl Load {
             lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));
         }
         if self.is_check_perf {
+            // A share of `< 0%` is met if no request fails.
             let limits = ["errors all < 0%", "max put < 500ms", "stddev put < 100ms"];
             lines.extend(limits.map(|limit| format!("expect {limit}")));
         } else if self.has_writes() {
@@ -223,6 +229,7 @@ impl Load {
 
 impl Setup {
     /// The scenarios that measure the load: one for each zone in which the leader is tried.
+    /// `endpoints` is as for [`Load::cluster`].
     pub(super) fn scenarios(
         &self,
         endpoints: usize,
@@ -230,7 +237,7 @@ impl Setup {
     ) -> Result<Vec<Placed>, Usage> {
         let load = Load::read(&self.load)?;
         let cluster = load.cluster(&self.cluster, endpoints)?;
-        let is_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
+        let is_via_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
         let zones = match &self.leader {
             Some(name) => {
                 let zone = cluster.zones.iter().find(|zone| zone.name == *name);
@@ -240,7 +247,7 @@ impl Setup {
                     ))
                 })?)]
             }
-            None if cluster.is_unequal || cluster.is_spread && is_member => {
+            None if cluster.is_unequal || (cluster.is_spread && is_via_member) => {
                 cluster.zones.iter().map(Some).collect()
             }
             None => vec![None],

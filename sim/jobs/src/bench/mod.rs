@@ -142,7 +142,8 @@ fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     }
 }
 
-/// The error that clients got most often, if more than one in a hundred requests got it.
+/// The error that clients got most often, if its count exceeds a hundredth of the history's
+/// operations. Failed attempts that were retried are not counted as errors.
 fn usual_error(history: &History) -> Option<&str> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
     for operation in &history.operations {

@@ -136,9 +136,9 @@ impl<'a> Plan<'a> {
         Ok(settings)
     }
 
-    /// Builds the scenario for one setting and one fault. An empty `fault` means none. The seed
-    /// decides at which moment within a heartbeat interval the fault happens.
-    fn scenario(&self, setting: Setting, fault: &str, seed: u64) -> Result<Loaded, Usage> {
+    /// Builds the scenario for one setting, with the statements of a fault if there is one. The
+    /// seed decides at which moment within a heartbeat interval the fault happens.
+    fn scenario(&self, setting: Setting, fault: Option<&str>, seed: u64) -> Result<Loaded, Usage> {
         let Setting { election, heartbeat } = setting;
         let [timeout, interval] = [election, heartbeat].map(|time| time.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
@@ -154,7 +154,7 @@ impl<'a> Plan<'a> {
         lines.extend(self.load.workloads(WATCHERS));
         lines.push("warm-up 2s".to_owned());
         let mut after = FAULT_FREE;
-        if !fault.is_empty() {
+        if let Some(fault) = fault {
             lines.push(format!("wait {}\n{fault}", show_duration(offset)));
             // Raft draws each timeout from one to two times the setting, so this leaves room for
             // three rounds of voting, and for the writes to resume.
@@ -195,7 +195,7 @@ impl Experiment<'_> {
                 .wrapping_mul(scripts.len() as u64 + 1)
                 .wrapping_add(fault.map_or(0, |index| index as u64 + 1));
             let scenario =
-                plan.scenario(settings[setting], fault.map_or("", |fault| &scripts[fault]), seed);
+                plan.scenario(settings[setting], fault.map(|fault| scripts[fault].as_str()), seed);
             let scenario =
                 scenario.and_then(|scenario| variant::with_usual_disk(&scenario, choice));
             let scenario = scenario.expect("a seed changes only a duration");
@@ -235,6 +235,7 @@ impl Experiment<'_> {
     fn observe(&mut self, seeds: Seeds, time: Duration) {
         let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
         for setting in self.report.candidates() {
+            // Each seed in `seeds` has already had a run without a fault.
             for done in (seeds.count().unwrap_or(runs)..runs).step_by(BATCH as usize) {
                 if interrupt::is_requested() || self.report.is_stable(setting) == Some(false) {
                     break;
@@ -264,21 +265,19 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let (faults, scripts): (Vec<Fault>, Vec<_>) = plan.faults().into_iter().unzip();
     // A setting that gives no valid scenario is refused here, because the runs cannot report that.
     for setting in &settings {
-        plan.scenario(*setting, &scripts[0], 0)?;
+        plan.scenario(*setting, Some(&scripts[0]), 0)?;
     }
     let campaign = open(context, Gate::of(&context.criteria, None)?, [&choice].into_iter())?;
-    let of_setting = |setting| {
-        [None]
-            .into_iter()
-            .chain((0..scripts.len()).map(Some))
-            .map(move |fault| Case { setting, fault })
-    };
-    let cases = Vec::from_iter((0..settings.len()).flat_map(of_setting));
+    let mut cases = Vec::new();
+    for setting in 0..settings.len() {
+        cases.push(Case { setting, fault: None });
+        cases.extend((0..scripts.len()).map(|fault| Case { setting, fault: Some(fault) }));
+    }
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
     let subjects = Vec::from_iter(
         settings.iter().map(|setting| subject("size", &setting.describe(), &choice)),
     );
-    let given = plan.scenario(settings[0], "", 0)?.script;
+    let given = plan.scenario(settings[0], None, 0)?.script;
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
@@ -349,7 +348,7 @@ mod tests {
             let plan = Plan::of(&context, &options).expect("it is legal");
             assert_eq!(plan.faults().len(), faults, "{options:?}");
             for (_, fault) in plan.faults() {
-                plan.scenario(plan.settings().expect("etcd takes it")[0], &fault, 3).unwrap();
+                plan.scenario(plan.settings().expect("etcd takes it")[0], Some(&fault), 3).unwrap();
             }
         }
     }

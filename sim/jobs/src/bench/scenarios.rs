@@ -360,7 +360,8 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
 fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
     let simulated = cases.iter().filter(|case| case.choice.is_deterministic());
     let each = simulated.map(|case| {
-        cost::seconds(&case.scenario().script, case.choice.kind().has(Capability::Cores))
+        let share = if case.choice.kind().has(Capability::Cores) { 1.0 } else { cost::LOOP_SHARE };
+        cost::seconds(&case.scenario().script) * share
     });
     let count = seeds.count().unwrap_or(1) as f64;
     cost::warning(count * each.sum::<f64>())

@@ -3,8 +3,6 @@
 //!
 //! Each attempt is an operation of its own, and is recorded as the client saw it. Only measured
 //! runs retry.
-//!
-//! Long because it follows a request all the way from its timer to its workload's reaction.
 
 mod failover;
 mod login;

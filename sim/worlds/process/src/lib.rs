@@ -365,13 +365,11 @@ impl ProcessWorld {
         let address = self.addresses.client(member).parse().ok();
         // These are the member's `public_endpoint` and `direct_endpoint`.
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
-        let wal = host.data("data/member/wal");
-        let snap = host.data("data/member/snap");
         self.members.push(Member {
+            wal: host.data("data/member/wal"),
+            snap: host.data("data/member/snap"),
             host,
             app,
-            wal,
-            snap,
             identity: None,
             effects: Default::default(),
             cores: 0,

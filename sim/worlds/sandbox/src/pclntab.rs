@@ -63,14 +63,6 @@ pub fn at<T: Copy>(spans: &Spans<T>, address: u64) -> Option<T> {
     spans.get(spans.partition_point(|(end, _)| *end <= address)).map(|(_, value)| *value)
 }
 
-/// The address and the bytes of a file's table, which a C linker may merge into another section.
-fn locate<'a>(file: &object::File<'a>) -> Option<(u64, &'a [u8])> {
-    match file.sections().find(|it| it.name().is_ok_and(|name| name.ends_with(".gopclntab"))) {
-        Some(section) => Some((section.address(), section.data().ok()?)),
-        None => find(file, ".data.rel.ro", HEADER),
-    }
-}
-
 /// The first address in a section that holds `start`, and the section's bytes from there on.
 fn find<'a>(file: &object::File<'a>, section: &str, start: [u8; 8]) -> Option<(u64, &'a [u8])> {
     let section = file.section_by_name(section)?;
@@ -82,7 +74,13 @@ fn find<'a>(file: &object::File<'a>, section: &str, start: [u8; 8]) -> Option<(u
 impl<'a> Table<'a> {
     /// `None` if the file is no Go program, or its table has an unknown layout.
     pub fn of(file: &object::File<'a>) -> Option<Table<'a>> {
-        let (address, bytes) = locate(file)?;
+        let own =
+            file.sections().find(|it| it.name().is_ok_and(|name| name.ends_with(".gopclntab")));
+        let (address, bytes) = match own {
+            Some(section) => (section.address(), section.data().ok()?),
+            // A C linker may merge the table into another section.
+            None => find(file, ".data.rel.ro", HEADER)?,
+        };
         // A C linker may put its own code before Go's. The runtime's `moduledata`, which begins
         // with the table's address, then says where Go's begins.
         let text = find(file, ".go.module", address.to_le_bytes())

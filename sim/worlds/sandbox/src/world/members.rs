@@ -8,7 +8,6 @@ use bytes::Bytes;
 use detsim_guest::protocol::{self, Processor, STDOUT};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, host_of, resolve};
-use detsim_kernel::HostId;
 use detsim_kernel::seed::Draw;
 use detsim_language::fault::{LinkQuality, Stall};
 use detsim_record::{
@@ -106,8 +105,10 @@ impl Hosts for SandboxWorld {
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         let own = host_of(MemberIndex(self.members.len()));
         let remote = self.testbed.link.latency;
-        let latency = |to: HostId| if to == own { LOOPBACK } else { remote };
-        let links = |to| LinkQuality { latency: latency(to), ..LinkQuality::LAN };
+        let links = |to| LinkQuality {
+            latency: if to == own { LOOPBACK } else { remote },
+            ..LinkQuality::LAN
+        };
         let member = self.testbed.add_host(name, links)?;
         // etcd never syncs the directory of its first WAL segment, and relies on the file system's
         // journal instead.
@@ -394,7 +395,7 @@ impl SandboxWorld {
             } else if let Some(index) = log::installed_snapshot(&line) {
                 monitor.installed(index);
             } else if line.contains(RESTORED) {
-                self.observer.installed(now, member);
+                self.observer.seen.installs.push((member, now));
             } else if log::is_own_removal(&line) {
                 monitor.seen.is_removed = true;
             } else if let Some(change) = log::transfer_change(&line) {

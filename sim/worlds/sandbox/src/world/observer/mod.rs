@@ -91,11 +91,6 @@ impl Observer {
         }
     }
 
-    /// A member's server has logged that it has installed a leader's snapshot.
-    pub fn installed(&mut self, at: Time, member: MemberIndex) {
-        self.seen.installs.push((member, at));
-    }
-
     /// A member's server has answered the monitor.
     pub fn answered(&mut self, status: StatusSample) {
         self.serves(status.at, status.member);

@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn only_the_name_of_a_file_decides_whether_it_is_loaded() {
-        assert!(is_loaded("/home/k8s/.config/manifests/etcd.yaml"));
+        assert!(is_loaded("/srv/k8s/.config/manifests/etcd.yaml"));
         assert!(is_loaded("/srv/sedona/manifests/etcd.yaml"));
         assert!(!is_loaded("/etc/kubernetes/manifests/.etcd.yaml.swp"));
         assert!(!is_loaded("/etc/kubernetes/manifests/sedA1b2C3"));

@@ -168,8 +168,8 @@ impl<'a> Claims<'a> {
                 claim(rule, from, |it| it.model.lease(contender.lease).is_none())
             }
             &ConcurrencyCall::Proclaim { create_revision, .. } if text == ELECTION_NOT_LEADER => {
-                claim(rule, from, move |it| {
-                    it.create_revision(contender.key()) != Some(create_revision)
+                claim(rule, from, move |state| {
+                    state.create_revision(contender.key()) != Some(create_revision)
                 })
             }
             // The call itself created the contender's key, so only a later deletion of that key

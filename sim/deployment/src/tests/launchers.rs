@@ -25,6 +25,34 @@ fn a_running_etcd_is_read_from_its_process_and_from_its_log() {
 }
 
 #[test]
+fn a_probe_that_runs_a_command_does_not_dial_an_unnamed_port() {
+    let pod = "\
+apiVersion: v1
+kind: Pod
+metadata:
+  name: a
+spec:
+  containers:
+  - name: etcd
+    image: registry.k8s.io/etcd:3.6.5-0
+    command:
+    - etcd
+    - --name=a
+    - --listen-client-urls=http://0.0.0.0:2379
+    - --advertise-client-urls=http://a:2379
+    ports:
+    - containerPort: 2379
+    livenessProbe:
+      exec:
+        command:
+        - /check
+";
+    let printed = read(pod);
+    assert_has(&printed, &["cannot determine what the livenessProbe checks"]);
+    assert!(!printed.contains("has no endpoint"), "{printed}");
+}
+
+#[test]
 fn a_script_is_followed_as_far_as_reading_tells() {
     for (script, expected) in [
         (

@@ -30,8 +30,9 @@ impl Reader<'_> {
         let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
         let is_command =
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
-        let named =
-            items(&pod.container["ports"]).iter().find(|port| port["name"] == request["port"]);
+        let named = items(&pod.container["ports"])
+            .iter()
+            .find(|port| port.get("name") == Some(&request["port"]));
         let port = plain(named.map_or(&request["port"], |named| &named["containerPort"]));
         let dialed =
             format!("{}://:{port}", request["scheme"].as_str().unwrap_or("http").to_lowercase());

@@ -371,7 +371,7 @@ pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     let owner = Path::new(&member.place.file);
     match member.container.as_ref().and_then(|container| container.source_of(named)) {
         Some(path) if path.is_relative() => {
-            Some(owner.parent()?.join(path)).filter(|file| file.is_file())
+            Some(owner.parent()?.join(path)).filter(|file| files.exists(file))
         }
         Some(path) => files.find(owner, path.to_str()?),
         None => files.find(owner, named),
@@ -383,6 +383,6 @@ fn map_of(text: &Text) -> Result<Map<String, Value>, Unreadable> {
     match yaml(&text.text) {
         Ok(Value::Object(keys)) => Ok(keys),
         Ok(_) => text.at(0).refuse(UNKNOWN_FORMAT),
-        Err((line, reason)) => text.at(line).refuse(format!("this is not YAML: {reason}")),
+        Err(error) => text.at(error.line).refuse(format!("this is not YAML: {}", error.reason)),
     }
 }

@@ -1,7 +1,10 @@
 //! Tests of reading StatefulSets, scripts, and the settings of a running etcd.
 
 use super::{assert_has, of_files, of_fixture, of_unit, text_of, with_files};
-use crate::Deployment;
+use crate::container::{Container, Network, Volume};
+use crate::files::Files;
+use crate::formats::locate;
+use crate::{Deployment, Member, Place};
 
 fn read(text: &str) -> String {
     of_files(1, &[("e", text)])
@@ -50,6 +53,25 @@ spec:
     let printed = read(pod);
     assert_has(&printed, &["cannot determine what the livenessProbe checks"]);
     assert!(!printed.contains("has no endpoint"), "{printed}");
+}
+
+#[test]
+fn a_relative_volume_is_looked_up_on_the_simulated_host() {
+    let container = Container {
+        mounts: vec![("/etc/etcd".to_owned(), Volume::Host("conf".into()))],
+        root: Volume::Scratch,
+        working_dir: "/".into(),
+        network: Network::Host,
+        is_colocated: false,
+        has_scripts: false,
+        capacities: Vec::new(),
+        published: Vec::new(),
+    };
+    let place = Place { file: "/simulated/compose.yaml".to_owned(), line: 1 };
+    let member = Member { place, container: Some(container), ..Member::default() };
+    let path = "/simulated/conf/etcd.yaml";
+    let files = Files::simulated([(path.to_owned(), String::new())].into());
+    assert_eq!(locate(&files, &member, "/etc/etcd/etcd.yaml"), Some(path.into()));
 }
 
 #[test]

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_measure::benchmark::{Run, Subject, Unit, WRITTEN};
-use detsim_measure::resources::{CPU, DISK_BANDWIDTH, PARTS, TCP_WINDOW, Utilization, listed};
+use detsim_measure::resources::{PARTS, Resource, Utilization, listed};
 use detsim_measure::saturation::Saturation;
 
 use super::show;
@@ -90,7 +90,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     let saturated = loads.into_iter().find_map(describe_saturated);
     let Some([network, disk, computing, waiting]) = shares(subject) else {
         let only_reads = subject.requests_of("write").is_none();
-        if saturated.is_none() && only_reads && subject.busy(CPU) < IDLE {
+        if saturated.is_none() && only_reads && subject.busy(Resource::Cpu) < IDLE {
             return Some(format!("The bottleneck is the network. {NETWORK}"));
         }
         return saturated;
@@ -109,10 +109,10 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     // two. `syncing` is the share of the time that the disk spends in syncs.
     let [_, syncs_per_second] = WRITTEN;
     let syncing = subject.median("write.disk_ns")? * subject.median(syncs_per_second)? / 1e9;
-    let is_mostly_transfer = subject.busy(DISK_BANDWIDTH) > syncing / 2.0;
+    let is_mostly_transfer = subject.busy(Resource::DiskBandwidth) > syncing / 2.0;
     let disk_change =
         if is_mostly_transfer { "more disk bandwidth" } else { "a disk that syncs faster" };
-    let cpu_to_disk = subject.busy(CPU) / syncing;
+    let cpu_to_disk = subject.busy(Resource::Cpu) / syncing;
     let (resource, share, change) = if cpu_to_disk < 1.0 / DOMINANT {
         ("the disk", disk, disk_change.to_owned())
     } else if cpu_to_disk >= DOMINANT {
@@ -131,9 +131,9 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
 fn describe_saturated(all: &[Utilization]) -> Option<String> {
     let count = all.partition_point(|one| one.share >= SATURATED);
     let change = match all[..count].first()?.resource {
-        CPU => CORES.to_owned(),
-        TCP_WINDOW => "shorter round trips, or more connections".to_owned(),
-        limit => format!("more {limit}"),
+        Resource::Cpu => CORES.to_owned(),
+        Resource::TcpWindow => "shorter round trips, or more connections".to_owned(),
+        limit => format!("more {}", limit.name()),
     };
     Some(format!(
         "The load saturates {}. The most useful change is {change}.",

@@ -6,7 +6,7 @@ use detsim_record::{Outage, PerformanceResult};
 use serde::{Deserialize, Serialize};
 
 use crate::alerts::Fired;
-use crate::resources::{PARTS, Utilization};
+use crate::resources::{PARTS, Resource, Utilization};
 use crate::saturation::Saturation;
 use crate::statistics::{self, Difference, Estimate};
 use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
@@ -298,8 +298,8 @@ impl Subject {
         samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
     }
 
-    /// The largest share of the time for which a kind of resource, such as `CPU`, was busy.
-    pub fn busy(&self, resource: &str) -> f64 {
+    /// The largest share of the time for which a kind of resource was busy.
+    pub fn busy(&self, resource: Resource) -> f64 {
         let all = self.runs.iter().flat_map(|run| run.utilizations.iter().flatten());
         all.filter(|utilization| utilization.resource == resource)
             .map(|utilization| utilization.share)

@@ -5,18 +5,39 @@ use std::collections::BTreeMap;
 
 use detsim_record::{HostUsage, MemberIndex, MemberName, Usage, words};
 
-/// The [`Utilization::resource`] of a host's cores.
-pub const CPU: &str = "CPU";
-/// The resource that a disk's limit of bytes per second stands for.
-pub const DISK_BANDWIDTH: &str = "disk bandwidth";
-/// The resource that is busy while a connection waits for its window.
-pub const TCP_WINDOW: &str = "TCP window";
+/// A kind of resource that can limit the throughput.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Resource {
+    /// A host's cores.
+    Cpu,
+    /// A connection's window. It is busy while the connection waits for it.
+    TcpWindow,
+    /// A disk's limit of requests per second.
+    DiskIops,
+    /// A disk's limit of bytes per second.
+    DiskBandwidth,
+    /// A link's limit of bytes per second.
+    NetworkBandwidth,
+}
+
+impl Resource {
+    /// The resource's name in a sentence.
+    pub fn name(self) -> &'static str {
+        match self {
+            Resource::Cpu => "CPU",
+            Resource::TcpWindow => "TCP window",
+            Resource::DiskIops => "disk IOPS",
+            Resource::DiskBandwidth => "disk bandwidth",
+            Resource::NetworkBandwidth => "network bandwidth",
+        }
+    }
+}
 
 /// For what share of a period one resource was busy.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Utilization {
-    /// The kind of resource, such as `CPU`.
-    pub resource: &'static str,
+    /// The kind of resource.
+    pub resource: Resource,
     /// The resource's host or link, as a phrase: `of n1`, or `from n1 to n2`.
     pub place: String,
     /// The fraction of the period, from 0 to 1.
@@ -28,23 +49,23 @@ pub struct Utilization {
 pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<Utilization> {
     let name = |host: usize| members.get(host).map_or("the clients", |name| &name.0);
     let period_ns = last.at.since(first.at).as_nanos().max(1) as f64;
-    let mut busiest: BTreeMap<&str, Utilization> = BTreeMap::new();
-    let mut add = |resource: &'static str, place: &str, before: u64, after: u64| {
+    let mut busiest: BTreeMap<Resource, Utilization> = BTreeMap::new();
+    let mut add = |resource, place: &str, before: u64, after: u64| {
         let share = after.saturating_sub(before) as f64 / period_ns;
-        if share > busiest.get(resource).map_or(0.0, |most| most.share) {
+        if share > busiest.get(&resource).map_or(0.0, |most| most.share) {
             busiest.insert(resource, Utilization { resource, place: place.to_owned(), share });
         }
     };
     for (host, (before, after)) in first.hosts.iter().zip(&last.hosts).enumerate() {
         let place = format!("of {}", name(host));
         let per_core = |host: &HostUsage| host.cpu_ns / u64::from(host.cores.max(1));
-        add(CPU, &place, per_core(before), per_core(after));
-        add("disk IOPS", &place, before.iops_ns, after.iops_ns);
-        add(DISK_BANDWIDTH, &place, before.bandwidth_ns, after.bandwidth_ns);
+        add(Resource::Cpu, &place, per_core(before), per_core(after));
+        add(Resource::DiskIops, &place, before.iops_ns, after.iops_ns);
+        add(Resource::DiskBandwidth, &place, before.bandwidth_ns, after.bandwidth_ns);
         for (other, (before, after)) in before.links.iter().zip(&after.links).enumerate() {
             let place = format!("from {} to {}", name(host), name(other));
-            add("network bandwidth", &place, before.sending_ns, after.sending_ns);
-            add(TCP_WINDOW, &place, before.window_full_ns, after.window_full_ns);
+            add(Resource::NetworkBandwidth, &place, before.sending_ns, after.sending_ns);
+            add(Resource::TcpWindow, &place, before.window_full_ns, after.window_full_ns);
         }
     }
     let mut all = Vec::from_iter(busiest.into_values());
@@ -59,7 +80,7 @@ pub fn utilizations([first, last]: &[Usage; 2], members: &[MemberName]) -> Vec<U
 /// Lists resources, as in `the CPU of n1 (97% busy) and the disk IOPS of n2 (20% busy)`.
 pub fn listed(all: &[Utilization]) -> String {
     words::and(Vec::from_iter(all.iter().map(|Utilization { resource, place, share }| {
-        format!("the {resource} {place} ({:.0}% busy)", 100.0 * share)
+        format!("the {} {place} ({:.0}% busy)", resource.name(), 100.0 * share)
     })))
 }
 
@@ -105,9 +126,11 @@ pub fn split_latency(
     let one_way =
         |from: usize, to: usize| if from == to { 0 } else { hosts[from].links[to].latency_ns };
     let round_trip = |one, other| one_way(one, other) + one_way(other, one);
+    // A quorum has the faster half of the voters, and one more.
     let mut voters = Vec::from_iter(last.voters.iter().map(|voter| voter.0));
     voters.sort_by_key(|voter| round_trip(leader, *voter) + hosts[*voter].sync_ns);
     let last_voter = *voters.get(voters.len() / 2)?;
+
     // The clients' host follows those of the members.
     let clients = hosts.len() - 1;
     let to_leader = entry_members
@@ -115,17 +138,20 @@ pub fn split_latency(
         .map(|member| round_trip(clients, member.0) + round_trip(member.0, leader));
     let network = to_leader.sum::<u64>().checked_div(entry_members.len() as u64)?
         + round_trip(leader, last_voter);
+
     let cpu_ns = |host: usize| hosts[host].cpu_ns.saturating_sub(first.hosts[host].cpu_ns);
-    let computing = cpu_ns(leader) + if last_voter == leader { 0 } else { cpu_ns(last_voter) };
+    let total_cpu_ns = cpu_ns(leader) + if last_voter == leader { 0 } else { cpu_ns(last_voter) };
+
     let sync_ns = |host: usize| {
         let transfer_ns = hosts[host].bandwidth_ns.saturating_sub(first.hosts[host].bandwidth_ns);
         let syncs = hosts[host].syncs.saturating_sub(first.hosts[host].syncs);
         hosts[host].sync_ns + transfer_ns / syncs.max(1)
     };
     let disk = sync_ns(last_voter).max(sync_ns(leader));
+
     // The estimates can exceed the median, so each part gets at most what the earlier ones left.
     let network = network.min(median_ns);
     let disk = disk.min(median_ns - network);
-    let computing = computing.checked_div(served)?.min(median_ns - network - disk);
+    let computing = total_cpu_ns.checked_div(served)?.min(median_ns - network - disk);
     Some([network, disk, computing, median_ns - network - disk - computing])
 }

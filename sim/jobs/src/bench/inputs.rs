@@ -9,6 +9,7 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Statement};
 use detsim::language::value::{Value, ValueType, show_size};
 use detsim::measure::benchmark::{Subject, WRITTEN};
+use detsim::measure::resources::Resource;
 use detsim::workload::KV;
 use detsim_campaign::Choice;
 use detsim_record::words::{and, counted};
@@ -126,7 +127,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
-    let is_cpu_busy = subject.busy("CPU") > BUSY;
+    let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
     // A write needs one local round trip, or up to three if the links between members are local
     // too.
     let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
@@ -195,7 +196,7 @@ fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
             range: "disks of 60MB/s to 1GB/s",
             matters: (writes > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE)
-                || subject.busy("disk bandwidth") > BUSY,
+                || subject.busy(Resource::DiskBandwidth) > BUSY,
             measurement: FIO,
         },
         Input {

@@ -3,7 +3,8 @@
 use serde_json::Value;
 
 /// The options with which fio measures all that the model needs, in at most a minute. Its jobs
-/// imitate the WAL, sync large writes, and keep many small requests in flight.
+/// imitate the WAL, sync large writes, and keep many small requests in flight. [`read`] finds
+/// them by their names.
 pub const FIO_OPTIONS: &str = "--output-format=json --unlink=1 --runtime=20 --stonewall \\
   --name=wal --rw=write --fdatasync=1 --bs=2300 --size=22m \\
   --name=large --rw=write --fdatasync=1 --bs=4m --size=512m \\
@@ -17,11 +18,11 @@ const HISTOGRAM: &str = "etcd_disk_wal_fsync_duration_seconds";
 const SYNCS_MIN: u64 = 100;
 
 /// A share of 100%, in millionths.
-const ALL: f64 = 1e6;
+const MILLIONTHS: f64 = 1e6;
 
 /// The measurements of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Syncs {
+pub struct Measurements {
     /// How many small syncs were timed.
     pub count: u64,
     /// The distribution of sync times, as (cumulative share in millionths, nanoseconds). Times have
@@ -38,47 +39,33 @@ pub struct Syncs {
 /// # Errors
 ///
 /// Fails if the text has neither format, is malformed, or has too few syncs.
-pub fn read(text: &str) -> Result<Syncs, String> {
+pub fn read(text: &str) -> Result<Measurements, String> {
     // fio prints its notes and warnings before the JSON.
     let json = if text.starts_with('{') { Some(0) } else { text.find("\n{") };
-    let jobs = json.map(|at| jobs_of_fio(&text[at..])).transpose()?;
-    let Distribution { count, points } = match &jobs {
-        Some(jobs) => of_fio(jobs)?,
-        None => of_metrics(text)?,
-    };
-    if count < SYNCS_MIN {
-        return Err(format!(
-            "the file has only {count} syncs, and at least {SYNCS_MIN} are needed"
-        ));
+    let Some(start) = json else { return sync_times_of_metrics(text)?.measurements() };
+    let jobs = jobs_of_fio(&text[start..])?;
+    let named = |name: &str| jobs.iter().find(|job| job["jobname"] == name);
+    let mut disk = sync_times_of_fio(&jobs)?.measurements()?;
+    if let Some(job) = named("iops") {
+        disk.iops =
+            job["write"]["iops"].as_f64().map(round_to_three_digits).filter(|iops| *iops > 0);
     }
-    let mut percentiles: Vec<(u32, u64)> = Vec::new();
-    for (share, nanos) in points {
-        let share = (share * ALL).round() as u32;
-        let nanos = three_digits(nanos);
-        // After rounding, the shares must still increase, and the times must not decrease.
-        match percentiles.last() {
-            None => percentiles.push((share, nanos)),
-            Some(&(last, _)) if last >= share => {}
-            Some(&(_, previous)) => percentiles.push((share, nanos.max(previous))),
-        }
+    if let Some((small, large)) = named("wal").zip(named("large")) {
+        disk.bandwidth = bandwidth(small, large);
     }
-    let job = |name: &str| jobs.iter().flatten().find(|job| job["jobname"] == name);
-    let iops =
-        job("iops").and_then(|job| job["write"]["iops"].as_f64()).filter(|iops| *iops >= 1.0);
-    let bandwidth = job("wal").zip(job("large")).and_then(bandwidth);
-    Ok(Syncs { count, percentiles, bandwidth, iops: iops.map(three_digits) })
+    Ok(disk)
 }
 
 /// Rounds down to three significant digits.
-fn three_digits(number: f64) -> u64 {
+fn round_to_three_digits(number: f64) -> u64 {
     let unit = 10_u64.pow((number as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
     number as u64 / unit * unit
 }
 
 /// Estimates the bandwidth from how much longer the large syncs took than the small ones. The
-/// result is in bytes per second, rounded down to whole MiB. It is `None` if large syncs were no
-/// slower, as on a file system in memory.
-fn bandwidth((small, large): (&Value, &Value)) -> Option<u64> {
+/// result is in bytes per second, rounded down to whole MiB, and at least one MiB. It is `None` if
+/// large syncs were no slower, as on a file system in memory.
+fn bandwidth(small: &Value, large: &Value) -> Option<u64> {
     let mean_ns = |job: &Value| job["sync"]["lat_ns"]["mean"].as_f64();
     let transfer_ns = mean_ns(large)? - mean_ns(small)?;
     if transfer_ns <= 0.0 {
@@ -96,6 +83,30 @@ struct Distribution {
     points: Vec<(f64, f64)>,
 }
 
+impl Distribution {
+    /// The measurements of a disk of which only these times are known. Fails if there are too few.
+    fn measurements(self) -> Result<Measurements, String> {
+        let Distribution { count, points } = self;
+        if count < SYNCS_MIN {
+            return Err(format!(
+                "the file has only {count} syncs, and at least {SYNCS_MIN} are needed"
+            ));
+        }
+        let mut percentiles = Vec::new();
+        for (share, nanos) in points {
+            let share = (share * MILLIONTHS).round() as u32;
+            let nanos = round_to_three_digits(nanos);
+            // After rounding, the shares must still increase, and the times must not decrease.
+            match percentiles.last() {
+                None => percentiles.push((share, nanos)),
+                Some(&(last, _)) if last >= share => {}
+                Some(&(_, previous)) => percentiles.push((share, nanos.max(previous))),
+            }
+        }
+        Ok(Measurements { count, percentiles, bandwidth: None, iops: None })
+    }
+}
+
 /// The jobs of the last report in fio's output.
 fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
     let mut report = Value::Null;
@@ -110,7 +121,7 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
 }
 
 /// The times of the one job that has timed small syncs.
-fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
+fn sync_times_of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`. Old versions of fio
     // lack that field, and get the error below.
     let count = |job: &&Value| job["sync"]["lat_ns"]["N"].as_u64().unwrap_or(0);
@@ -138,7 +149,7 @@ fn of_fio(jobs: &[Value]) -> Result<Distribution, String> {
 }
 
 /// The times of the syncs that [`HISTOGRAM`] has counted in a scrape.
-fn of_metrics(metrics: &str) -> Result<Distribution, String> {
+fn sync_times_of_metrics(metrics: &str) -> Result<Distribution, String> {
     let samples = |ending: &str| {
         let name = format!("{HISTOGRAM}{ending}");
         metrics.lines().filter_map(move |line| {
@@ -183,7 +194,7 @@ fn interpolate(buckets: Vec<(f64, f64)>, all: f64, seconds: f64) -> Vec<(f64, f6
         let upper = if upper.is_finite() { upper } else { 2.0 * lower };
         if count > below {
             // A bucket begins one millionth after the previous one, to keep the shares distinct.
-            points.extend([((below + all / ALL) / all, lower), (count / all, upper)]);
+            points.extend([((below + all / MILLIONTHS) / all, lower), (count / all, upper)]);
             if below > 0.0 {
                 above_first += (count - below) * f64::midpoint(lower, upper);
             }
@@ -215,11 +226,11 @@ mod tests {
     const FIO: &str = include_str!("../../../tests/fixtures/disks/fio.json");
     const ETCD: &str = include_str!("../../../tests/fixtures/disks/etcd.metrics");
 
-    fn mean(syncs: &Syncs) -> f64 {
+    fn mean(syncs: &Measurements) -> f64 {
         let area = |pair: &[(u32, u64)]| {
             f64::from(pair[1].0 - pair[0].0) * (pair[0].1 + pair[1].1) as f64 / 2.0
         };
-        syncs.percentiles.windows(2).map(area).sum::<f64>() / ALL
+        syncs.percentiles.windows(2).map(area).sum::<f64>() / MILLIONTHS
     }
 
     #[test]

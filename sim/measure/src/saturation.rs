@@ -67,8 +67,8 @@ pub fn keeps_growing<E>(
 /// Classifies the backlog of a constant load during `period`. Each request is given as (time due,
 /// time served), in nanoseconds. A failed request is served at [`NEVER`].
 pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
-    let backlog = waiting_counts(requests, &period);
-    let part = |index: usize| &backlog[index * COUNTS..][..COUNTS];
+    let counts = waiting_counts(requests, &period);
+    let part = |index: usize| &counts[index * COUNTS..][..COUNTS];
     let means = [1, 2, 3, 4].map(|index| part(index).iter().sum::<f64>() / COUNTS as f64);
     let [second, third, fourth, last] = means;
     let least_at_end = part(PARTS - 1).iter().copied().fold(f64::INFINITY, f64::min);
@@ -94,16 +94,16 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
 /// How many requests wait at evenly spaced times.
 fn waiting_counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS] {
     let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
-    let mut backlog = [0.0; PARTS * COUNTS];
+    let mut counts = [0.0; PARTS * COUNTS];
     for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
-        if let Some(count) = backlog.get_mut((at.saturating_sub(period.start) / step) as usize) {
+        if let Some(count) = counts.get_mut((at.saturating_sub(period.start) / step) as usize) {
             *count += change;
         }
     }
-    for index in 1..backlog.len() {
-        backlog[index] += backlog[index - 1];
+    for index in 1..counts.len() {
+        counts[index] += counts[index - 1];
     }
-    backlog
+    counts
 }
 
 /// Whether the median backlog of the second half exceeds 5% of all requests, and twice the median
@@ -111,10 +111,10 @@ fn waiting_counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS *
 /// backlog swings ever higher, but drains between commits.
 fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
     let served = Vec::from_iter(requests.iter().copied().filter(|(_, served)| *served != NEVER));
-    let backlog = waiting_counts(&served, period);
+    let counts = waiting_counts(&served, period);
     let median =
-        |part: Range<usize>| Estimate::of(&backlog[part]).expect("the range is not empty").median;
-    let all = backlog.len();
+        |part: Range<usize>| Estimate::of(&counts[part]).expect("the range is not empty").median;
+    let all = counts.len();
     let early = median(all / 8..all / 4);
     let large = requests.len() as f64 / 20.0 + 1.0;
     median(all / 2..all) > large.max(2.0 * early)
@@ -161,6 +161,7 @@ pub fn search<E>(
     mut grows: impl FnMut(u64) -> Result<bool, E>,
 ) -> Result<Saturation, E> {
     let (least, most) = rates.into_inner();
+    // Each step changes the rate by at least 1, so that the search also ends at small rates.
     let up = |rate: u64, factor: f64| ((rate as f64 * factor) as u64).max(rate + 1);
     let down = |rate: u64, factor: f64| ((rate as f64 / factor).ceil() as u64).min(rate - 1);
     let mut sustained = None;
@@ -177,6 +178,7 @@ pub fn search<E>(
             (Some(low), Some(high)) if high <= up(low, PRECISION) => {
                 return Ok(Saturation::Between { sustained: low, overloading: high });
             }
+            // Bisect at the geometric mean, because `PRECISION` is a ratio.
             (Some(low), Some(high)) => (low * high).isqrt().max(low + 1),
             (Some(_), None) if rate == most => return Ok(Saturation::Above(most)),
             (Some(_), None) => up(rate, stride).min(most),

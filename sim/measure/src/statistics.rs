@@ -49,7 +49,8 @@ impl Estimate {
 /// How the samples of B compare with those of A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// There are so few samples that no values could have been significant.
+    /// The difference is not significant. There are so few samples that no values could have been,
+    /// unless other figures differed too.
     TooFewSamples,
     /// The difference is not significant. A small real difference is still possible.
     NotShown,
@@ -60,9 +61,10 @@ pub enum Difference {
 }
 
 /// Compares several figures with the Mann-Whitney U test. Each figure is given as the samples of A
-/// and of B. Holm's correction keeps the probability of any false difference below 5%.
+/// and of B. No sample may be NaN. Holm's correction keeps the probability of any false difference
+/// below 5%.
 pub fn compare(figures: &[[Vec<f64>; 2]]) -> Vec<Difference> {
-    let undecided = |[a, b]: &[Vec<f64>; 2]| {
+    let if_insignificant = |[a, b]: &[Vec<f64>; 2]| {
         // The samples can interleave in this many ways. Even if A and B do not overlap at all, two
         // of those ways are as extreme, which gives the smallest possible p-value.
         let orders: f64 =
@@ -73,7 +75,7 @@ pub fn compare(figures: &[[Vec<f64>; 2]]) -> Vec<Difference> {
             Difference::NotShown
         }
     };
-    let mut differences: Vec<Difference> = figures.iter().map(undecided).collect();
+    let mut differences: Vec<Difference> = figures.iter().map(if_insignificant).collect();
     let mut tests = Vec::from_iter(figures.iter().map(|[a, b]| rank_test(a, b)).enumerate());
     tests.sort_by(|(_, one), (_, other)| one.p_value.total_cmp(&other.p_value));
     for (rank, (index, test)) in tests.into_iter().enumerate() {
@@ -108,12 +110,14 @@ fn rank_test(a: &[f64], b: &[f64]) -> RankTest {
     let p_value = match distance {
         0 => 1.0,
         _ if all.len() <= EXACT_MAX => {
+            // Without a difference, B is equally likely to have any subset of the ranks.
             let ways = subset_sums(&ranks, b.len());
             let extreme =
                 ways.iter().enumerate().filter(|(total, _)| total.abs_diff(expected) >= distance);
             extreme.map(|(_, count)| count).sum::<f64>() / ways.iter().sum::<f64>()
         }
         _ => {
+            // The sum is nearly normal. Its variance comes from the actual ranks, which may tie.
             let count = all.len() as f64;
             let squares: f64 = ranks.iter().map(|rank| (*rank as f64 - count - 1.0).powi(2)).sum();
             let variance = (a.len() * b.len()) as f64 * squares / (count * (count - 1.0));

@@ -99,7 +99,7 @@ struct Operations {
     /// One letter per operation: `o` ok, `f` failed, `u` unknown, `n` no response, `w` a watch that
     /// stayed open.
     outcome: String,
-    /// One letter per operation, as `words::kind` assigns it.
+    /// One letter per operation, as `kind_letter` assigns it.
     kind: String,
     call: Vec<String>,
     result: Vec<String>,
@@ -261,7 +261,7 @@ fn operations(
         columns.invoked.push(operation.invoked.0);
         columns.completed.push(completed);
         columns.outcome.push(outcome);
-        columns.kind.push(words::kind(&operation.call));
+        columns.kind.push(kind_letter(&operation.call));
         let capacity = if cited_ids.contains(&operation.id) { usize::MAX } else { capacity };
         columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), capacity));
         columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), capacity));
@@ -269,6 +269,24 @@ fn operations(
         columns.keys.push(key_indices(observed::touched(operation, KEYS_PER_OPERATION_MAX)));
     }
     columns
+}
+
+/// The kind of an operation as one letter: `r`ead, `w`rite, `d`elete, `t`ransaction, w`a`tch,
+/// `l`ease or `o`ther.
+fn kind_letter(call: &Call) -> char {
+    match call {
+        Call::Range(_) => 'r',
+        Call::Put(_) => 'w',
+        Call::DeleteRange(_) => 'd',
+        Call::Txn(_) => 't',
+        Call::Watch(_) => 'a',
+        Call::LeaseGrant { .. }
+        | Call::LeaseRevoke { .. }
+        | Call::LeaseKeepAlive { .. }
+        | Call::LeaseTimeToLive { .. }
+        | Call::LeaseLeases => 'l',
+        _ => 'o',
+    }
 }
 
 fn key_views(keys: &Keys) -> Vec<KeyView> {

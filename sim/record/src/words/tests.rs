@@ -1,7 +1,10 @@
 //! Tests of the wording of counts, keys, requests and outcomes.
 
 use super::*;
-use crate::{ClientId, Header, MemberIndex, OpId, Put, Time};
+use crate::{
+    Body, Call, ClientId, Header, KeyValue, MemberIndex, OpId, Operation, Outcome, Put, Range,
+    RangeReply, Reply, Time,
+};
 
 fn get(key: &str, end: &[u8]) -> Call {
     let range_end = Blob(end.into());
@@ -23,6 +26,8 @@ fn counts_agree_with_their_nouns() {
 fn key_ranges_are_described_by_their_meaning() {
     assert_eq!(call(&get("a", b"")), "get a");
     assert_eq!(call(&get("jobs/", b"jobs0")), "get jobs/*");
+    let prefix = Range { range_end: Blob::text("b"), ..Range::get(Blob::short(b"a\xff")) };
+    assert_eq!(call(&Call::Range(prefix)), "get \\x61ff (2 bytes)*");
     assert_eq!(call(&get("a", b"c")), "get [a, c)");
     assert_eq!(call(&get("b", &[0])), "get keys from b");
     assert_eq!(call(&get("\0", &[0])), "get all keys");

@@ -169,7 +169,10 @@ fn details(run: &RunSummary) -> String {
     let mut lines = vec![run.explanation.clone()];
     lines.extend(run.also.iter().map(|other| format!("also {other}")));
     if !run.consequences.is_empty() {
-        lines.push(format!("consequences: {}", diagnosis::list(&run.consequences, usize::MAX)));
+        lines.push(format!(
+            "consequences: {}",
+            diagnosis::list_consequences(&run.consequences, usize::MAX)
+        ));
     }
     lines.push(run.command.clone());
     lines.extend(run.html_report.clone());

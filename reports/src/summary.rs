@@ -277,8 +277,10 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
         let consequences =
             first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
         if !consequences.is_empty() {
-            text +=
-                &format!("  consequences: {}\n", diagnosis::list(consequences, CONSEQUENCES_MAX));
+            text += &format!(
+                "  consequences: {}\n",
+                diagnosis::list_consequences(consequences, CONSEQUENCES_MAX)
+            );
         }
         let mut named = BTreeSet::new();
         for run in &group.runs {

@@ -150,7 +150,7 @@ impl Figure {
                 Event::Invocation => bar.left = x,
                 Event::Point(_) => bar.point = Some(x),
                 Event::Return => {
-                    let texts = [describe(run.history.operation(op)), run.label(op)];
+                    let texts = [describe(run.history.operation(op)), run.operation_name(op)];
                     let chars = texts.iter().map(|text| text.chars().count()).max().unwrap_or(0);
                     // The text has a margin of one character on each side.
                     x = x.max(bar.left + (chars + 2) * CHARACTER);
@@ -201,7 +201,7 @@ impl Figure {
                         title { (words::call(&run.history.operation(*op).call)) }
                         // The offsets are the baselines of the box's two lines of text.
                         text.call x=(x) y=(y + 15) { (describe(run.history.operation(*op))) }
-                        text x=(x) y=(y + 28) { (run.label(*op)) }
+                        text x=(x) y=(y + 28) { (run.operation_name(*op)) }
                     }
                 }
                 @for (rank, op) in self.path.iter().enumerate() {

@@ -15,7 +15,7 @@ use detsim_record::{
     Call, Clock, FaultKind, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord,
     Severity, Time,
 };
-use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
+use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
 /// Decimal places for times in seconds.
@@ -65,7 +65,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
             (html::measurements(&measurements))
             p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
             @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
-            @for remark in &run.remarks { p.reason { (before_remark(run)) " " (remark) } }
+            @for remark in &run.remarks { p.reason { (remark_prefix(run)) " " (remark) } }
             @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
         }
@@ -237,7 +237,7 @@ fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
 
 /// An operation's name, as a link that selects it.
 pub fn link(run: &RunRecord, op: OpId) -> Markup {
-    html! { a.name href={ "#op-" (op.0) } data-op=(op.0) { (run.label(op)) } }
+    html! { a.name href={ "#op-" (op.0) } data-op=(op.0) { (run.operation_name(op)) } }
 }
 
 /// A row for each operation.

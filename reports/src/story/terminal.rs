@@ -7,7 +7,7 @@ use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
 use detsim_record::{Clock, Finding, Operation, RunRecord};
-use detsim_results::run_summary::{before_remark, defect_lines, tested, why_not_failed};
+use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
 /// The level of detail of the terminal output.
@@ -82,7 +82,10 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
             text += &format!("{word} {}{}\n  {explanation}\n", first.signature(), when(run, first));
         }
     } else if !consequences.is_empty() {
-        text += &format!("consequences: {}\n", diagnosis::list(&consequences, CONSEQUENCES_MAX));
+        text += &format!(
+            "consequences: {}\n",
+            diagnosis::list_consequences(&consequences, CONSEQUENCES_MAX)
+        );
     }
     text
 }
@@ -126,7 +129,7 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
         precautions(&run.policy.accepted, &run.avoided).into_iter().map(|line| line + "\n"),
     );
     for remark in &run.remarks {
-        *text += &format!("{} {remark}\n", before_remark(run));
+        *text += &format!("{} {remark}\n", remark_prefix(run));
     }
 }
 
@@ -139,7 +142,7 @@ fn line(run: &RunRecord, operation: &Operation) -> String {
     };
     format!(
         "{} client {}{member}: {} from {invoked}: {}",
-        run.label(operation.id),
+        run.operation_name(operation.id),
         run.history.client_name(operation.client),
         words::call(&operation.call),
         words::outcome(operation)

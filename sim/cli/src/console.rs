@@ -8,7 +8,7 @@ use std::time::Duration;
 use detsim_campaign::progress::{Monitor, Progress};
 use detsim_campaign::workers::lock;
 use detsim_record::RunRecord;
-use detsim_results::run_summary::json_line;
+use detsim_results::json_line::json_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// If standard error is not a terminal, the first line of progress is printed after this time. The

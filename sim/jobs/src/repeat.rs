@@ -9,6 +9,7 @@ use detsim_campaign::job::run_one;
 use detsim_campaign::library::Form;
 use detsim_campaign::{Choice, Context, Job, Keep, interrupt};
 use detsim_process::Scratch;
+use detsim_results::json_line;
 use detsim_results::run_summary::RunSummary;
 
 /// Does a run again. Returns its summary, and its trace if `keep` asks for that.
@@ -60,7 +61,7 @@ fn in_fresh_process(
         interrupt::wait_for_own_signal();
     }
     let text = String::from_utf8_lossy(&output.stdout);
-    let run = text.lines().last().and_then(RunSummary::of_json_line);
+    let run = text.lines().last().and_then(json_line::parse);
     let Some(run) = run.filter(|run| run.trace_hash.is_some() || run.was_skipped()) else {
         let why = String::from_utf8_lossy(&output.stderr);
         let what = format!("a run in a fresh process reported no trace hash: {}", why.trim());

@@ -4,6 +4,7 @@
 
 pub mod code;
 pub mod command;
+pub mod json_line;
 pub mod nights;
 pub mod run_summary;
 pub mod tally;

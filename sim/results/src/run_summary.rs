@@ -1,11 +1,11 @@
 //! A run's summary: its verdict and statistics, without the history. Commands that make many runs
-//! keep one for each. This module also renders a run as one line of JSON.
+//! keep one for each.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Obligations, RunRecord, ServerBinary, Situation, Verdict};
+use detsim_record::{RunRecord, ServerBinary, Situation, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::command;
@@ -153,7 +153,7 @@ pub struct DefectMet {
 
 impl DefectMet {
     /// The distinct known bugs that a run's findings are labelled with.
-    fn all(run: &RunRecord) -> Vec<DefectMet> {
+    pub fn all(run: &RunRecord) -> Vec<DefectMet> {
         // A label that is not accepted failed the run only if findings remain. Its finding may have
         // been expected, or accepted through another label.
         let labels =
@@ -180,7 +180,7 @@ impl fmt::Display for DefectMet {
 }
 
 /// The words that introduce a run's remarks.
-pub const fn before_remark(run: &RunRecord) -> &'static str {
+pub const fn remark_prefix(run: &RunRecord) -> &'static str {
     if run.verdict.is_green() { "passed, but" } else { "remark:" }
 }
 
@@ -295,30 +295,6 @@ impl RunSummary {
         }
     }
 
-    /// Parses a line that [`json_line`] wrote. The times are not restored. Returns `None` if the
-    /// line is not such a result.
-    pub fn of_json_line(line: &str) -> Option<RunSummary> {
-        let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
-            return None;
-        };
-        if !fields.contains_key("verdict") {
-            return None;
-        }
-        // A line has only some of the fields, so start from an empty summary.
-        let mut all = serde_json::to_value(RunSummary::of(&RunRecord::of("", 0))).ok()?;
-        for (name, value) in fields {
-            match name.as_str() {
-                "trace_hash" => {
-                    all[name] =
-                        value.as_str().and_then(|hex| u64::from_str_radix(hex, 16).ok()).into();
-                }
-                "reason" | "sentence" => all["explanation"] = value,
-                _ => all[name] = value,
-            }
-        }
-        serde_json::from_value(all).ok()
-    }
-
     /// The failure in one sentence. The shrunk run's sentence is preferred, because it names the
     /// causes.
     pub fn headline(&self) -> &str {
@@ -395,7 +371,7 @@ fn real_servers(run: &RunRecord) -> Vec<String> {
 const DEFAULT_COMPAT_VERSION: &str = "3.7";
 
 fn compat_version(run: &RunRecord) -> Option<&str> {
-    run.history.processes.first()?.flag("compat-version")
+    run.history.processes.first()?.compat_version()
 }
 
 /// Returns `servers`, or a description of the simulated detcd if there are none. The simulated
@@ -420,104 +396,12 @@ pub fn signature(run: &RunRecord) -> String {
         .map_or_else(|| run.signature.clone(), |finding| diagnosis::signature(run, finding))
 }
 
-/// A run as one line of JSON.
-#[derive(Debug, Serialize)]
-struct Line<'a> {
-    scenario: &'a str,
-    seed: u64,
-    world: &'a str,
-    servers: Vec<String>,
-    verdict: Verdict,
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    is_vacuous: bool,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    accepts: &'a [String],
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    defects: Vec<DefectMet>,
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    avoided: &'a [String],
-    signature: String,
-    /// Why the run was skipped or is undecided.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    reason: Option<String>,
-    /// The failure in one sentence.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    sentence: Option<String>,
-    /// The signatures of the failures that do not follow from the primary one.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    also: Vec<String>,
-    trace_hash: Option<String>,
-    simulated_s: f64,
-    cpu_s: f64,
-    operations: u64,
-    checked: &'a [String],
-    /// By `checker/rule`.
-    obligations: BTreeMap<String, &'a Obligations>,
-    not_checked: &'a [String],
-    /// Parts of the scenario that never took effect, though the run passed.
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    remarks: &'a [String],
-    #[serde(skip_serializing_if = "<[String]>::is_empty")]
-    warnings: &'a [String],
-    /// The replay command, for failed runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    command: Option<&'a str>,
-}
-
-/// A run as one line of JSON, with what was and was not checked, and the replay command if it
-/// failed. The trace hash is a hex string because a JSON number would lose precision.
-pub fn json_line(run: &RunRecord, command: &str) -> String {
-    let (sentence, also) = Diagnosis::of(run).map(|found| (found.sentence, found.also)).unzip();
-    let line = Line {
-        scenario: &run.scenario,
-        seed: run.seed,
-        world: &run.world,
-        servers: tested(run),
-        is_vacuous: run.is_vacuous,
-        accepts: &run.policy.accepted,
-        defects: DefectMet::all(run),
-        avoided: &run.avoided,
-        verdict: run.verdict,
-        signature: signature(run),
-        reason: (!run.reason.is_empty()).then(|| run.reason.clone()),
-        sentence,
-        also: also.unwrap_or_default(),
-        trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
-        simulated_s: run.simulated_ns as f64 / 1e9,
-        cpu_s: run.cpu_ns as f64 / 1e9,
-        operations: run.operations,
-        checked: &run.checked,
-        obligations: run.obligations(),
-        not_checked: &run.not_checked,
-        remarks: &run.remarks,
-        warnings: &run.warnings,
-        command: (run.verdict > Verdict::Accepted).then_some(command),
-    };
-    serde_json::to_string(&line).expect("a line is plain data")
-}
-
 #[cfg(test)]
 mod tests {
     use detsim_record::samples::stale_read;
     use detsim_record::{MemberIndex, ProcessExit};
 
     use super::*;
-
-    #[test]
-    fn a_json_line_has_the_verdict_and_statistics() {
-        let run = stale_read();
-        let line: serde_json::Value =
-            serde_json::from_str(&json_line(&run, "detsim replay it")).unwrap();
-        assert_eq!(line["verdict"], "safety");
-        assert_eq!(line["signature"], "linearizability/stale-read");
-        assert_eq!(line["trace_hash"], "00000000deadbeef");
-        assert_eq!(line["simulated_s"], 12.0);
-        assert_eq!(line["not_checked"].as_array().unwrap().len(), 1);
-        assert_eq!(line["command"], "detsim replay it");
-        assert!(!json_line(&run, "").contains('\n'));
-        let passed = RunRecord { verdict: Verdict::Passed, ..run };
-        assert!(!json_line(&passed, "detsim replay it").contains("command"));
-    }
 
     #[test]
     fn a_summary_says_why_a_run_failed() {

@@ -10,7 +10,8 @@ use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::words::{counted, seconds};
 use detsim_record::{Time, Verdict};
 use detsim_reports::story;
-use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::json_line::json_line;
+use detsim_results::run_summary::RunSummary;
 
 use crate::args::{CriteriaArgs, FormatArgs, WorldArgs, configured, time};
 use crate::output;

@@ -9,8 +9,9 @@ use detsim_reports::nights::{Format, Report};
 use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::Catalog;
 use detsim_reports::{Markup, junit, run_report, story, sweep};
+use detsim_results::json_line::json_line;
 use detsim_results::nights::Night;
-use detsim_results::run_summary::{RunSummary, json_line};
+use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
 /// What every format must name: the server, the bug, the release with its fix, and the avoided

@@ -50,12 +50,15 @@ enum Grade {
 struct FaultPhrase<'a> {
     phrase: Phrase,
     members: BTreeSet<MemberIndex>,
+    /// The links that a partition blocks. It is empty for other faults.
     links: &'a [(LinkEnd, LinkEnd)],
 }
 
-/// ` after the disks of n1 and n2 were wiped`: the latest kind of permanent fault, and the latest
-/// fault since. For a shrunk run it lists all causes, if they are few. It is `, without any fault`
-/// if members were only started, and empty if nothing is known, as for an imported history.
+/// A clause that names the faults before a finding: ` after the disks of n1 and n2 were wiped`. For
+/// a shrunk run it lists all causes, if they are few, and otherwise it is a [`summary`].
+///
+/// If members were only started, the clause is `, without any fault`, except for an external
+/// cluster or a failed expectation. It is empty in all other cases, and if the harness has failed.
 pub fn before(run: &RunRecord, finding: &Finding) -> String {
     let history = &run.history;
     if finding.severity == Severity::Harness {
@@ -69,28 +72,31 @@ pub fn before(run: &RunRecord, finding: &Finding) -> String {
     }
     let faults: Vec<FaultPhrase<'_>> =
         earlier.iter().filter_map(|event| main_fault(history, event, finding.at)).collect();
-    let Some(latest) = faults.last() else {
-        let is_start = |event: &&NemesisEvent| {
-            matches!(event.fault_events.first(), Some(FaultEvent::Started(_)))
-        };
-        let is_quiet = !earlier.is_empty() && earlier.iter().all(is_start);
-        let is_notable =
-            is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;
-        return if is_notable { ", without any fault".to_owned() } else { String::new() };
-    };
-    let Some(permanent) = faults.iter().rfind(|fault| PERMANENT.contains(&fault.phrase)) else {
-        return match faults.len() {
-            1 => format!(" after {}", latest.describe(history)),
-            all => format!(" after {} (the last of {all} faults)", latest.describe(history)),
-        };
-    };
-    let alike = faults.iter().filter(|fault| fault.phrase == permanent.phrase);
-    let members = alike.flat_map(|fault| fault.members.iter().copied()).collect();
-    let text = FaultPhrase { phrase: permanent.phrase, members, links: &[] }.describe(history);
-    if latest.phrase == permanent.phrase {
-        return format!(" after {text}");
+    if let Some(summary) = summary(history, &faults) {
+        return format!(" after {summary}");
     }
-    format!(" after {text} and {}", latest.describe(history))
+    let is_start =
+        |event: &&NemesisEvent| matches!(event.fault_events.first(), Some(FaultEvent::Started(_)));
+    let is_quiet = !earlier.is_empty() && earlier.iter().all(is_start);
+    let is_notable = is_quiet && history.external.is_none() && finding.severity != Severity::Unmet;
+    if is_notable { ", without any fault".to_owned() } else { String::new() }
+}
+
+/// Describes the latest kind of permanent fault with all members that have had it, and the latest
+/// fault since. `faults` must be in the order of time. Returns `None` if there are none.
+fn summary(history: &History, faults: &[FaultPhrase<'_>]) -> Option<String> {
+    let latest = faults.last()?;
+    let mut text = latest.describe(history);
+    if let Some(permanent) = faults.iter().rfind(|fault| PERMANENT.contains(&fault.phrase)) {
+        let phrase = permanent.phrase;
+        let alike = faults.iter().filter(|fault| fault.phrase == phrase);
+        let members = alike.flat_map(|fault| fault.members.iter().copied()).collect();
+        let merged = FaultPhrase { phrase, members, links: &[] }.describe(history);
+        text = if latest.phrase == phrase { merged } else { format!("{merged} and {text}") };
+    } else if faults.len() > 1 {
+        text += &format!(" (the last of {} faults)", faults.len());
+    }
+    Some(text)
 }
 
 /// The nemesis events that happened before a finding, in order.
@@ -142,73 +148,71 @@ fn causes(run: &RunRecord, finding: &Finding, events: &[&NemesisEvent]) -> Optio
 }
 
 /// Members by name: `n1, n2 and n3`.
-pub fn members(history: &History, members: impl Iterator<Item = MemberIndex>) -> String {
+pub fn member_names(history: &History, members: impl Iterator<Item = MemberIndex>) -> String {
     let members: BTreeSet<MemberIndex> = members.collect();
     let names = members.iter().filter_map(|member| Some(history.members.at(*member)?.0.clone()));
     let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
     if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }
 
-/// The most serious fault of a nemesis event, if it has one. A member that is up again by `now` is
-/// described as restarted.
+/// The most serious fault of a nemesis event, on all the members that the event gives this fault.
+/// Returns `None` if the event has no fault.
 fn main_fault<'a>(
     history: &History,
     event: &'a NemesisEvent,
     now: Time,
 ) -> Option<FaultPhrase<'a>> {
-    let is_back = |member: &MemberIndex| {
-        history.facts().processes.starts(*member).any(|at| (event.at..=now).contains(&at))
-    };
-    let one = |phrase, member: &MemberIndex| FaultPhrase {
-        phrase,
-        members: [*member].into(),
-        links: &[],
-    };
-    let has_exited = |member: &MemberIndex| {
-        history.own_exits().any(|exit| (exit.at, exit.member) == (event.at, *member))
-    };
-    let is_damaged = |member: &MemberIndex| {
-        event
-            .faults()
-            .any(|fault| fault.kind == FaultKind::Damage && fault.members.contains(member))
-    };
-    let graded = event.fault_events.iter().filter_map(|fault_event| {
-        Some(match fault_event {
-            FaultEvent::Restored(member) => (Restore, one(RESTORED, member)),
-            FaultEvent::Forced(member) => (Takeover, one(FORCED, member)),
-            FaultEvent::Copied { to, .. } => (Takeover, one(COPIED, to)),
-            FaultEvent::Wiped(member) => (Wipe, one(WIPED, member)),
-            FaultEvent::Elsewhere(member) => (Move, one(MOVED, member)),
-            // Damage in the same event means that the power loss discarded synced data.
-            FaultEvent::PowerLost(member) if is_damaged(member) => (PowerLoss, one(FORGOT, member)),
-            FaultEvent::PowerLost(member) => (PowerLoss, one(["# lost power"; 2], member)),
-            FaultEvent::ToolKilled(member) => {
-                (ToolKill, one(["a tool was killed on #"; 2], member))
-            }
-            FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => {
-                (Impairment, of_fault(fault)?)
-            }
-            FaultEvent::Ended(host) if history.is_app_done(*host, event.at) => return None,
-            FaultEvent::Ended(member) if has_exited(member) => (Exit, one(["# exited"; 2], member)),
-            FaultEvent::Ended(member) if is_back(member) => {
-                (Restart, one(["# restarted"; 2], member))
-            }
-            FaultEvent::Ended(member) => (Down, one(["# went down"; 2], member)),
-            FaultEvent::Started(_) | FaultEvent::Narrows(_) | FaultEvent::Ends { .. } => {
-                return None;
-            }
-        })
-    });
-    let mut graded = Vec::from_iter(graded);
+    let mut graded = Vec::from_iter(
+        event.fault_events.iter().filter_map(|change| grade(history, event, change, now)),
+    );
     graded.sort_by_key(|(grade, _)| *grade);
-    let mut faults = graded.into_iter().map(|(_, fault)| fault);
-    let mut gravest = faults.next()?;
-    for other in faults {
+    let mut faults = graded.into_iter();
+    let (_, mut gravest) = faults.next()?;
+    for (_, other) in faults {
         if other.phrase == gravest.phrase {
             gravest.members.extend(other.members);
         }
     }
     Some(gravest)
+}
+
+/// The grade and the phrase of one of the `fault_events` of `event`, or `None` if it is no fault.
+/// A member that is up again by `now` is described as restarted.
+fn grade<'a>(
+    history: &History,
+    event: &NemesisEvent,
+    change: &'a FaultEvent,
+    now: Time,
+) -> Option<(Grade, FaultPhrase<'a>)> {
+    let is_back =
+        |member| history.facts().processes.starts(member).any(|at| (event.at..=now).contains(&at));
+    let has_exited =
+        |member| history.own_exits().any(|exit| exit.at == event.at && exit.member == member);
+    let is_damaged = |member| {
+        event
+            .faults()
+            .any(|fault| fault.kind == FaultKind::Damage && fault.members.contains(&member))
+    };
+    let (grade, phrase, member) = match *change {
+        FaultEvent::Restored(member) => (Restore, RESTORED, member),
+        FaultEvent::Forced(member) => (Takeover, FORCED, member),
+        FaultEvent::Copied { to, .. } => (Takeover, COPIED, to),
+        FaultEvent::Wiped(member) => (Wipe, WIPED, member),
+        FaultEvent::Elsewhere(member) => (Move, MOVED, member),
+        // Damage in the same event means that the power loss discarded synced data.
+        FaultEvent::PowerLost(member) if is_damaged(member) => (PowerLoss, FORGOT, member),
+        FaultEvent::PowerLost(member) => (PowerLoss, ["# lost power"; 2], member),
+        FaultEvent::ToolKilled(member) => (ToolKill, ["a tool was killed on #"; 2], member),
+        FaultEvent::Begins(ref fault) | FaultEvent::Happens { ref fault, .. } => {
+            return Some((Impairment, of_fault(fault)?));
+        }
+        FaultEvent::Ended(host) if history.is_app_done(host, event.at) => return None,
+        FaultEvent::Ended(member) if has_exited(member) => (Exit, ["# exited"; 2], member),
+        FaultEvent::Ended(member) if is_back(member) => (Restart, ["# restarted"; 2], member),
+        FaultEvent::Ended(member) => (Down, ["# went down"; 2], member),
+        FaultEvent::Started(_) | FaultEvent::Narrows(_) | FaultEvent::Ends { .. } => return None,
+    };
+    Some((grade, FaultPhrase { phrase, members: [member].into(), links: &[] }))
 }
 
 /// The phrase for a fault, or `None` if its kind is not described by itself.
@@ -244,16 +248,19 @@ impl FaultPhrase<'_> {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))
         };
         let has_clients = self.links.iter().any(|(from, to)| from.is_none() || to.is_none());
-        let is_partition = !self.links.is_empty() && !has_clients;
+        let is_between_members = !self.links.is_empty() && !has_clients;
         match self.members.iter().copied().find(is_in_all) {
-            Some(alone) if is_partition => {
+            Some(alone) if is_between_members => {
                 let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-                let others = members(history, ends.filter(|end| *end != alone));
-                format!("{} was partitioned from {others}", members(history, [alone].into_iter()))
+                let others = member_names(history, ends.filter(|end| *end != alone));
+                format!(
+                    "{} was partitioned from {others}",
+                    member_names(history, [alone].into_iter())
+                )
             }
-            None if is_partition => "the network was partitioned".to_owned(),
+            None if is_between_members => "the network was partitioned".to_owned(),
             _ => self.phrase[usize::from(self.members.len() > 1)]
-                .replace('#', &members(history, self.members.iter().copied())),
+                .replace('#', &member_names(history, self.members.iter().copied())),
         }
     }
 }

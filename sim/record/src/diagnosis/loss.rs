@@ -12,8 +12,9 @@ pub fn first_and_last<'a>(history: &'a History, finding: &Finding) -> [Option<&'
         .map(|op| history.operations.get(op?.0 as usize))
 }
 
-/// The revision that an operation had shown to its client by the time `at`.
-pub fn revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
+/// The revision that an operation showed to its client. For a watch, that is the highest revision
+/// of its messages up to the time `at`.
+pub fn shown_revision(history: &History, operation: &Operation, at: Time) -> Option<i64> {
     let messages =
         history.watched.iter().filter(|watched| watched.op == operation.id && watched.at <= at);
     let watched = messages.map(|watched| watched.message.revision).max();
@@ -32,12 +33,12 @@ pub struct Lost {
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = first_and_last(history, finding) else { return None };
     // The revision that the cluster had just before the later operation.
-    let seen =
-        || revision(history, later, finding.at).map(|shown| shown - i64::from(is_change(later)));
+    let before_later =
+        shown_revision(history, later, finding.at).map(|shown| shown - i64::from(is_change(later)));
     // A write is lost if it completed within `span`, with a revision above `kept`.
     let (span, kept) = match finding.known_rule()? {
         Rule::LostWrite if history.has_lost_quorum_data(earlier.invoked, later.completed) => {
-            (Time::ZERO..=later.invoked, seen()?)
+            (Time::ZERO..=later.invoked, before_later?)
         }
         Rule::RevisionDecreased => {
             // The writes of the replaced cluster are lost, unless they are in the snapshot.
@@ -46,17 +47,19 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
                 Some((restored.entered.iter().map(|(_, at)| *at).min()?, restored.saved))
             });
             let mut latest_first = restores.filter(|(at, _)| *at <= finding.at).rev();
-            let (until, save) = latest_first.next()?;
+            let (until, snapshot) = latest_first.next()?;
             let since = latest_first.next().map_or(Time::ZERO, |(at, _)| at);
-            let kept = match history.operations.get(save.0 as usize).and_then(Operation::body) {
+            let kept = match history.operations.get(snapshot.0 as usize).and_then(Operation::body) {
                 Some(&Body::Snapshot { revision: revision @ 1.., .. }) => revision,
-                _ => seen()?,
+                // The history does not show the snapshot's revision.
+                _ => before_later?,
             };
             (since..=until, kept)
         }
         _ => return None,
     };
-    // Writes to an independent cluster are not lost.
+    // Writes to an independent cluster are not lost. After a restore, `span` alone selects the
+    // writes of the replaced cluster.
     let clusters = related_clusters(history, earlier);
     let is_lost = |operation: &&Operation| {
         span.contains(&operation.completed)

@@ -50,9 +50,9 @@ impl<'a> Diagnosis<'a> {
         let (finding, others) = findings.split_first()?;
         let mut consequences: Vec<(String, u64)> = Vec::new();
         let mut also = Vec::new();
-        let mut named = BTreeSet::from([finding.signature()]);
+        let mut seen = BTreeSet::from([finding.signature()]);
         for other in others {
-            let is_new = named.insert(other.signature());
+            let is_new = seen.insert(other.signature());
             let both_are_expectations = finding.is_expectation() && other.is_expectation();
             if other.is_assertion() || (is_new && both_are_expectations) {
                 also.push(signature(run, other));
@@ -82,21 +82,21 @@ pub fn rank(run: &mut RunRecord) {
             let rule = finding.known_rule();
             let precedence = rule.map_or(usize::MAX, Rule::precedence);
             // A rule of two checkers must give one bug the same signature in every run.
-            let is_second = rule
+            let is_second_checker = rule
                 .is_some_and(|rule| rule.entry().checkers[1..].contains(&finding.checker.as_str()));
             let is_loss = loss::lost_writes(&run.history, finding).is_some();
             (
                 Reverse(Verdict::from(finding.severity)),
                 Reverse(is_loss),
                 precedence,
-                is_second,
+                is_second_checker,
                 if finding.is_expectation() { Time::ZERO } else { finding.at },
             )
         });
     }
     run.signature = run.primary().map(Finding::signature).unwrap_or_default();
-    if let Some(severity) = run.primary().map(|finding| finding.severity) {
-        run.verdict = run.verdict.max(severity.into());
+    if let Some(primary) = run.primary() {
+        run.verdict = run.verdict.max(primary.severity.into());
     }
 }
 
@@ -121,15 +121,16 @@ pub fn last_output(run: &RunRecord, finding: &Finding) -> Vec<String> {
 /// first letter.
 fn without_escapes(text: &str) -> String {
     let mut parts = text.split('\x1b');
-    let first = parts.next().unwrap_or_default().to_owned();
-    parts.fold(first, |all, part| {
-        all + part.split_once(char::is_alphabetic).map_or(part, |(_, rest)| rest)
-    })
+    let mut plain = parts.next().unwrap_or_default().to_owned();
+    for part in parts {
+        plain += part.split_once(char::is_alphabetic).map_or(part, |(_, rest)| rest);
+    }
+    plain
 }
 
 /// Consequences on one line, naming at most `capacity`: `log/lost-write ×2, watch/reliable and 3
 /// more`.
-pub fn list(consequences: &[(String, u64)], capacity: usize) -> String {
+pub fn list_consequences(consequences: &[(String, u64)], capacity: usize) -> String {
     let shown = consequences.iter().take(capacity).map(|(name, count)| match count {
         1 => name.clone(),
         count => format!("{name} ×{count}"),

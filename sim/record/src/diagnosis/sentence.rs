@@ -20,12 +20,13 @@ const QUOTE_CHARS_MAX: usize = 240;
 /// The sentence for a finding, given the other findings of its run.
 pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     let mut template = template_for(run, finding);
+    // A template of the form `RISK at risk: CAUSE` becomes `HARM: CAUSE` if harm was done.
     let harm = HARMS.iter().find_map(|rule| others.iter().find(|other| other.is(*rule)));
     if let Some((_, cause)) = template.split_once(" at risk:")
         && let Some(harm) = harm
     {
-        let harm = template_for(run, harm);
-        template = format!("{}:{cause}", harm.split(':').next().unwrap_or_default());
+        let harm_template = template_for(run, harm);
+        template = format!("{}:{cause}", harm_template.split(':').next().unwrap_or_default());
     }
     if !template.contains("{after}") {
         // Without a comma, the faults would seem to belong to the last clause.
@@ -79,7 +80,8 @@ fn revision_change(run: &RunRecord, finding: &Finding) -> String {
             format!("{} lacks an earlier change", call(last))
         };
     }
-    let seen = |operation: Option<&Operation>| loss::revision(&run.history, operation?, finding.at);
+    let seen =
+        |operation: Option<&Operation>| loss::shown_revision(&run.history, operation?, finding.at);
     // The first operation is only one client's view: lost writes of others may have gone further.
     let newest_lost = loss::lost_writes(&run.history, finding).map(|lost| lost.revision);
     match (seen(first).max(newest_lost), seen(last)) {
@@ -91,13 +93,14 @@ fn revision_change(run: &RunRecord, finding: &Finding) -> String {
     }
 }
 
-/// The text that replaces a placeholder, which is given without its braces.
+/// The text that replaces a placeholder, which is given without its braces. Panics if the table of
+/// rules has an unknown one.
 fn expand(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
     let history = &run.history;
     let [first, last] = loss::first_and_last(history, finding);
     let quote = |text: &str| words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX);
     match placeholder {
-        "who" => faults::members(history, finding.members.iter().copied()),
+        "who" => faults::member_names(history, finding.members.iter().copied()),
         "first" => call(first),
         "last" => call(last),
         "revisions" => revision_change(run, finding),
@@ -109,6 +112,7 @@ fn expand(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
         }
         "why" => quote(&finding.explanation),
         "after" => faults::before(run, finding),
+        // Only `of` adds this placeholder. The table of rules does not use it.
         ", after" => faults::before(run, finding).replacen(" after ", ", after ", 1),
         other => unreachable!("sentences have no placeholder {other}"),
     }

@@ -118,7 +118,7 @@ fn the_primary_finding_does_not_depend_on_which_symptom_came_first() {
         assert_eq!(run.signature, "raft/commit-quorum");
         assert_eq!(run.primary().unwrap().at, ms(other));
         let consequences = Diagnosis::of(&run).unwrap().consequences;
-        assert_eq!(list(&consequences, 1), "watch/reliable and 1 more");
+        assert_eq!(list_consequences(&consequences, 1), "watch/reliable and 1 more");
     }
 }
 

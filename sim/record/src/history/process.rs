@@ -54,7 +54,7 @@ pub struct ServerProcess {
 impl ServerProcess {
     /// The server's version, for display: `etcd 3.6.18`, `detcd`, or `detcd as etcd 3.6`.
     pub fn version(&self) -> String {
-        match (self.release, self.flag("compat-version")) {
+        match (self.release, self.compat_version()) {
             (Some(release), _) => format!("etcd {release}"),
             (None, Some(minor)) => format!("detcd as etcd {minor}"),
             (None, None) => "detcd".to_owned(),
@@ -63,8 +63,13 @@ impl ServerProcess {
 
     /// The minor version of etcd 3 that the server is or imitates, if the record shows it.
     pub fn minor(&self) -> Option<u32> {
-        let imitated = || Release::minor_of(self.flag("compat-version")?);
+        let imitated = || Release::minor_of(self.compat_version()?);
         self.release.map(|release| release.minor).or_else(imitated)
+    }
+
+    /// The version of etcd that detcd was told to imitate, such as `3.6`.
+    pub fn compat_version(&self) -> Option<&str> {
+        self.flag("compat-version")
     }
 
     /// The value of a flag, if it was given under this name or its `experimental-` one.

@@ -189,7 +189,7 @@ pub struct RunRecord {
 
 impl RunRecord {
     /// How reports name an operation: `#78`, or where it stands in an imported file: `line 79`.
-    pub fn label(&self, op: OpId) -> String {
+    pub fn operation_name(&self, op: OpId) -> String {
         let location = self.source.as_ref().and_then(|source| source.locations.get(op.0 as usize));
         location.cloned().unwrap_or_else(|| format!("#{}", op.0))
     }

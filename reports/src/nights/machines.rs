@@ -51,7 +51,7 @@ impl Report<'_> {
                 if history.is_red { Failed { message, details } } else { Skipped(details) };
             cases.push(Case { class: "failures", name: title(history), result });
         }
-        for fault in night.harness_faults() {
+        for fault in night.own_problems() {
             let result = Failed { message: fault.to_owned(), details: String::new() };
             cases.push(Case { class: "failures", name: fault.to_owned(), result });
         }
@@ -83,7 +83,7 @@ impl Report<'_> {
                 escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
             text += &format!("::{kind} title={title}::{message}\n");
         }
-        for fault in self.tonight().harness_faults() {
+        for fault in self.tonight().own_problems() {
             text += &format!("::error::{}\n", escaped(fault));
         }
         for warning in &self.warnings {

@@ -81,7 +81,7 @@ impl<'a> Report<'a> {
     /// The reason for the verdict, such as `1 new failure and 2 muted failures` or `no failure`.
     pub(super) fn outcome(&self) -> String {
         let failures = self.failures();
-        let mut parts = Vec::from_iter(self.tonight().harness_faults().map(str::to_owned));
+        let mut parts = Vec::from_iter(self.tonight().own_problems().map(str::to_owned));
         for word in LABELS {
             let count = failures.iter().filter(|history| label(history) == word).count();
             if count > 0 {
@@ -128,7 +128,7 @@ impl<'a> Report<'a> {
             text += &format!(" It needs {}.", history.failure.needs);
         }
         if !history.is_red
-            && let Some(reason) = tonight.reason(history.name)
+            && let Some(reason) = tonight.mute_reason(history.name)
             && !reason.is_empty()
         {
             text += &format!(" Muted: {reason}");
@@ -140,7 +140,7 @@ impl<'a> Report<'a> {
     /// tonight's failures. Returns `None` if there is no unmuted failure.
     pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
-        let lines = Vec::from_iter(red.map(|history| history.mute()));
+        let lines = Vec::from_iter(red.map(|history| history.mute_line()));
         let (failures, these) = match lines.len() {
             0 => return None,
             1 => ("this failure no longer occurs", "it until then, add this line"),

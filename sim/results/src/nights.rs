@@ -124,7 +124,7 @@ pub struct Coverage {
 }
 
 /// The runs of one test that failed with the same signature in one nightly run.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     /// The test that failed.
     pub test: String,
@@ -196,13 +196,18 @@ impl Night {
         self.gaps.iter().any(|gap| gap == INTERRUPTED)
     }
 
+    /// Whether the failure with this name occurred.
+    fn has(&self, failure: &str) -> bool {
+        self.failures.contains_key(failure)
+    }
+
     /// The reason for which a failure was muted, if it was.
-    pub fn reason(&self, failure: &str) -> Option<&str> {
+    pub fn mute_reason(&self, failure: &str) -> Option<&str> {
         self.muted.get(failure).map(String::as_str)
     }
 
     /// The problems of the nightly run itself. They make it red, and cannot be muted.
-    pub fn harness_faults(&self) -> impl Iterator<Item = &str> {
+    pub fn own_problems(&self) -> impl Iterator<Item = &str> {
         self.gaps.iter().map(String::as_str).chain(self.is_blind.then_some(BLIND))
     }
 }
@@ -210,21 +215,7 @@ impl Night {
 impl Failure {
     /// A failure of a test that has no run attached yet.
     pub fn new(test: &str, verdict: Verdict, explanation: String, command: String) -> Failure {
-        Failure {
-            test: test.to_owned(),
-            verdict,
-            runs: 0,
-            seed: 0,
-            explanation,
-            needs: String::new(),
-            command,
-            html_report: None,
-            bundle: None,
-            plan: String::new(),
-            failing_seeds: 0,
-            source: 0,
-            expectations: BTreeMap::new(),
-        }
+        Failure { test: test.to_owned(), verdict, explanation, command, ..Failure::default() }
     }
 }
 
@@ -349,9 +340,10 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
 /// The verdict of the latest nightly run: the worst among its red failures and its own problems.
 pub fn verdict(nights: &[Night]) -> Verdict {
     let red = failure_histories(nights).into_iter().filter(|history| history.is_red);
-    let faults = nights.last().into_iter().flat_map(Night::harness_faults);
-    let of_fault = |fault| if fault == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
-    let verdicts = red.map(|history| history.failure.verdict).chain(faults.map(of_fault));
+    let problems = nights.last().into_iter().flat_map(Night::own_problems);
+    let of_problem =
+        |problem| if problem == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
+    let verdicts = red.map(|history| history.failure.verdict).chain(problems.map(of_problem));
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 
@@ -362,13 +354,15 @@ pub fn verdict(nights: &[Night]) -> Verdict {
 /// first nightly run. Returns `None` if the failure is not muted, or had not occurred by the first
 /// nightly run with the mute.
 pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
-    let reason = nights.last()?.reason(failure)?;
-    let is_without = |night: &Night| night.reason(failure) != Some(reason);
-    let first_muted = nights.iter().rposition(is_without).map_or(0, |last| last + 1);
+    let reason = nights.last()?.mute_reason(failure)?;
+    let lacks_this_mute = |night: &Night| night.mute_reason(failure) != Some(reason);
+    let first_muted = nights.iter().rposition(lacks_this_mute).map_or(0, |last| last + 1);
     let is_named = |night: &Night| Some(night.number as i64) == number_after(reason, SEEN_IN);
     let named = nights[..first_muted].iter().position(is_named);
+    // The named nightly run is preferred, then earlier ones from the latest back, and last the
+    // first one with the mute.
     let mut candidates = named.into_iter().chain((0..first_muted).rev()).chain([first_muted]);
-    candidates.find(|index| nights[*index].failures.contains_key(failure))
+    candidates.find(|index| nights[*index].has(failure))
 }
 
 /// The largest number that follows these words in a comment.
@@ -379,7 +373,7 @@ fn number_after(comment: &str, words: &str) -> Option<i64> {
 
 impl<'a> FailureHistory<'a> {
     /// The line that mutes the failure as it was at its latest occurrence.
-    pub fn mute(&self) -> String {
+    pub fn mute_line(&self) -> String {
         let worst = self.failure.expectations.values().max();
         let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
         let value = worst.map(|value| format!(", {VALUE}{value}")).unwrap_or_default();
@@ -389,26 +383,30 @@ impl<'a> FailureHistory<'a> {
     /// The failure's status after the last of the `nights`.
     fn status(&self, nights: &[Night]) -> FailureStatus {
         let (tonight, earlier) = nights.split_last().expect("a failure comes from a nightly run");
-        match self.runs_missing(nights) {
-            Some(0) => return FailureStatus::Resolved,
-            Some(_) if tonight.runs_of(&self.failure.test) == 0 => return FailureStatus::Untested,
-            Some(missing) => return FailureStatus::Silent(missing),
-            None if self.first == tonight.number => return FailureStatus::New,
-            None if self.runs_missing(earlier) == Some(0) => return FailureStatus::Back,
-            None => {}
+        if let Some(missing) = self.runs_missing(nights) {
+            return match missing {
+                0 => FailureStatus::Resolved,
+                _ if tonight.runs_of(&self.failure.test) == 0 => FailureStatus::Untested,
+                _ => FailureStatus::Silent(missing),
+            };
+        }
+        // The failure occurred tonight.
+        if self.first == tonight.number {
+            return FailureStatus::New;
+        }
+        if self.runs_missing(earlier) == Some(0) {
+            return FailureStatus::Back;
         }
         let since = nights.iter().filter(|night| night.number >= self.first);
-        let (with, without): (Vec<_>, Vec<_>) =
-            since.partition(|night| night.failures.contains_key(self.name));
+        let (with, without): (Vec<_>, Vec<_>) = since.partition(|night| night.has(self.name));
         if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
 
     /// The reason why the failure's mute does not cover tonight's occurrence, or `None` if it does.
     fn lapse(&self, nights: &[Night]) -> Option<Lapse<'a>> {
         let Some(muted_at) = muted_night(nights, self.name) else { return Some(Lapse::Unseen) };
-        let occurs = |index: usize| nights[index].failures.contains_key(self.name);
         for index in muted_at + 1..nights.len() {
-            if occurs(index) && self.runs_missing(&nights[..index]) == Some(0) {
+            if nights[index].has(self.name) && self.runs_missing(&nights[..index]) == Some(0) {
                 return Some(Lapse::Returned);
             }
         }
@@ -419,7 +417,7 @@ impl<'a> FailureHistory<'a> {
             .filter_map(|night| night.failures.get(self.name))
             .find(|failure| !failure.expectations.is_empty())?;
         // A value in the mute's comment caps the recorded ones.
-        let cap = number_after(nights.last()?.reason(self.name)?, VALUE).unwrap_or(i64::MAX);
+        let cap = number_after(nights.last()?.mute_reason(self.name)?, VALUE).unwrap_or(i64::MAX);
         for (statement, now) in &self.failure.expectations {
             let Some(recorded) = muted.expectations.get(statement) else {
                 return Some(Lapse::Further(statement));
@@ -439,7 +437,7 @@ impl<'a> FailureHistory<'a> {
     /// A failure seen in `r` of `n` runs is resolved after `3 n / r` runs without it: had nothing
     /// changed, that would happen one time in twenty (the rule of three).
     pub fn runs_to_resolve(&self, nights: &[Night]) -> Option<u64> {
-        let has = |night: &Night| night.failures.contains_key(self.name);
+        let has = |night: &Night| night.has(self.name);
         let period = &nights[nights.iter().position(has)?..=nights.iter().rposition(has)?];
         let runs: u64 = period.iter().map(|night| night.runs_of(&self.failure.test)).sum();
         let failures = period.iter().filter_map(|night| night.failures.get(self.name));
@@ -452,7 +450,7 @@ impl<'a> FailureHistory<'a> {
     /// because they may not have retried the failure.
     fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
         let needed = self.runs_to_resolve(nights)?;
-        let last = nights.iter().rposition(|night| night.failures.contains_key(self.name))?;
+        let last = nights.iter().rposition(|night| night.has(self.name))?;
         let later = nights[last + 1..].iter().filter(|night| night.gaps.is_empty());
         let passed = later.map(|night| {
             // A retry that passes resolves the failure at once.

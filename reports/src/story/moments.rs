@@ -50,7 +50,8 @@ mod tests {
         history.stops(50, &[0], "kill n1");
         history.raft(50, 0, leader, 2, 1);
         history.starts(50, &[0], "start n1 wipe");
-        history.raft_of_incarnation(70, 0, 1, leader, 2, 1);
+        history.raft(70, 0, leader, 2, 1);
+        history.run.internals.raft.last_mut().unwrap().incarnation = 1;
         history.stops(80, &[0], "kill n1");
         history.nemesis_event(90, &[], "heal");
         let moments = moments(&history.run).into_iter().skip(3);

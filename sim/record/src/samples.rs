@@ -3,8 +3,8 @@
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
     Fault, FaultEvent, FaultKind, Finding, Header, History, KeyValue, MemberIndex, MemberName,
-    NemesisEvent, OpId, Operation, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply,
-    Rule, RunRecord, Time, Verdict,
+    NemesisEvent, OpId, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, Rule,
+    RunRecord, Time, Verdict,
 };
 
 /// The cluster ID in all samples.
@@ -42,18 +42,10 @@ impl RecordBuilder {
 
     /// Invokes a call on the given member, and leaves it pending.
     pub fn invoke(&mut self, client: u32, member: usize, at: u64, call: Call) -> OpId {
-        let id = self.run.history.next_op();
-        self.run.history.operations.push(Operation {
-            id,
-            client: ClientId(client),
-            member: MemberIndex(member),
-            invoked: ms(at),
-            call,
-            completed: Time::NEVER,
-            outcome: None,
-            login: None,
-            sequence: Default::default(),
-        });
+        let history = &mut self.run.history;
+        let id = history.invoke(ClientId(client), MemberIndex(member), call, ms(at));
+        // A test may add operations in any order, so only their times order them.
+        history.operations[id.0 as usize].sequence = Default::default();
         self.extend_to(at);
         id
     }
@@ -180,26 +172,13 @@ impl RecordBuilder {
 
     /// Records a Raft state of a member's first process. Member IDs count from 1.
     pub fn raft(&mut self, at: u64, member: usize, role: RaftRole, term: u64, leader: u64) {
-        self.raft_of_incarnation(at, member, 0, role, term, leader);
-    }
-
-    /// Like [`RecordBuilder::raft`], for the process with this restart count.
-    pub fn raft_of_incarnation(
-        &mut self,
-        at: u64,
-        member: usize,
-        incarnation: u32,
-        role: RaftRole,
-        term: u64,
-        leader: u64,
-    ) {
         let identity = member as u64 + 1;
         self.run.internals.raft.push(RaftState {
             at: ms(at),
             cluster: CLUSTER,
             member: MemberIndex(member),
             identity,
-            incarnation,
+            incarnation: 0,
             term,
             vote: 0,
             role,
@@ -240,56 +219,57 @@ impl RecordBuilder {
 
 /// A passing run with one write and one read.
 pub fn healthy() -> RunRecord {
-    let mut history = RecordBuilder::new(1);
-    history.starts(0, &[0], "start n1");
-    let put = history.put(0, 1_000, "k", "v");
-    history.wrote(put, 1_010, 2);
-    let get = history.get(0, 1_020, "k");
-    history.read(get, 1_025, 2, "k", Some(("v", 2)));
-    history.extend_to(10_000);
-    history.run.checked = vec!["linearizability: 2 operations by witness".to_owned()];
-    history.run
+    let mut builder = RecordBuilder::new(1);
+    builder.starts(0, &[0], "start n1");
+    let put = builder.put(0, 1_000, "k", "v");
+    builder.wrote(put, 1_010, 2);
+    let get = builder.get(0, 1_020, "k");
+    builder.read(get, 1_025, 2, "k", Some(("v", 2)));
+    builder.extend_to(10_000);
+    builder.run.checked = vec!["linearizability: 2 operations by witness".to_owned()];
+    builder.run
 }
 
 /// A failing run of three members. The leader is partitioned, and then answers a read with a value
 /// that has been overwritten. Another member is killed and restarted.
 pub fn stale_read() -> RunRecord {
     use RaftRole::{Candidate, Follower, Leader};
-    let mut history = RecordBuilder::new(3);
-    history.starts(0, &[0, 1, 2], "start n1 n2 n3");
+    let mut builder = RecordBuilder::new(3);
+    builder.starts(0, &[0, 1, 2], "start n1 n2 n3");
     for member in 0..3 {
-        history.raft(10, member, Follower, 1, 0);
+        builder.raft(10, member, Follower, 1, 0);
     }
-    history.raft(1_000, 0, Candidate, 2, 0);
-    history.raft(1_100, 0, Leader, 2, 1);
-    history.raft(1_110, 1, Follower, 2, 1);
-    history.raft(1_110, 2, Follower, 2, 1);
-    let first = history.put(0, 2_000, "x", "1");
-    history.wrote(first, 2_020, 2);
-    let before = history.get(3, 2_500, "x");
-    history.read(before, 2_510, 2, "x", Some(("1", 2)));
-    history.begins(3_000, (0, FaultKind::Partition), &[0, 1, 2], "partition n1 | n2 n3");
-    history.raft(4_200, 1, Candidate, 3, 0);
-    history.raft(4_230, 1, Leader, 3, 2);
-    history.raft(4_240, 2, Follower, 3, 2);
-    let second = history.put(1, 5_000, "x", "2");
-    history.wrote(second, 5_030, 3);
-    let fresh = history.get(1, 5_100, "x");
-    history.read(fresh, 5_110, 3, "x", Some(("2", 3)));
-    let stale = history.get(3, 6_000, "x");
-    history.read(stale, 6_004, 2, "x", Some(("1", 2)));
-    let lost = history.put(6, 6_100, "x", "3");
-    history.unknown(lost, 11_100);
-    history.stops(7_000, &[2], "kill n3");
-    history.starts(8_000, &[2], "start n3");
-    history.raft_of_incarnation(8_050, 2, 1, Follower, 3, 2);
-    history.ends(9_000, &[0], "heal n1 | n2 n3");
-    history.raft(9_100, 0, Follower, 3, 2);
-    history.nemesis_event(12_000, &[], "heal");
-    history.entry(1_120, 2, 2, 1, None);
-    history.entry(2_015, 3, 2, 2, Some(first));
-    history.entry(5_025, 4, 3, 3, Some(second));
-    let mut run = history.run;
+    builder.raft(1_000, 0, Candidate, 2, 0);
+    builder.raft(1_100, 0, Leader, 2, 1);
+    builder.raft(1_110, 1, Follower, 2, 1);
+    builder.raft(1_110, 2, Follower, 2, 1);
+    let first = builder.put(0, 2_000, "x", "1");
+    builder.wrote(first, 2_020, 2);
+    let before = builder.get(3, 2_500, "x");
+    builder.read(before, 2_510, 2, "x", Some(("1", 2)));
+    builder.begins(3_000, (0, FaultKind::Partition), &[0, 1, 2], "partition n1 | n2 n3");
+    builder.raft(4_200, 1, Candidate, 3, 0);
+    builder.raft(4_230, 1, Leader, 3, 2);
+    builder.raft(4_240, 2, Follower, 3, 2);
+    let second = builder.put(1, 5_000, "x", "2");
+    builder.wrote(second, 5_030, 3);
+    let fresh = builder.get(1, 5_100, "x");
+    builder.read(fresh, 5_110, 3, "x", Some(("2", 3)));
+    let stale = builder.get(3, 6_000, "x");
+    builder.read(stale, 6_004, 2, "x", Some(("1", 2)));
+    let lost = builder.put(6, 6_100, "x", "3");
+    builder.unknown(lost, 11_100);
+    builder.stops(7_000, &[2], "kill n3");
+    builder.starts(8_000, &[2], "start n3");
+    builder.raft(8_050, 2, Follower, 3, 2);
+    builder.run.internals.raft.last_mut().expect("a state was just recorded").incarnation = 1;
+    builder.ends(9_000, &[0], "heal n1 | n2 n3");
+    builder.raft(9_100, 0, Follower, 3, 2);
+    builder.nemesis_event(12_000, &[], "heal");
+    builder.entry(1_120, 2, 2, 1, None);
+    builder.entry(2_015, 3, 2, 2, Some(first));
+    builder.entry(5_025, 4, 3, 3, Some(second));
+    let mut run = builder.run;
     run.history.healed = Some(ms(9_000));
     run.scenario = "partition/leader-isolated".to_owned();
     run.seed = 7;

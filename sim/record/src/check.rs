@@ -57,7 +57,8 @@ impl Finding {
         }
     }
 
-    /// Its rule, if that is built in.
+    /// The built-in rule that the finding names, as [`Rule::named`] finds it. Unlike
+    /// [`Finding::is`], this also recognizes a standard name that a user's checker reports.
     pub fn known_rule(&self) -> Option<Rule> {
         Rule::named(&self.checker, &self.rule)
     }
@@ -81,16 +82,18 @@ impl Finding {
     /// Whether `name` is this finding's checker, its rule or `checker/rule`, today or formerly.
     pub fn is_named(&self, name: &str) -> bool {
         let signature = self.signature();
-        let former = former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
-        // A checker that still exists does not answer for the rules that have moved out of it.
+        let former_signatures =
+            former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
+        // The checker in a former signature matches only if it no longer exists. One that still
+        // exists does not answer for the rules that have moved out of it.
         let is_former_checker = current_name(name) != name;
-        let is_meant = |full: &str| match full.split_once('/') {
+        let matches_name = |full: &str| match full.split_once('/') {
             Some((checker, rule)) => {
                 full == name || rule == name || (is_former_checker && checker == name)
             }
             None => full == name,
         };
-        name == self.checker || former.chain([signature.as_str()]).any(is_meant)
+        name == self.checker || former_signatures.chain([signature.as_str()]).any(matches_name)
     }
 
     /// Whether this finding satisfies `expect finding NAME`. Earlier versions reported one wrong

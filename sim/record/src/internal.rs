@@ -1,5 +1,8 @@
 //! The members' internal state, recorded for white-box checks. Black-box verdicts never depend on
 //! it. They may try the raft log's order as a candidate linearization, but they verify that order.
+//!
+//! One type is shared with the history: [`Imported`] is the content of a snapshot file, which can
+//! be read from outside the members.
 
 use serde::{Deserialize, Serialize};
 

@@ -4,10 +4,11 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use crate::{Body, Command, MemberIndex, MembershipChange, PerMember, RunRecord};
+use crate::{Body, Command, MemberIndex, MemberName, MembershipChange, PerMember, RunRecord};
 
 /// Member IDs are hashes, so they rarely have fewer digits than this.
 const DIGITS_MIN: usize = 12;
+/// A member ID has 64 bits.
 const DIGITS_MAX: usize = 16;
 
 /// Member index and name, by member ID.
@@ -18,9 +19,10 @@ impl Names {
     /// Collects the names from a run's white-box observations and member lists.
     pub fn of(run: &RunRecord) -> Names {
         let mut indices: BTreeMap<u64, MemberIndex> = BTreeMap::new();
-        let inside = run.internals.identities.indexed().map(|(index, identity)| (*identity, index));
+        let observed =
+            run.internals.identities.indexed().map(|(index, identity)| (*identity, index));
         let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
-        indices.extend(inside.chain(raft));
+        indices.extend(observed.chain(raft));
         for (identity, name) in listed(run) {
             if let Some(index) = run.history.members.index_where(|member| member.0 == name) {
                 indices.entry(identity).or_insert(index);
@@ -28,25 +30,27 @@ impl Names {
         }
         // The ID 0 stands for one that is not known.
         indices.remove(&0);
-        let name = |(&identity, &index): (&u64, &MemberIndex)| {
-            let name = &run.history.members.at(index)?.0;
+        let mut names = BTreeMap::new();
+        for (&identity, &index) in &indices {
+            let Some(MemberName(host)) = run.history.members.at(index) else { continue };
             // A host that was removed and added again has had two member IDs.
             let has_one_id = indices.values().filter(|other| **other == index).count() == 1;
-            let name = if has_one_id { name.clone() } else { format!("{name} ({identity:x})") };
-            Some((identity, (index, name)))
-        };
-        Names(indices.iter().filter_map(name).collect())
+            let name = if has_one_id { host.clone() } else { format!("{host} ({identity:x})") };
+            names.insert(identity, (index, name));
+        }
+        Names(names)
     }
 
     /// Replaces the member IDs in `text` with names.
     pub fn replace_ids<'a>(&self, text: &'a str) -> Cow<'a, str> {
         let mut replaced = String::new();
+        // `replaced` stands for the text before this offset.
         let mut done = 0;
-        let is_part = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        let is_in_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
         let bytes = text.as_bytes();
         let mut at = 0;
         while at < bytes.len() {
-            let length = bytes[at..].iter().take_while(|byte| is_part(**byte)).count();
+            let length = bytes[at..].iter().take_while(|byte| is_in_word(**byte)).count();
             if (DIGITS_MIN..=DIGITS_MAX).contains(&length)
                 && let Ok(identity) = u64::from_str_radix(&text[at..at + length], 16)
                 && let Some((_, name)) = self.0.get(&identity)

@@ -265,6 +265,7 @@ impl App {
 impl History {
     /// The application that a client stands for, if any.
     pub fn app_of(&self, client: ClientId) -> Option<&App> {
+        // From `first_caller` on, each application has one client, in the order of `apps`.
         match self.first_caller.and_then(|first| client.0.checked_sub(first.0)) {
             Some(index) => self.apps.get(index as usize),
             None => self.apps.iter().find(|app| app.clients.contains(&client)),

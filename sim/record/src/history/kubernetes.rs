@@ -12,6 +12,11 @@ use crate::{App, Body, Call, Claim, History, KeyValue, Time};
 /// The prefix of the keys of all objects.
 pub const REGISTRY: &str = "/registry/";
 
+/// The manager of most objects that the API server creates for itself.
+const API_SERVER: &str = "kube-apiserver";
+/// The manager of the objects with which the API server configures its flow control.
+const FLOW_CONTROL: &str = "api-priority-and-fairness-config-producer-v1";
+
 /// One line of the audit log. Each request has one when it arrives, and one when it is answered.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ApiRequest {
@@ -72,13 +77,12 @@ impl Object {
     /// The objects under these keys that show what users and controllers have done. Events, Leases,
     /// objects whose owners are gone, and the API server's own objects are left out.
     pub fn all(keys: &[KeyValue]) -> Vec<Object> {
-        const SERVER: [&str; 2] =
-            ["kube-apiserver", "api-priority-and-fairness-config-producer-v1"];
         let garbage = Object::garbage(keys);
         let live = keys.iter().filter(|key| !garbage.contains(key)).filter_map(Object::read);
         live.filter(|object| {
             !["Event", "Lease", "ServiceCIDR"].contains(&object.kind())
-                && !SERVER.iter().any(|manager| object.is_managed_by(manager))
+                && !object.is_managed_by(API_SERVER)
+                && !object.is_managed_by(FLOW_CONTROL)
         })
         .collect()
     }
@@ -89,18 +93,19 @@ impl Object {
         let mut live =
             Vec::from_iter(keys.iter().filter_map(|key| Some((key, Object::read(key)?))));
         let mut garbage = Vec::new();
+        // Each round removes the objects whose last owners the previous round has removed.
         loop {
             let uids = BTreeSet::from_iter(
                 live.iter().map(|(_, object)| object.metadata("uid").to_string()),
             );
             let is_gone = |owner: &Value| !uids.contains(&owner["uid"].to_string());
-            let known = garbage.len();
+            let count_before = garbage.len();
             let found = live.extract_if(.., |(_, object)| {
                 let owners = object.metadata("ownerReferences").as_array();
                 owners.is_some_and(|owners| !owners.is_empty() && owners.iter().all(is_gone))
             });
             garbage.extend(found.map(|(key, _)| key));
-            if garbage.len() == known {
+            if garbage.len() == count_before {
                 return garbage;
             }
         }
@@ -186,8 +191,8 @@ impl History {
     /// that the scenario has read.
     pub fn election_lease(&self) -> Option<Duration> {
         let objects = self.registry_reads().flatten().filter_map(Object::read);
-        let leases = objects
-            .filter(|object| object.kind() == "Lease" && !object.is_managed_by("kube-apiserver"));
+        let leases =
+            objects.filter(|object| object.kind() == "Lease" && !object.is_managed_by(API_SERVER));
         let seconds = leases.filter_map(|lease| lease.0["spec"]["leaseDurationSeconds"].as_u64());
         seconds.max().map(Duration::from_secs)
     }

@@ -111,8 +111,7 @@ impl Operation {
 
     /// If the operation has granted or renewed a lease, that lease's ID and TTL.
     pub fn renewal(&self) -> Option<(i64, Duration)> {
-        let (Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s }) =
-            self.reply()?.body
+        let (Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s }) = *self.body()?
         else {
             return None;
         };
@@ -427,20 +426,21 @@ impl History {
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let processes = &self.facts().processes;
         let hosts = processes.uptimes.iter().filter(|up| up.from <= from.min(to)).map(|up| up.host);
-        // Hosts outside the `cluster` line form a separate cluster with its own quorum, unless a
-        // restore or an addition may have joined them to the first.
-        let is_addition = |operation: &Operation| matches!(operation.call, Call::MemberAdd { .. });
-        let is_inside = |host: &MemberIndex| {
-            self.endpoints.as_ref().is_none_or(|founders| founders.contains(host))
-                || !self.restored.is_empty()
-                || self.operations.iter().any(is_addition)
-        };
-        let (inside, outside): (BTreeSet<_>, _) =
-            hosts.filter(|host| self.app_on(*host).is_none()).partition(is_inside);
+        let members = hosts.filter(|host| self.app_on(*host).is_none());
+        let (main, separate): (BTreeSet<_>, _) =
+            members.partition(|host| self.may_be_in_main_cluster(*host));
         let lost = self.facts().lost_data(from, to);
         let has_lost_most =
             |hosts: &BTreeSet<_>| 2 * lost.intersection(hosts).count() > hosts.len();
         let is_forced = processes.forced().any(|process| (from..=to).contains(&process.from));
-        is_forced || has_lost_most(&inside) || has_lost_most(&outside)
+        is_forced || has_lost_most(&main) || has_lost_most(&separate)
+    }
+
+    /// Whether a host may belong to the cluster of the `cluster` statement. Other hosts form a
+    /// separate cluster with its own quorum, unless a restore or an addition may have joined them.
+    fn may_be_in_main_cluster(&self, host: MemberIndex) -> bool {
+        self.endpoints.as_ref().is_none_or(|founders| founders.contains(&host))
+            || !self.restored.is_empty()
+            || self.operations.iter().any(|it| matches!(it.call, Call::MemberAdd { .. }))
     }
 }

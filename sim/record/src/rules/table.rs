@@ -260,7 +260,7 @@ rules! {
     FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8");
     => "Writes were blocked for no reason{after}: {why}"
 
-    // Permissions
+    // Permissions and flags
 
     /// A request succeeds although its user lacks permission, or a login succeeds with a wrong
     /// password.
@@ -410,7 +410,7 @@ rules! {
     ForeignKey "leases" / "foreign-key", Safety, Api("4");
     => "A lease listed a key that was never attached to it, in the answer to {last}"
 
-    // Headers, serializable reads, and the sets and transactions of other tools
+    // Headers and serializable reads
 
     /// Two members answer with the same member ID.
     SharedIdentity "headers" / "shared-identity", Safety, Cluster("3.1");
@@ -435,6 +435,9 @@ rules! {
     /// A serializable read returns data that matches no committed state of its member.
     WrongLocalRead "reads" / "wrong-local-read", Safety, Api("9.1");
     => "A serializable read got a wrong answer: {last} on {who}"
+
+    // The sets and transactions of other tools. `Rule::is_foreign` takes the rules from
+    // `LostElement` to `G2ItemRealtime` as a range, so no other rule may stand among them.
 
     /// In another tool's history, an element that was added is missing from all later reads.
     LostElement "linearizability" / "lost-element", Safety, SetFull;
@@ -477,6 +480,8 @@ rules! {
     G2ItemRealtime "linearizability" / "G2-item-realtime", Safety, Elle;
     => "Transactions were not strictly serializable: one took effect before another that had \
         already returned"
+
+    // Members, alarms, lists of leases, and status
 
     /// A member list, or the learner flag in a status, matches no membership from the time of the
     /// request.

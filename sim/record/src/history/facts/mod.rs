@@ -109,7 +109,8 @@ impl Facts {
     }
 
     /// Every time at which a fault began, changed or ended, a process ended, or a host got other
-    /// data, in no order. An ordinary start is none of these, even from an empty disk.
+    /// data, in no order. A wipe does not count, and a start counts only with
+    /// `--force-new-cluster`.
     pub fn disturbances(&self) -> impl Iterator<Item = Time> {
         let Processes { downtimes, power_losses, data_changes, .. } = &self.processes;
         let lasting = self.faults.lasting.iter().flat_map(|fault| [fault.from, fault.to]);
@@ -126,7 +127,8 @@ impl Facts {
 
     /// The start of the undisturbed period that ends at `until`. In that period no fault was in
     /// effect, no data was replaced, and no host for which `matters` holds has restarted. `None` if
-    /// such a host is down, or a fault is active, at `until`.
+    /// such a host is down, or a fault is active, at `until`. A fault counts until its
+    /// `felt_until`, so the result can be later than `until`.
     pub fn undisturbed_since(
         &self,
         until: Time,

@@ -92,7 +92,9 @@ impl Call {
     /// Whether the call goes through the Raft log.
     pub fn is_proposal(&self) -> bool {
         match self {
+            // etcd proposes these calls even if they only read.
             Call::Authenticate { .. } | Call::Auth(_) | Call::AlarmList => true,
+            // These calls have effects, but a single member carries them out.
             Call::LeaseKeepAlive { .. } | Call::Defragment | Call::MoveLeader { .. } => false,
             Call::Txn(txn) => !txn.has_only_ranges(),
             call => !call.is_read(),

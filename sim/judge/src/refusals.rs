@@ -10,8 +10,7 @@
 //! in a remark.
 
 use detsim_record::{
-    App, Claim, Deviation, Finding, History, MemberIndex, Observed, Refused, Rule, RunRecord, Time,
-    words,
+    App, Claim, Deviation, Finding, History, Observed, Refused, Rule, RunRecord, Time, words,
 };
 
 /// The first failure of a run that a refusal may have caused.
@@ -25,8 +24,8 @@ pub(crate) struct Excuse {
 impl Excuse {
     /// `None` if no failure followed a refusal that the application had not coped with.
     pub fn of(run: &RunRecord) -> Option<Excuse> {
-        let excuses = failures(run).filter_map(|(since, host, failure)| {
-            Some(Excuse { since, reason: reason(&run.history, host, since, &failure)? })
+        let excuses = failures(run).filter_map(|failure| {
+            Some(Excuse { since: failure.at, reason: reason(&run.history, &failure)? })
         });
         excuses.min_by_key(|it| it.since)
     }
@@ -45,16 +44,31 @@ impl Excuse {
     }
 }
 
-/// The failures of applications: the time, the host, and a clause that says what happened.
-fn failures(run: &RunRecord) -> impl Iterator<Item = (Time, MemberIndex, String)> {
+/// An application's exit with an error, or a failed expectation about an application.
+struct Failure<'a> {
+    app: &'a App,
+    at: Time,
+    /// A clause that says what happened.
+    what: String,
+}
+
+/// The failures of a run: first the exits, and then the expectations.
+fn failures(run: &RunRecord) -> impl Iterator<Item = Failure<'_>> {
     let history = &run.history;
     let exits = history.own_exits().filter(|it| it.code != 0).filter_map(|exit| {
-        let name = history.app_name(history.app_on(exit.member)?);
-        Some((exit.at, exit.member, format!("{name} exited with code {}", exit.code)))
+        let app = history.app_on(exit.member)?;
+        let what = format!("{} exited with code {}", history.app_name(app), exit.code);
+        Some(Failure { app, at: exit.at, what })
     });
     exits.chain(run.execution.deviations.iter().flat_map(|deviation| {
-        deviation.apps.iter().map(|host| (deviation.at, *host, deviation.what.clone()))
+        let apps = deviation.apps.iter().filter_map(|host| history.app_on(*host));
+        apps.map(|app| Failure { app, at: deviation.at, what: deviation.what.clone() })
     }))
+}
+
+/// Lists refusals as the predicate of a sentence about the sandbox.
+fn describe(refusals: &[&Refused]) -> String {
+    words::and(refusals.iter().map(|it| format!("cannot {}", it.what)).collect())
 }
 
 /// What the sandbox had refused the application's latest process by the time `at`.
@@ -66,9 +80,9 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
 }
 
 /// Whether a process coped with a refusal. It did if it later called etcd, or printed an assertion
-/// or an acquisition, before it failed. It also did if it only missed a file that describes the
-/// machine, which libraries probe for. Neither counts if its last output has an error that the
-/// sandbox returns, or names the missing file.
+/// or an acquisition, before it failed. It also did if it only missed a file, because libraries
+/// probe for files that describe the machine. Neither counts if its last output has an error that
+/// the sandbox returns, or names the missing file.
 fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
     // Lower-case parts of the messages for the errors with which the sandbox refuses a call.
     const ERRORS: [&str; 6] = [
@@ -81,7 +95,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
     ];
     // The record has a refusal only as text. For a missing file, that is `provide <path>`.
     let file = refusal.what.strip_prefix("provide ").filter(|it| it.starts_with('/'));
-    let words = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
+    let output = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
     let is_later = |at: Time| refusal.at < at && at <= failed;
     let mut calls = history.calls_of(app);
     let has_worked = calls.any(|it| is_later(it.invoked) && it.reply().is_some())
@@ -89,7 +103,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
             .claims
             .iter()
             .any(|it| is_later(it.earliest) && !matches!(it.claim, Claim::Release(_)));
-    let has_complained = ERRORS.into_iter().chain(file).any(|it| words.contains(it));
+    let has_complained = ERRORS.into_iter().chain(file).any(|it| output.contains(it));
     (has_worked || file.is_some()) && !has_complained
 }
 
@@ -99,41 +113,43 @@ pub(crate) fn remark(run: &RunRecord) -> Option<String> {
     if run.findings.is_empty() {
         return None;
     }
-    failures(run).find_map(|(at, host, _)| {
-        let app = run.history.app_on(host)?;
-        let outlived =
-            refused(&run.history, app, at).filter(|it| has_coped_with(&run.history, app, it, at));
-        let what = Vec::from_iter(outlived.map(|it| format!("cannot {}", it.what)));
-        if what.is_empty() {
+    let history = &run.history;
+    failures(run).find_map(|Failure { app, at, .. }| {
+        let coped_with = Vec::from_iter(
+            refused(history, app, at).filter(|it| has_coped_with(history, app, it, at)),
+        );
+        if coped_with.is_empty() {
             return None;
         }
         Some(format!(
             "before {} failed, it had kept running although the sandbox {}",
-            run.history.app_name(app),
-            words::and(what)
+            history.app_name(app),
+            describe(&coped_with)
         ))
     })
 }
 
 /// Describes a failure by the refusals that may have caused it, if there are any.
-fn reason(history: &History, host: MemberIndex, at: Time, failure: &str) -> Option<String> {
-    let app = history.app_on(host)?;
+fn reason(history: &History, failure: &Failure<'_>) -> Option<String> {
+    let &Failure { app, at, ref what } = failure;
     let refusals = Vec::from_iter(
         refused(history, app, at).filter(|it| !has_coped_with(history, app, it, at)),
     );
     let name = history.app_name(app);
-    let line = app.line;
     let last_words = match refusals.last()?.last_words.as_deref() {
         None | Some("") => String::new(),
-        Some(words) => format!(". The last output of {name}: {words}"),
+        Some(output) => format!(". The last output of {name}: {output}"),
     };
-    let what = words::and(refusals.iter().map(|it| format!("cannot {}", it.what)).collect());
-    Some(format!("for {name} (line {line}), the sandbox {what}. Then {failure}{last_words}"))
+    Some(format!(
+        "for {name} (line {}), the sandbox {}. Then {what}{last_words}",
+        app.line,
+        describe(&refusals)
+    ))
 }
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{App, FaultEvent, MemberName, ProcessExit, Verdict};
+    use detsim_record::{App, FaultEvent, MemberIndex, MemberName, ProcessExit, Verdict};
 
     use super::*;
     use crate::check::tests::script::{Script, us};

@@ -187,8 +187,8 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         .filter_map(|word| word.to_str()?.split('=').next())
         .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
     let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
-    let cli = help::command(Cli::command(), &words);
-    let parsed = renamed::parse(&cli, &mut words, |notice| eprintln!("{notice}"));
+    let parser = help::command(Cli::command(), &words);
+    let parsed = renamed::parse(&parser, &mut words, |notice| eprintln!("{notice}"));
     let matches = match parsed {
         Ok(matches) => matches,
         Err(error) => {

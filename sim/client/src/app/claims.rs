@@ -33,7 +33,7 @@ pub enum Flaw {
 pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
     let mut claims = Vec::new();
     let mut other = String::new();
-    while let Some((before, name, content)) = find(line) {
+    while let Some((before, name, content)) = find_claim(line) {
         other += before.trim_end().strip_suffix('{').unwrap_or(before);
         let Some((fields, length)) = json::object(content) else {
             claims.push(Err(Flaw::CutOff));
@@ -56,12 +56,13 @@ pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
 
 /// Finds the first claim of a line. Returns the text before the claim's name, the name, and the
 /// text from the claim's content on.
-fn find(line: &str) -> Option<(&str, &str, &str)> {
+fn find_claim(line: &str) -> Option<(&str, &str, &str)> {
     line.match_indices('"').find_map(|(at, _)| {
         let before = &line[..at];
         let (name, after) = line[at + 1..].split_once('"')?;
         let content = after.trim_start().strip_prefix(':')?.trim_start();
         let is_known = [ASSERT, ACQUIRE, RELEASE, GUIDANCE].contains(&name);
+        // An unknown name counts only at the start of the line, where a claim would stand.
         let is_misspelled = name.starts_with("detsim_") && before.trim() == "{";
         (is_known || is_misspelled).then_some((before, name, content))
     })
@@ -72,6 +73,7 @@ fn field<T: DeserializeOwned>(fields: &Fields<'_>, name: &str) -> Result<T, Stri
     serde_json::from_str(text).map_err(|error| format!("`{name}`: {error}"))
 }
 
+/// Reads an assertion. Returns `None` for the one that is [`ABOUT_THE_BUILD`].
 fn assertion(fields: &Fields<'_>) -> Result<Option<Claim>, String> {
     // A message that is not valid JSON, such as one with a lone surrogate, is kept as written.
     let as_written = || fields.get("message")?.strip_prefix('"')?.strip_suffix('"');
@@ -81,12 +83,16 @@ fn assertion(fields: &Fields<'_>) -> Result<Option<Claim>, String> {
         return Ok(None);
     }
     let kind = field(fields, "display_type")?;
-    let holds = match fields.get("condition") {
-        // This line only declares the assertion, which has not been evaluated yet.
-        _ if fields.contains_key("hit") && !field::<bool>(fields, "hit")? => None,
-        Some(condition) => Some(truth(condition).ok_or("`condition` is neither true nor false")?),
-        None if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) => Some(true),
-        None => return Err("missing field `condition`".to_owned()),
+    // A line with `"hit": false` only declares the assertion, which has not been evaluated yet.
+    let is_declaration = fields.contains_key("hit") && !field::<bool>(fields, "hit")?;
+    let holds = if is_declaration {
+        None
+    } else if let Some(condition) = fields.get("condition") {
+        Some(is_truthy(condition).ok_or("`condition` is neither true nor false")?)
+    } else if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) {
+        Some(true)
+    } else {
+        return Err("missing field `condition`".to_owned());
     };
     let location = location(fields).unwrap_or_default();
     let details = match fields.get("details") {
@@ -111,8 +117,8 @@ fn location(fields: &Fields<'_>) -> Option<String> {
 }
 
 /// Whether a condition holds. The Python SDK writes any value unchanged, so Python's rules of truth
-/// apply.
-fn truth(text: &str) -> Option<bool> {
+/// apply. Returns `None` if the text is no JSON value, or is the string `"false"`.
+fn is_truthy(text: &str) -> Option<bool> {
     let inside = |open, close| text.strip_prefix::<char>(open)?.strip_suffix::<char>(close);
     match text {
         "true" => Some(true),

@@ -55,10 +55,10 @@ pub struct Output {
     log: LogTail<(LogLevel, String)>,
     /// The incomplete last line of each stream, indexed by [`Stream`].
     partial: [Vec<u8>; 3],
-    /// When the second began in which `second_bytes` were written.
+    /// When the second began in which `bytes_this_second` were written.
     second_began_at: Time,
-    second_bytes: usize,
-    has_failed: bool,
+    bytes_this_second: usize,
+    has_misbehaved: bool,
     /// The assertions that were reported, each with its condition. Repetitions are not reported
     /// again.
     asserted: BTreeSet<(AssertionKind, String, Option<bool>)>,
@@ -72,15 +72,16 @@ impl Output {
         self.log.begin_process();
     }
 
-    /// Handles output, and returns the events that it contains.
+    /// Handles output, and returns the events that it contains. After the first misbehaviour, all
+    /// further output is ignored.
     pub fn write(&mut self, stream: Stream, bytes: &[u8], when: When) -> Vec<AppEvent> {
         if when.now >= self.second_began_at.after(Duration::from_secs(1)) {
             self.second_began_at = when.now;
-            self.second_bytes = 0;
+            self.bytes_this_second = 0;
         }
         let mut events = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
-            if self.has_failed {
+            if self.has_misbehaved {
                 break;
             }
             let partial = &mut self.partial[stream as usize];
@@ -89,14 +90,14 @@ impl Output {
                 let is_whole = true;
                 events.extend(self.end_line(stream, when, is_whole));
             } else if stream != Stream::Sdk {
-                self.second_bytes += OVERHEAD_BYTES;
+                self.bytes_this_second += OVERHEAD_BYTES;
             }
-            if self.second_bytes > BYTES_PER_SECOND_MAX {
+            if self.bytes_this_second > BYTES_PER_SECOND_MAX {
                 let limit = BYTES_PER_SECOND_MAX >> 20;
                 let why = format!(
                     "writes too much output: more than {limit} MB or 100,000 lines in a second"
                 );
-                events.extend(self.fail(why));
+                events.extend(self.report_misbehaviour(why));
             }
         }
         events
@@ -115,9 +116,9 @@ impl Output {
     }
 
     /// Reports misbehaviour, but only the first.
-    fn fail(&mut self, why: String) -> Option<AppEvent> {
-        let is_first = !self.has_failed;
-        self.has_failed = true;
+    fn report_misbehaviour(&mut self, why: String) -> Option<AppEvent> {
+        let is_first = !self.has_misbehaved;
+        self.has_misbehaved = true;
         is_first.then_some(AppEvent::Misbehaved(why))
     }
 
@@ -128,6 +129,7 @@ impl Output {
         let When { earliest, now } = when;
         let line = line.trim_end();
         if let Some(request) = ApiRequest::read(line) {
+            // The audit log of Kubernetes' API server is not logged, and has no limit.
             return vec![AppEvent::Claimed(earliest, Claim::Request(request))];
         }
         let (claims, other) = claims::read(line);
@@ -140,7 +142,7 @@ impl Output {
         for claim in claims {
             match claim {
                 Ok(claim) => {
-                    let Some((level, text)) = self.note(&claim) else { continue };
+                    let Some((level, text)) = self.remember(&claim) else { continue };
                     self.log
                         .write(now, (level, cut(&format!("{CLAIM_PREFIX}{text}"), LINE_CHARS_MAX)));
                     events.push(AppEvent::Claimed(earliest, claim));
@@ -153,25 +155,32 @@ impl Output {
                         "wrote a malformed assertion ({flaw}): `{}`",
                         cut(line, QUOTED_CHARS_MAX)
                     );
-                    events.extend(self.fail(why));
+                    events.extend(self.report_misbehaviour(why));
                 }
             }
         }
         if is_text || !events.is_empty() {
-            self.second_bytes += bytes.len() + OVERHEAD_BYTES;
+            self.bytes_this_second += bytes.len() + OVERHEAD_BYTES;
         }
         events
     }
 
-    /// Remembers a claim, and returns its log line. Returns `None` if the claim is a repetition.
-    fn note(&mut self, claim: &Claim) -> Option<(LogLevel, String)> {
-        let of = |verb, Holding { name, holder }: &Holding| {
+    /// Remembers a claim, and returns its log line. Returns `None` if the claim is a repetition,
+    /// or releases a resource that is not held.
+    fn remember(&mut self, claim: &Claim) -> Option<(LogLevel, String)> {
+        let describe = |verb, Holding { name, holder }: &Holding| {
             (LogLevel::Info, format!("{holder} {verb} \"{name}\"").trim_start().to_owned())
         };
         match claim {
-            Claim::Request(_) => None,
-            Claim::Acquire(held) => self.held.insert(held.clone()).then(|| of("acquires", held)),
-            Claim::Release(held) => self.held.remove(held).then(|| of("releases", held)),
+            Claim::Request(_) => unreachable!("`claims::read` returns no requests"),
+            Claim::Acquire(holding) => {
+                let is_new = self.held.insert(holding.clone());
+                is_new.then(|| describe("acquires", holding))
+            }
+            Claim::Release(holding) => {
+                let was_held = self.held.remove(holding);
+                was_held.then(|| describe("releases", holding))
+            }
             Claim::Assertion(assertion) => {
                 let Assertion { kind, message, holds, details, .. } = &**assertion;
                 if !self.asserted.insert((*kind, message.clone(), *holds)) {

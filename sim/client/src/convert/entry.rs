@@ -193,7 +193,7 @@ fn take_call(request: &mut pb::InternalRaftRequest) -> Option<Call> {
     } else if let Some(revoke) = &request.lease_revoke {
         Call::LeaseRevoke { id: revoke.id }
     } else {
-        alarm_call(request.alarm.as_ref()?)?
+        return alarm_call(request.alarm.as_ref()?);
     })
 }
 

@@ -64,7 +64,8 @@ impl Codec {
                 let question = grpc::encode_request(&request);
                 let expected = Expected::reply(question.read);
                 let stream = self.begin(op, question.path, &options, timeout, expected);
-                self.send(stream, question.message, true);
+                let is_last = true;
+                self.send(stream, question.message, is_last);
                 return Some((op, stream));
             }
             ClientFrame::Begin(op, Shape::Stream(kind, message), options, timeout) => {
@@ -102,7 +103,7 @@ impl Codec {
     ) -> u32 {
         let fields = metadata(options, "token", "hasleader");
         let stream = match &mut self.habits {
-            Some(habits) => habits.call(&mut self.channel, path, fields, timeout),
+            Some(habits) => habits.begin_call(&mut self.channel, path, fields, timeout),
             None => self.channel.call(path, fields),
         };
         self.calls.insert(stream, (op, expected));
@@ -112,7 +113,7 @@ impl Codec {
 
     fn send(&mut self, stream: u32, mut message: Bytes, is_last: bool) {
         if let Some(habits) = &mut self.habits {
-            message = habits.message(message);
+            message = habits.maybe_compress(message);
         }
         self.channel.send(stream, &message, is_last);
     }
@@ -121,16 +122,20 @@ impl Codec {
         let mut events = Vec::new();
         self.channel.receive(bytes, &mut events).map_err(Unreadable::Protocol)?;
         if let Some(habits) = &mut self.habits {
-            habits.received(bytes, &events).map_err(Unreadable::Dialect)?;
+            habits.check_capture(bytes, &events).map_err(Unreadable::Dialect)?;
         }
         events.into_iter().filter_map(|event| self.frame(event).transpose()).collect()
     }
 
+    /// Converts an event. Returns `None` for a message of a unary call, whose frame comes with its
+    /// end, and for the events of calls that only the dialect has made.
     fn frame(&mut self, event: ChannelEvent) -> Result<Option<ServerFrame>, Unreadable> {
-        if let Some(habits) = &mut self.habits
-            && habits.intercept(&event, &mut self.channel).map_err(Unreadable::Dialect)?
-        {
-            return Ok(None);
+        if let Some(habits) = &mut self.habits {
+            let is_consumed =
+                habits.intercept(&event, &mut self.channel).map_err(Unreadable::Dialect)?;
+            if is_consumed {
+                return Ok(None);
+            }
         }
         Ok(Some(match event {
             ChannelEvent::Ready => ServerFrame::Ready,

@@ -7,7 +7,7 @@ use detcd_wire::grpc::{self, Ending};
 use detsim_record::OpId;
 
 use super::answers::{Expected, Unreadable};
-use super::dialect::http::{Habits, Purpose, Request, unpacked};
+use super::dialect::http::{Habits, Purpose, Request, decompress};
 use super::grpc::metadata;
 use super::{ClientFrame, Dialect, ServerFrame};
 use crate::convert::Shape;
@@ -36,11 +36,12 @@ pub struct Codec {
     capture: Capture,
     /// The number of requests sent so far. The capture identifies the last request by this number.
     requests: u32,
-    /// The call in flight, and the response that it expects. That is `None` for an HTTP GET.
+    /// The call in flight, and the response that it expects. That is `None` for an HTTP GET. The
+    /// first request of the connection is not a call.
     call: Option<(OpId, Option<Expected>)>,
     /// Whether the member closes the connection after its response. The response may then have no
     /// other end, so a unary call ends with its message.
-    is_last: bool,
+    is_closing: bool,
 }
 
 impl Codec {
@@ -60,6 +61,8 @@ impl Codec {
         std::mem::take(&mut self.output)
     }
 
+    /// Encodes a frame. Panics if it begins a second call, or a call that the gateway lacks,
+    /// or is a further message of a stream. `Clients` sends those over other connections.
     pub fn encode(&mut self, frame: ClientFrame) {
         let (op, shape, options, timeout) = match frame {
             ClientFrame::Begin(op, shape, options, timeout) => (op, shape, options, timeout),
@@ -114,7 +117,7 @@ impl Codec {
     pub fn decode(&mut self, bytes: &[u8]) -> Result<Vec<ServerFrame>, Unreadable> {
         let Some(habits) = &mut self.habits else { return self.read(bytes) };
         let translated = habits.receive(bytes, &mut self.output).map_err(Unreadable::Dialect)?;
-        let mut frames = Vec::from_iter(translated.is_last.then_some(ServerFrame::GoAway));
+        let mut frames = Vec::from_iter(translated.is_closing.then_some(ServerFrame::GoAway));
         frames.extend(self.read(&translated.bytes)?);
         if translated.is_refused
             && let Some((op, _)) = self.call.take()
@@ -133,26 +136,27 @@ impl Codec {
         events.into_iter().filter_map(|(_, event)| self.frame(event).transpose()).collect()
     }
 
+    /// Converts an event. The call in flight is taken out, and put back unless the event ends it.
     fn frame(&mut self, event: Captured) -> Result<Option<ServerFrame>, Unreadable> {
         Ok(match (event, self.call.take()) {
             (Captured::Last, call) => {
                 self.call = call;
-                self.is_last = true;
+                self.is_closing = true;
                 Some(ServerFrame::GoAway)
             }
             (Captured::Page(status, _), None) if self.requests == 1 => {
                 if let Some(habits) = &self.habits {
-                    habits.greeted(status).map_err(Unreadable::Dialect)?;
+                    habits.check_greeting(status).map_err(Unreadable::Dialect)?;
                 }
                 Some(ServerFrame::Ready)
             }
             (Captured::Page(status, body), Some((op, _))) => {
-                Some(ServerFrame::Page(op, status, unpacked(body).map_err(Unreadable::Dialect)?))
+                Some(ServerFrame::Page(op, status, decompress(body).map_err(Unreadable::Dialect)?))
             }
             (Captured::Response(message), Some((op, Some(mut expected)))) => {
                 let bytes = message.len() as u64;
                 let frame = expected.message(op, message, bytes)?;
-                if frame.is_none() && self.is_last {
+                if frame.is_none() && self.is_closing {
                     return Ok(Some(expected.end(op, Ending::Done)?));
                 }
                 self.call = Some((op, Some(expected)));

@@ -61,8 +61,10 @@ impl KeptResponses {
         };
         let mut raw =
             RawResponse { code: code.map(|code| CODES[code as usize]), ..Default::default() };
+        if *detail == Detail::Code {
+            return raw;
+        }
         match method {
-            _ if *detail == Detail::Code => {}
             None => raw.page = String::from_utf8_lossy(content).into_owned(),
             Some(path) => {
                 let message = DynamicMessage::decode(response_of(path), &content[..])
@@ -76,7 +78,7 @@ impl KeptResponses {
 
 /// The type of the responses of the method at `/package.Service/Method`.
 fn response_of(path: &str) -> MessageDescriptor {
-    let (service, name) = path[1..].split_once('/').expect("it is a method's path");
+    let (service, name) = path[1..].split_once('/').expect("a path names a service and a method");
     let service = DESCRIPTORS.get_service_by_name(service);
     let method = service.and_then(|service| service.methods().find(|method| method.name() == name));
     method.expect("clients call methods of the API").output()

@@ -30,7 +30,7 @@ const TABLE_SIZES: [u32; 4] = [0, 100, 300, TABLE_BYTES];
 /// The most that padding adds to a frame: a length byte, and up to 255 zeros.
 const PADDING_BYTES_MAX: usize = 256;
 
-/// Chooses the layout of each request's frames at random.
+/// Chooses the layout of each request's frames at random. The odds are not modelled on any client.
 #[derive(Debug)]
 pub struct DrawnFramer {
     dialect: Dialect,
@@ -61,15 +61,16 @@ impl DrawnFramer {
     fn maybe_extra_frame(&mut self, out: &mut Vec<u8>, stream: u32) {
         match self.dialect.stream.below(32) {
             0 => write_frame(out, PRIORITY, 0, stream, &NO_DEPENDENCY),
+            // A server must ignore a frame of an unknown type, whatever its flags are.
             1 => write_frame(out, UNASSIGNED, 0xff, 0, b"ignored"),
             2 => {
-                // The settings are the HPACK table size for responses, the largest frame size, and
-                // an unknown one.
                 let table = *self.dialect.stream.pick(&TABLE_SIZES);
+                // The IDs are those of RFC 9113, section 6.5.2: 1 is the HPACK table size for
+                // responses, and 5 is the largest frame size. The last ID is unassigned.
                 let settings = [(1_u16, table), (5, 1 << 20), (0xfe03, 1)];
-                let each = settings
+                let encoded = settings
                     .map(|(id, value)| [&id.to_be_bytes()[..], &value.to_be_bytes()].concat());
-                write_frame(out, SETTINGS, 0, 0, &each.concat());
+                write_frame(out, SETTINGS, 0, 0, &encoded.concat());
             }
             _ => {}
         }
@@ -94,7 +95,8 @@ impl DrawnFramer {
     }
 
     /// Pads one payload in eight with at most `spare` bytes. Also returns the `PADDED` flag, or 0.
-    fn padded(&mut self, payload: &[u8], spare: usize) -> (Vec<u8>, u8) {
+    /// The payload must fit into a frame.
+    fn maybe_pad(&mut self, payload: &[u8], spare: usize) -> (Vec<u8>, u8) {
         let spare = spare.min(PAYLOAD_MAX - payload.len()).min(PADDING_BYTES_MAX);
         if spare == 0 || !self.dialect.one_in(8) {
             return (payload.to_vec(), 0);
@@ -121,7 +123,7 @@ impl Framer for DrawnFramer {
             first = [&NO_DEPENDENCY[..], &first].concat();
             flags |= HAS_PRIORITY;
         }
-        let (first, padded_flag) = self.padded(&first, usize::MAX);
+        let (first, padded_flag) = self.maybe_pad(&first, usize::MAX);
         write_frame(out, HEADERS, flags | padded_flag, stream, &first);
         while let Some(part) = parts.next() {
             let flags = if parts.peek().is_none() { END_HEADERS } else { 0 };
@@ -140,10 +142,11 @@ impl Framer for DrawnFramer {
         let mut parts = self.dialect.parts(data);
         let mut padding = 0;
         if is_last && !data.is_empty() && self.dialect.one_in(4) {
+            // An empty frame then ends the stream.
             parts.push(&[]);
         }
         for (count, part) in (1..).zip(&parts) {
-            let (payload, padded_flag) = self.padded(part, spare - padding);
+            let (payload, padded_flag) = self.maybe_pad(part, spare - padding);
             let ends = if is_last && count == parts.len() { END_STREAM } else { 0 };
             write_frame(out, DATA, padded_flag | ends, stream, &payload);
             padding += payload.len() - part.len();

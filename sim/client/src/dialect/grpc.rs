@@ -20,14 +20,14 @@ use super::framing::DrawnFramer;
 /// bandwidth.
 const FIRST_WINDOW_BYTES: u32 = 16 << 10;
 
-const CHECK: &str = "/grpc.health.v1.Health/Check";
-const LIST: &str = "/grpc.health.v1.Health/List";
-const WATCH: &str = "/grpc.health.v1.Health/Watch";
+const HEALTH_CHECK: &str = "/grpc.health.v1.Health/Check";
+const HEALTH_LIST: &str = "/grpc.health.v1.Health/List";
+const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 /// The method for invalid calls. Any method would do whose calls no checker counts.
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
 /// The bytes before the status in a health list with one entry, whose service name is empty.
 const SERVER_ENTRY: &[u8] = b"\x0a\x06\x0a\0\x12\x02";
-const EMPTY: &[u8] = &[0; PREFIX_BYTES];
+const EMPTY_MESSAGE: &[u8] = &[0; PREFIX_BYTES];
 
 /// A call that is not recorded in the history, with the status codes that etcd's releases return
 /// for it.
@@ -44,20 +44,20 @@ const fn extra(path: &'static str, body: &'static [u8], codes: &'static [Code]) 
 }
 
 const fn with_field(name: &'static str, value: &'static str, codes: &'static [Code]) -> ExtraCall {
-    ExtraCall { field: Some((name, value)), ..extra(STATUS, EMPTY, codes) }
+    ExtraCall { field: Some((name, value)), ..extra(STATUS, EMPTY_MESSAGE, codes) }
 }
 
 const EXTRA_CALLS: &[ExtraCall] = &[
-    extra(CHECK, EMPTY, &[Code::Ok]),
-    extra(CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
-    extra(LIST, EMPTY, &[Code::Ok, Code::Unimplemented]),
-    extra("/etcdserverpb.KV/Scan", EMPTY, &[Code::Unimplemented]),
-    extra("/etcdserverpb.KV/100%25", EMPTY, &[Code::Unimplemented]),
-    extra("/grpc.reflection.v2.Reflection/List", EMPTY, &[Code::Unimplemented]),
+    extra(HEALTH_CHECK, EMPTY_MESSAGE, &[Code::Ok]),
+    extra(HEALTH_CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
+    extra(HEALTH_LIST, EMPTY_MESSAGE, &[Code::Ok, Code::Unimplemented]),
+    extra("/etcdserverpb.KV/Scan", EMPTY_MESSAGE, &[Code::Unimplemented]),
+    extra("/etcdserverpb.KV/100%25", EMPTY_MESSAGE, &[Code::Unimplemented]),
+    extra("/grpc.reflection.v2.Reflection/List", EMPTY_MESSAGE, &[Code::Unimplemented]),
     // These have no message, half a message, and a field of an unknown wire type.
     extra(STATUS, b"", &[Code::Unknown, Code::Internal]),
     extra(STATUS, b"\0\0\0\0\x02\x08", &[Code::Unknown, Code::Internal]),
-    extra(CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
+    extra(HEALTH_CHECK, b"\0\0\0\0\x01\x0f", &[Code::Internal]),
     // These have a length over the limit, and compression flags without a declared encoding.
     extra(STATUS, b"\0\x10\0\0\0", &[Code::ResourceExhausted]),
     extra(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
@@ -67,7 +67,7 @@ const EXTRA_CALLS: &[ExtraCall] = &[
     with_field("grpc-timeout", "123456789S", &[Code::Internal]),
 ];
 
-/// The randomly chosen behaviour of one gRPC connection.
+/// The randomly chosen behaviour of one gRPC connection. The odds are not modelled on any client.
 #[derive(Debug)]
 pub struct Habits {
     dialect: Dialect,
@@ -82,12 +82,12 @@ pub struct Habits {
     /// stream, because that resets the server's count of pings.
     pinged_after: Option<u32>,
     /// The stream of the latest call.
-    newest: u32,
+    newest_stream: u32,
     extra_calls: BTreeMap<u32, &'static ExtraCall>,
     /// The stream of the client's health watch, if it has one.
     health_stream: Option<u32>,
     /// The last message of the health watch.
-    health: Bytes,
+    last_health: Bytes,
     /// A copy of the decoder that records applications' connections. It is tested here, and must
     /// see what the client sees.
     capture: Option<Capture>,
@@ -111,9 +111,9 @@ impl Habits {
         metadata.retain(|_| dialect.one_in(2));
         let compresses = dialect.one_in(6);
         metadata.extend(compresses.then(|| ("grpc-encoding", "gzip".into())));
-        let health_stream = dialect.one_in(3).then(|| channel.call(WATCH, Fields::new()));
+        let health_stream = dialect.one_in(3).then(|| channel.call(HEALTH_WATCH, Fields::new()));
         if let Some(stream) = health_stream {
-            channel.send(stream, EMPTY, true);
+            channel.send(stream, EMPTY_MESSAGE, true);
         }
         let sets_deadlines = dialect.one_in(2);
         let pinged_after = dialect.one_in(2).then_some(0);
@@ -125,17 +125,18 @@ impl Habits {
             sets_deadlines,
             window_bytes,
             pinged_after,
-            newest: 0,
+            newest_stream: 0,
             extra_calls: BTreeMap::new(),
             health_stream,
-            health: Bytes::new(),
+            last_health: Bytes::new(),
             capture,
         };
         (habits, channel)
     }
 
-    /// Begins a call, and returns its stream. Sometimes an [`ExtraCall`] is sent first.
-    pub fn call(
+    /// Begins a call, and returns its stream. Sometimes an [`ExtraCall`] is sent first, but never
+    /// on a connection with a capture, which accepts only valid requests.
+    pub fn begin_call(
         &mut self,
         channel: &mut Channel,
         path: &'static str,
@@ -159,23 +160,25 @@ impl Habits {
             fields.push(("grpc-timeout", self.dialect.timeout(left).into()));
         }
         if self.dialect.one_in(8) {
+            // This is the header of W3C Trace Context: version, trace ID, parent ID and flags.
             let id = self.dialect.stream.within(1..=u64::MAX - 1);
             let parent = format!("00-{id:032x}-{id:016x}-{:02x}", id % 2);
             fields.push(("traceparent", parent.into()));
         }
-        self.newest = channel.call(path, fields);
-        self.newest
+        self.newest_stream = channel.call(path, fields);
+        self.newest_stream
     }
 
     /// Takes a message with its gRPC prefix, and possibly compresses it. gRPC lets each message
     /// decide that separately.
-    pub fn message(&mut self, message: Bytes) -> Bytes {
+    pub fn maybe_compress(&mut self, message: Bytes) -> Bytes {
         if !self.compresses || self.dialect.one_in(2) {
             return message;
         }
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         let written = encoder.write_all(&message[PREFIX_BYTES..]);
         let packed = written.and_then(|()| encoder.finish()).expect("a vector grows");
+        // gRPC's prefix is the flag for compression and the length.
         [&[1], &(packed.len() as u32).to_be_bytes()[..], &packed].concat().into()
     }
 
@@ -186,33 +189,40 @@ impl Habits {
         }
     }
 
-    /// Notes received bytes, and the events that the client has decoded from them.
+    /// Feeds received bytes to the capture, if there is one, and compares its events with the
+    /// `events` that the client has decoded from the same bytes.
     ///
     /// # Errors
     ///
-    /// If the capture of the connection lacks one of those events.
-    pub fn received(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
+    /// If the capture cannot read the bytes, or lacks one of those events.
+    pub fn check_capture(&mut self, bytes: &[u8], events: &[ChannelEvent]) -> Result<(), String> {
         let Some(capture) = &mut self.capture else { return Ok(()) };
         let mut captured = Events::new();
         capture.received(bytes, &mut captured).map_err(|opaque| opaque.to_string())?;
-        // In both sequences, `Ok` is a message of a stream, and `Err` is its end, good or bad.
-        // The capture may have additional events, for calls whose cancellation has not been sent
-        // yet.
-        let mut captured = captured.into_iter().filter_map(|(stream, event)| match event {
-            Captured::Response(message) => Some((stream, Ok(message))),
-            Captured::Ended(ending) => Some((stream, Err(ending))),
-            _ => None,
-        });
-        let mut read = events.iter().filter_map(|event| match event.clone() {
-            ChannelEvent::Message { stream, message, .. } => Some((stream, Ok(message))),
-            ChannelEvent::Ended { ending: Ending::Unprocessed, .. } => None,
-            ChannelEvent::Ended { stream, ending } => Some((stream, Err(ending))),
-            ChannelEvent::Ready | ChannelEvent::GoAway => None,
-        });
-        match read.find(|event| !captured.any(|other| other == *event)) {
-            Some(event) => Err(format!("a capture misses {event:?}")),
-            None => Ok(()),
+        // The events must occur in the capture in the same order. The capture may have additional
+        // ones, for calls whose cancellation has not been sent yet.
+        let mut remaining = captured.iter();
+        for event in events {
+            let is_captured = match event {
+                // The capture is not expected to report these.
+                ChannelEvent::Ready
+                | ChannelEvent::GoAway
+                | ChannelEvent::Ended { ending: Ending::Unprocessed, .. } => continue,
+                ChannelEvent::Message { stream, message, .. } => {
+                    remaining.any(|(number, other)| {
+                        number == stream
+                            && matches!(other, Captured::Response(copy) if copy == message)
+                    })
+                }
+                ChannelEvent::Ended { stream, ending } => remaining.any(|(number, other)| {
+                    number == stream && matches!(other, Captured::Ended(copy) if copy == ending)
+                }),
+            };
+            if !is_captured {
+                return Err(format!("a capture misses {event:?}"));
+            }
         }
+        Ok(())
     }
 
     /// Reacts to an event. Returns true if the event belongs to no operation, so that the caller
@@ -229,25 +239,25 @@ impl Habits {
         let is_health = |stream: &u32| self.health_stream == Some(*stream);
         match event {
             ChannelEvent::Message { stream, message, .. } if is_health(stream) => {
-                if self.health == message {
+                if self.last_health == message {
                     return Err("a gRPC health watch got the same status twice in a row".to_owned());
                 }
                 check_health(message)?;
-                self.health = message.clone();
+                self.last_health = message.clone();
             }
             ChannelEvent::Message { stream, message, .. }
                 if self.extra_calls.contains_key(stream) =>
             {
                 let listed = message
                     .strip_prefix(SERVER_ENTRY)
-                    .filter(|_| self.extra_calls[stream].path == LIST);
+                    .filter(|_| self.extra_calls[stream].path == HEALTH_LIST);
                 check_health(listed.unwrap_or(message))?;
             }
             ChannelEvent::Ended { stream, .. } if is_health(stream) => {}
             ChannelEvent::Ended { stream, ending } => match self.extra_calls.remove(stream) {
                 Some(extra) => check_ending(extra, ending)?,
                 None => {
-                    self.replied(*stream, ending, channel);
+                    self.after_call(*stream, ending, channel);
                     return Ok(false);
                 }
             },
@@ -264,11 +274,11 @@ impl Habits {
     }
 
     /// Sometimes pings, or widens the window, after the call of an operation has ended.
-    fn replied(&mut self, stream: u32, ending: &Ending, channel: &mut Channel) {
+    fn after_call(&mut self, stream: u32, ending: &Ending, channel: &mut Channel) {
         let is_due = self.pinged_after.is_some_and(|after| stream > after);
         if *ending == Ending::Done && is_due && self.dialect.one_in(8) {
             channel.ping();
-            self.pinged_after = Some(self.newest);
+            self.pinged_after = Some(self.newest_stream);
         }
         if self.dialect.one_in(16) {
             channel.widen(self.window_bytes.min(channel.window_bytes().saturating_mul(2)));
@@ -293,7 +303,7 @@ fn check_ending(extra: &ExtraCall, ending: &Ending) -> Result<(), String> {
         // A learner refuses health checks like most other calls. Only the text tells this refusal
         // from other failures.
         Ending::Failed(_, why)
-            if [CHECK, LIST].contains(&extra.path)
+            if [HEALTH_CHECK, HEALTH_LIST].contains(&extra.path)
                 && why.ends_with("not supported for learner") =>
         {
             Ok(())

@@ -101,7 +101,7 @@ pub struct Translated {
     /// Responses in HTTP/1.1.
     pub bytes: Vec<u8>,
     /// Whether the connection accepts no more requests.
-    pub is_last: bool,
+    pub is_closing: bool,
     /// Whether the member has refused the last request without processing it.
     pub is_refused: bool,
 }
@@ -122,14 +122,14 @@ enum Carrier {
     },
 }
 
-/// The randomly chosen behaviour of one HTTP connection.
+/// The randomly chosen behaviour of one HTTP connection. The odds are not modelled on any client.
 #[derive(Debug)]
 pub struct Habits {
     dialect: Dialect,
     carrier: Carrier,
     host: &'static str,
     /// The statuses that the connection's first request may get.
-    greeting: &'static [u16],
+    greeting_statuses: &'static [u16],
 }
 
 impl Habits {
@@ -144,21 +144,21 @@ impl Habits {
                 stream: 0,
             };
         }
-        let &(method, path, body, greeting) = dialect.stream.pick(GREETINGS);
-        let mut habits = Habits { dialect, carrier, host, greeting };
+        let &(method, path, body, greeting_statuses) = dialect.stream.pick(GREETINGS);
+        let mut habits = Habits { dialect, carrier, host, greeting_statuses };
         habits.send(Request { method, body, ..Request::page(path) }, out);
         habits
     }
 
     /// Checks the status of the first response.
-    pub fn greeted(&self, status: u16) -> Result<(), String> {
-        if self.greeting.contains(&status) {
+    pub fn check_greeting(&self, status: u16) -> Result<(), String> {
+        if self.greeting_statuses.contains(&status) {
             Ok(())
         } else {
             Err(format!(
                 "the first request of a connection got HTTP status {status}, but one of {:?} was \
                  expected",
-                self.greeting
+                self.greeting_statuses
             ))
         }
     }
@@ -173,10 +173,9 @@ impl Habits {
         if request.path == "/metrics" && self.dialect.one_in(2) {
             request.fields.push(("accept-encoding", "gzip".into()));
         }
-        let host = self.host;
-        let length = format!("Content-Length: {}\r\n", request.body.len());
         if let Carrier::Http2 { caller, stream } = &mut self.carrier {
-            let line = [(":method", request.method), (":scheme", "https"), (":authority", host)];
+            let line =
+                [(":method", request.method), (":scheme", "https"), (":authority", self.host)];
             let mut fields: Fields = line.map(|(name, value)| (name, value.into())).into();
             fields.push((":path", request.path.to_owned().into()));
             fields.push(("content-length", request.body.len().to_string().into()));
@@ -184,6 +183,8 @@ impl Habits {
             caller.send(*stream, request.body.as_bytes(), true);
             return out.extend(caller.take_output());
         }
+        let host = self.host;
+        let length = format!("Content-Length: {}\r\n", request.body.len());
         // The draw selects a form. If that form does not suit the request, plain HTTP/1.1 is used.
         match (self.dialect.stream.below(8), request.purpose) {
             // etcd forwards only the token from a WebSocket request, so a request with other fields
@@ -246,20 +247,20 @@ impl Habits {
                 let mut answers = Vec::new();
                 caller.receive(bytes, &mut answers).map_err(|broken| broken.to_string())?;
                 for answer in answers {
-                    translated.add(answer, caller, *stream)?;
+                    translated.add_http2(answer, caller, *stream)?;
                 }
                 out.extend(caller.take_output());
             }
             Carrier::WebSocket { input, unsent } => {
                 input.extend_from_slice(bytes);
                 if let Some(text) = unsent {
-                    if !translated.add_upgrade(input)? {
+                    if !translated.add_websocket_upgrade(input)? {
                         return Ok(translated);
                     }
                     send_message(&mut self.dialect, text, out);
                     *unsent = None;
                 }
-                while translated.add_frame(input)? {}
+                while translated.add_websocket_frame(input)? {}
             }
         }
         Ok(translated)
@@ -267,7 +268,7 @@ impl Habits {
 }
 
 /// Decompresses a response body if it is compressed with gzip.
-pub fn unpacked(body: Bytes) -> Result<Bytes, String> {
+pub fn decompress(body: Bytes) -> Result<Bytes, String> {
     if !body.starts_with(&GZIP_MAGIC) {
         return Ok(body);
     }
@@ -296,9 +297,14 @@ fn send_message(dialect: &mut Dialect, text: &str, out: &mut Vec<u8>) {
 }
 
 impl Translated {
-    /// Converts an HTTP/2 event. `last` is the stream of the last request.
-    fn add(&mut self, answer: Answer, caller: &mut Caller, last: u32) -> Result<(), String> {
-        let is_whole = match answer {
+    /// Converts an HTTP/2 event. `last_stream` is the stream of the last request.
+    fn add_http2(
+        &mut self,
+        answer: Answer,
+        caller: &mut Caller,
+        last_stream: u32,
+    ) -> Result<(), String> {
+        let ends_response = match answer {
             Answer::Ready => false,
             Answer::Fields { fields, is_last, .. } => {
                 let status = fields.iter().find(|field| field.name == ":status");
@@ -317,7 +323,7 @@ impl Translated {
                 is_last
             }
             Answer::Reset { code: REFUSED, .. } => {
-                self.is_last = true;
+                self.is_closing = true;
                 self.is_refused = true;
                 false
             }
@@ -325,32 +331,32 @@ impl Translated {
                 return Err(format!("the server reset an HTTP/2 stream with error code {code}"));
             }
             Answer::GoAway { last: processed } => {
-                self.is_last = true;
-                self.is_refused |= processed < last;
+                self.is_closing = true;
+                self.is_refused |= processed < last_stream;
                 false
             }
         };
-        if is_whole {
+        if ends_response {
             h1::last_chunk(&mut self.bytes);
         }
         Ok(())
     }
 
     /// Consumes the response that accepts a WebSocket. Returns false if it is not complete yet.
-    fn add_upgrade(&mut self, input: &mut BytesMut) -> Result<bool, String> {
+    fn add_websocket_upgrade(&mut self, input: &mut BytesMut) -> Result<bool, String> {
         let head = h1::Reader::of_responses().head(input).map_err(|error| error.to_string())?;
         let Some(head) = head else { return Ok(false) };
         let expected = derive_accept_key(WEBSOCKET_KEY.as_bytes());
         if head.field("Sec-WebSocket-Accept") != Some(&expected) {
             return Err(format!("the server did not accept a WebSocket upgrade: {head:?}"));
         }
-        self.is_last = true;
+        self.is_closing = true;
         h1::chunked_response(&mut self.bytes, 200, &[]);
         Ok(true)
     }
 
     /// Consumes the next frame of a WebSocket. Returns false if it is not complete yet.
-    fn add_frame(&mut self, input: &mut BytesMut) -> Result<bool, String> {
+    fn add_websocket_frame(&mut self, input: &mut BytesMut) -> Result<bool, String> {
         let mut cursor = Cursor::new(&input[..]);
         let parsed = FrameHeader::parse(&mut cursor).map_err(|error| error.to_string())?;
         let start = cursor.position() as usize;
@@ -359,6 +365,7 @@ impl Translated {
         input.advance(start);
         let payload = input.split_to(length as usize);
         match header.opcode {
+            // Over HTTP, the gateway ends each message with a newline.
             OpCode::Data(_) if header.is_final => {
                 h1::chunk(&mut self.bytes, &[&payload[..], b"\n"].concat());
             }

@@ -33,8 +33,9 @@ fn an_aside_that_ends_with_another_code_is_an_error() {
     let mut errors = 0;
     for seed in 0..8 {
         let (mut habits, mut channel) = grpc::Habits::open(dialect(seed), 1 << 16);
-        let own: Vec<u32> =
-            (0..200).map(|_| habits.call(&mut channel, "/a/b", Fields::new(), None)).collect();
+        let own: Vec<u32> = (0..200)
+            .map(|_| habits.begin_call(&mut channel, "/a/b", Fields::new(), None))
+            .collect();
         for stream in (own[0]..own[199]).step_by(2) {
             let ending = Ending::Failed(Code::DataLoss, String::new());
             let taken = habits.intercept(&ChannelEvent::Ended { stream, ending }, &mut channel);
@@ -48,6 +49,8 @@ fn an_aside_that_ends_with_another_code_is_an_error() {
 #[test]
 fn a_first_request_with_another_status_is_an_error() {
     for seed in 0..20 {
-        assert!(http::Habits::open(dialect(seed), "host", &mut Vec::new()).greeted(418).is_err());
+        assert!(
+            http::Habits::open(dialect(seed), "host", &mut Vec::new()).check_greeting(418).is_err()
+        );
     }
 }

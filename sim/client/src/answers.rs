@@ -1,11 +1,13 @@
-//! Decodes a server's messages and status codes, for gRPC and for the JSON gateway alike.
+//! Decodes a server's messages and status codes, for gRPC and for the JSON gateway alike, and
+//! decides whether an operation that did not succeed has failed or has an unknown outcome.
 
 use bytes::Bytes;
 use detcd::api::{ApiError, CallError, Code, Response};
 use detcd::member::io::StreamKind;
+use detcd::proto::etcdserverpb as pb;
 use detcd_wire::capture::Opaque;
 use detcd_wire::grpc::{Ending, read_item};
-use detsim_record::OpId;
+use detsim_record::{OpId, Outcome};
 use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 use prost::DecodeError;
 use thiserror::Error;
@@ -78,6 +80,47 @@ impl Expected {
             }
         })
     }
+}
+
+/// The outcome of an operation without a response.
+pub fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
+    if has_no_effect { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
+}
+
+/// The outcome of an operation for which the member returns `error`.
+pub fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
+    unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
+}
+
+/// Adds a chunk to a streamed range. Only the last chunk has the header, `more` and `count`.
+pub fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamResponse) {
+    if let Some(chunk) = chunk.range_response {
+        let all = all.get_or_insert_default();
+        all.kvs.extend(chunk.kvs);
+        all.header = chunk.header;
+        all.more = chunk.more;
+        all.count = chunk.count;
+    }
+}
+
+/// Whether this error is definite, meaning that the request had and will have no effect: it was
+/// rejected before being proposed, or identically by every member that applies it.
+fn is_definite(error: ApiError) -> bool {
+    !matches!(
+        error,
+        ApiError::Timeout
+            | ApiError::TimeoutLeaderFailure
+            | ApiError::TimeoutConnectionLost
+            | ApiError::TimeoutWaitAppliedIndex
+            | ApiError::TimeoutLeaderTransfer
+            | ApiError::LeaderChanged
+            | ApiError::Stopped
+            | ApiError::RequestCanceled
+            | ApiError::ContextCanceled
+            | ApiError::DeadlineExceeded
+            // A member that exceeds its quota while applying the entry still applies it.
+            | ApiError::NoSpace
+    )
 }
 
 /// Converts a gRPC status to an error. The code is checked only for definite refusals, because only

@@ -26,7 +26,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 use std::time::Duration;
 
-use detcd::api::{ApiError, CallError, Code, Request, Response};
+use detcd::api::{CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
@@ -40,6 +40,7 @@ use detsim_world::{Detail, LoginScope, RawResponse, WorldEvent};
 use prost::Message;
 
 pub use self::answers::Unreadable;
+use self::answers::{merge_chunk, miscoded, refused, unanswered};
 pub use self::codec::Codec;
 pub use self::dialect::Dialect;
 pub use self::frame::{ClientFrame, ServerFrame};
@@ -108,7 +109,7 @@ enum Awaited {
 struct Pending {
     /// The RPC that carries the operation. This is the operation's own ID, unless it is a watch on
     /// a shared stream.
-    call: OpId,
+    call_id: OpId,
     /// Whether the operation is read-only, so that every failure is definite.
     is_read: bool,
     /// Whether the operation calls the lock or the election service, which pass errors on without
@@ -179,7 +180,8 @@ impl Pending {
     /// The outcome if the member returns `error`. A refusal with the wrong status code is not
     /// trusted, and counts like a missing response.
     fn refused(&self, error: &CallError) -> Outcome {
-        match answers::miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
+        // Any release would do here, because they all give a refusal the same code.
+        match miscoded(error.code_for(CompatVersion::V3_7), error.text()) {
             Some(text) if !self.is_relayed => self.unanswered(&text),
             _ => refused(self.has_no_effect(), error),
         }
@@ -189,47 +191,6 @@ impl Pending {
         let wrong = || self.unanswered("a response of the wrong type");
         convert::reply(response).map_or_else(wrong, Outcome::Ok)
     }
-}
-
-/// The outcome of an operation without a response.
-fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
-    if has_no_effect { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
-}
-
-/// The outcome of an operation for which the member returns `error`.
-fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
-    unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
-}
-
-/// Adds a chunk to a streamed range. Only the last chunk has the header, `more` and `count`.
-fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStreamResponse) {
-    if let Some(chunk) = chunk.range_response {
-        let all = all.get_or_insert_default();
-        all.kvs.extend(chunk.kvs);
-        all.header = chunk.header;
-        all.more = chunk.more;
-        all.count = chunk.count;
-    }
-}
-
-/// Whether this error is definite, meaning that the request had and will have no effect: it was
-/// rejected before being proposed, or identically by every member that applies it.
-fn is_definite(error: ApiError) -> bool {
-    !matches!(
-        error,
-        ApiError::Timeout
-            | ApiError::TimeoutLeaderFailure
-            | ApiError::TimeoutConnectionLost
-            | ApiError::TimeoutWaitAppliedIndex
-            | ApiError::TimeoutLeaderTransfer
-            | ApiError::LeaderChanged
-            | ApiError::Stopped
-            | ApiError::RequestCanceled
-            | ApiError::ContextCanceled
-            | ApiError::DeadlineExceeded
-            // A member that exceeds its quota while applying the entry still applies it.
-            | ApiError::NoSpace
-    )
 }
 
 impl Clients {
@@ -262,7 +223,7 @@ impl Clients {
 
     /// Spreads gRPC calls round-robin over `count` connections to each endpoint.
     pub fn use_connections(&mut self, count: usize) {
-        self.pool.width = count;
+        self.pool.connections_per_endpoint = count;
     }
 
     /// Gives each new connection its own random dialect, which is split from `dialects`.
@@ -304,7 +265,7 @@ impl Clients {
     ) {
         let mut shape = convert::shape(request);
         let route = Route { endpoint, protocol: self.protocol(request) };
-        let (call, awaited) = match request {
+        let (call_id, awaited) = match request {
             Call::Watch(watch) => self.add_watch(sockets, op, route, watch, &mut shape),
             Call::LeaseKeepAlive { .. } => (op, Awaited::KeepAlive),
             Call::Snapshot { into } => (op, Awaited::Snapshot(into.clone(), Vec::new())),
@@ -314,10 +275,10 @@ impl Clients {
             }
             _ => (op, Awaited::Reply),
         };
-        let connection = self.open_call(sockets, call, route).connection;
+        let connection = self.open_call(sockets, call_id, route).connection;
         let deadline = sockets.now().after(timeout);
         let pending = Pending {
-            call,
+            call_id,
             is_read: request.is_read(),
             is_relayed: matches!(request, Call::Concurrency(_)),
             unsent: Some(shape),
@@ -332,6 +293,7 @@ impl Clients {
         }
     }
 
+    /// Chooses the gateway if it is in use and can carry the call, and gRPC otherwise.
     fn protocol(&self, request: &Call) -> Protocol {
         let has_route = match request {
             Call::Http { .. } => return Protocol::Http,
@@ -347,9 +309,15 @@ impl Clients {
         if self.use_gateway && has_route && !is_certified { Protocol::Http } else { Protocol::Grpc }
     }
 
-    fn open_call(&mut self, sockets: &mut impl Sockets, name: OpId, route: Route) -> &mut OpenCall {
-        self.calls.entry(name).or_insert_with(|| OpenCall {
-            connection: self.pool.acquire(sockets, route, name),
+    /// Returns the RPC with this ID. If it does not exist, it is created and given a connection.
+    fn open_call(
+        &mut self,
+        sockets: &mut impl Sockets,
+        call_id: OpId,
+        route: Route,
+    ) -> &mut OpenCall {
+        self.calls.entry(call_id).or_insert_with(|| OpenCall {
+            connection: self.pool.acquire(sockets, route, call_id),
             is_begun: false,
             unacknowledged_bytes: 0,
             watches: None,
@@ -360,14 +328,13 @@ impl Clients {
     fn begin(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = self.pending.get_mut(&op).expect("only a pending operation begins");
         let Some(shape) = pending.unsent.take() else { return };
-        let call = self.calls.get_mut(&pending.call).expect("an operation has a call");
-        let require_leader = match &mut call.watches {
-            Some(stream) => stream.sent(op),
-            None => false,
-        };
+        let call = self.calls.get_mut(&pending.call_id).expect("an operation has a call");
+        if let Some(stream) = &mut call.watches {
+            stream.unanswered.push_back(op);
+        }
         let frame = match shape {
             Shape::Stream(_, message) if call.is_begun => {
-                ClientFrame::Message(pending.call, message)
+                ClientFrame::Message(pending.call_id, message)
             }
             shape => {
                 // As in etcd's client, a login carries no earlier token.
@@ -379,11 +346,12 @@ impl Clients {
                     Credentials::Token(_) if is_login => Credentials::None,
                     credentials => credentials.clone(),
                 };
+                let require_leader = call.watches.as_ref().is_some_and(|it| it.requires_leader);
                 let options = CallOptions { require_leader, credentials };
                 let stays_open =
                     matches!(pending.awaited, Awaited::Watch(_) | Awaited::Observations(..));
                 let timeout = (!stays_open).then(|| pending.deadline.since(sockets.now()));
-                ClientFrame::Begin(pending.call, shape, options, timeout)
+                ClientFrame::Begin(pending.call_id, shape, options, timeout)
             }
         };
         call.is_begun = true;
@@ -418,15 +386,17 @@ impl Clients {
                     self.complete(sockets, op, convert::page(status, &body));
                 }
             }
-            ServerFrame::Item(name, item, bytes) => self.item(sockets, name, *item, bytes),
-            ServerFrame::End(name, result, code) => {
-                for op in self.operations_of(name) {
+            ServerFrame::Item(call_id, item, bytes) => {
+                self.receive_item(sockets, call_id, *item, bytes)
+            }
+            ServerFrame::End(call_id, result, code) => {
+                for op in self.operations_of(call_id) {
                     self.kept.add_code(op, code);
-                    self.end(sockets, op, &result);
+                    self.end_by_member(sockets, op, &result);
                 }
             }
-            ServerFrame::Unprocessed(name) => {
-                for op in self.operations_of(name) {
+            ServerFrame::Unprocessed(call_id) => {
+                for op in self.operations_of(call_id) {
                     self.complete(sockets, op, Outcome::Fail(errors::REFUSED.to_owned()));
                 }
             }
@@ -485,46 +455,59 @@ impl Clients {
     /// Tells the member that the client has canceled an operation.
     fn cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = &self.pending[&op];
-        let call = &self.calls[&pending.call];
+        let call = &self.calls[&pending.call_id];
         if pending.unsent.is_some() {
             return;
         }
         let frame = match &call.watches {
-            Some(stream) if stream.watches.len() > 1 => stream.cancel(pending.call, op),
-            _ => Some(ClientFrame::Cancel(pending.call)),
+            // A watch that has no ID yet is canceled when it gets one.
+            Some(stream) if stream.watches.len() > 1 => {
+                stream.id(op).map(|id| watches::cancel_frame(pending.call_id, id))
+            }
+            _ => Some(ClientFrame::Cancel(pending.call_id)),
         };
         if let Some(frame) = frame {
             sockets.send(call.connection, frame);
         }
+        // HTTP/1.1 can cancel a request only by closing its connection.
         if self.pool.protocol(call.connection) == Protocol::Http {
             self.pool.retire(sockets, call.connection);
         }
     }
 
-    fn item(&mut self, sockets: &mut impl Sockets, name: OpId, item: StreamItem, bytes: u64) {
-        let awaited = self.pending.get_mut(&name).map(|pending| &mut pending.awaited);
+    /// Handles a message of a stream. It is dropped if its operation has already ended.
+    fn receive_item(
+        &mut self,
+        sockets: &mut impl Sockets,
+        call_id: OpId,
+        item: StreamItem,
+        bytes: u64,
+    ) {
+        let awaited = self.pending.get_mut(&call_id).map(|pending| &mut pending.awaited);
         match (item, awaited) {
-            (StreamItem::Watch(response), _) => self.watch_response(sockets, name, response, bytes),
+            (StreamItem::Watch(response), _) => {
+                self.watch_response(sockets, call_id, response, bytes)
+            }
             (StreamItem::KeepAlive(response), Some(Awaited::KeepAlive)) => {
-                self.kept.add(name, || response.encode_to_vec());
-                self.kept.add_code(name, Code::Ok);
-                self.cancel(sockets, name);
-                self.complete(sockets, name, Outcome::Ok(convert::keep_alive(&response)));
+                self.kept.add(call_id, || response.encode_to_vec());
+                self.kept.add_code(call_id, Code::Ok);
+                self.cancel(sockets, call_id);
+                self.complete(sockets, call_id, Outcome::Ok(convert::keep_alive(&response)));
             }
             (StreamItem::Snapshot(chunk), Some(Awaited::Snapshot(_, chunks))) => {
                 chunks.push(chunk);
-                self.consumed(sockets, name, bytes);
+                self.acknowledge(sockets, call_id, bytes);
             }
             (StreamItem::Range(chunk), Some(Awaited::Range(all))) => {
                 merge_chunk(all, chunk);
-                self.consumed(sockets, name, bytes);
+                self.acknowledge(sockets, call_id, bytes);
             }
             (StreamItem::Observe(response), Some(Awaited::Observations(header, all))) => {
-                self.kept.add(name, || response.encode_to_vec());
+                self.kept.add(call_id, || response.encode_to_vec());
                 *header = convert::header(response.header);
                 let kv = response.kv.map(convert::key_value).unwrap_or_default();
                 all.push(Observation { at: sockets.now(), revision: header.revision, kv });
-                self.consumed(sockets, name, bytes);
+                self.acknowledge(sockets, call_id, bytes);
             }
             (item, awaited) => assert!(awaited.is_none(), "{item:?} does not answer {awaited:?}"),
         }
@@ -532,17 +515,22 @@ impl Clients {
 
     /// Returns consumed bytes to a stream's flow-control window, once they are worth a window
     /// update.
-    fn consumed(&mut self, sockets: &mut impl Sockets, name: OpId, bytes: u64) {
-        let call = self.calls.get_mut(&name).expect("a call that has received bytes is open");
+    fn acknowledge(&mut self, sockets: &mut impl Sockets, call_id: OpId, bytes: u64) {
+        let call = self.calls.get_mut(&call_id).expect("a call that has received bytes is open");
         call.unacknowledged_bytes += bytes;
         if call.unacknowledged_bytes >= self.settings.window_update_bytes {
             let bytes = std::mem::take(&mut call.unacknowledged_bytes);
-            sockets.send(call.connection, ClientFrame::Window(name, bytes));
+            sockets.send(call.connection, ClientFrame::Window(call_id, bytes));
         }
     }
 
     /// Ends an operation whose stream the member has ended.
-    fn end(&mut self, sockets: &mut impl Sockets, op: OpId, result: &Result<(), CallError>) {
+    fn end_by_member(
+        &mut self,
+        sockets: &mut impl Sockets,
+        op: OpId,
+        result: &Result<(), CallError>,
+    ) {
         let mut pending = self.remove(sockets, op);
         let outcome = match (result, std::mem::replace(&mut pending.awaited, Awaited::Reply)) {
             (Ok(()), Awaited::Snapshot(name, chunks)) => {
@@ -568,31 +556,31 @@ impl Clients {
     /// Removes an operation. Its RPC is removed too, unless other watches share it.
     fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
         let pending = self.pending.remove(&op).expect("an operation ends once");
-        let mut call = self.calls.remove(&pending.call).expect("an operation has a call");
+        let mut call = self.calls.remove(&pending.call_id).expect("an operation has a call");
         let is_shared = match &mut call.watches {
             Some(stream) => stream.leave(op),
             None => false,
         };
         if is_shared {
-            self.calls.insert(pending.call, call);
+            self.calls.insert(pending.call_id, call);
         } else {
-            self.pool.release(sockets, call.connection, pending.call);
+            self.pool.release(sockets, call.connection, pending.call_id);
         }
         pending
     }
 
     /// The operations that a call carries.
-    fn operations_of(&self, name: OpId) -> Vec<OpId> {
-        match self.calls.get(&name) {
+    fn operations_of(&self, call_id: OpId) -> Vec<OpId> {
+        match self.calls.get(&call_id) {
             Some(OpenCall { watches: Some(stream), .. }) => {
                 stream.watches.iter().copied().collect()
             }
-            Some(_) => vec![name],
+            Some(_) => vec![call_id],
             None => Vec::new(),
         }
     }
 
     fn operations_on(&self, connection: ConnectionId) -> Vec<OpId> {
-        self.pool.calls(connection).flat_map(|name| self.operations_of(name)).collect()
+        self.pool.calls(connection).flat_map(|call_id| self.operations_of(call_id)).collect()
     }
 }

@@ -1,5 +1,7 @@
 //! The clients' connection pool, which chooses or opens a connection for each call.
 
+use std::collections::BTreeMap;
+
 use detsim_record::{OpId, Time};
 
 use super::{ClientFrame, Dialect};
@@ -8,7 +10,7 @@ use super::{ClientFrame, Dialect};
 pub type ConnectionId = usize;
 
 /// The protocol of a connection.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Protocol {
     /// gRPC over HTTP/2.
     #[default]
@@ -27,7 +29,7 @@ pub struct Speech {
 }
 
 /// Where a connection leads, and with which protocol.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Route {
     pub endpoint: usize,
     pub protocol: Protocol,
@@ -66,21 +68,21 @@ struct Connection {
 #[derive(Debug, Default)]
 pub(super) struct Pool {
     /// How many calls share a gRPC connection at a time.
-    calls_max: usize,
+    calls_per_connection: usize,
     /// The number of connections to an endpoint that take turns, if calls share connections.
-    pub width: usize,
+    pub connections_per_endpoint: usize,
     /// The source from which each new connection's dialect is split, if dialects are in use.
     pub dialects: Option<Dialect>,
     connections: Vec<Connection>,
     /// The IDs of closed connections.
     free: Vec<ConnectionId>,
-    /// The connections that are neither retired nor full, by endpoint and protocol.
-    available: Vec<[Vec<ConnectionId>; 2]>,
+    /// The connections that are neither retired nor full. The last of a route gets the next call.
+    available: BTreeMap<Route, Vec<ConnectionId>>,
 }
 
 impl Pool {
-    pub fn new(calls_max: usize) -> Pool {
-        Pool { calls_max, width: 1, ..Pool::default() }
+    pub fn new(calls_per_connection: usize) -> Pool {
+        Pool { calls_per_connection, connections_per_endpoint: 1, ..Pool::default() }
     }
 
     /// Finds or opens a connection for a call.
@@ -91,8 +93,11 @@ impl Pool {
         call: OpId,
     ) -> ConnectionId {
         // The last available connection gets the call, so adding or rotating makes them take turns.
-        if self.width > 1 && self.calls_max > 1 && route.protocol == Protocol::Grpc {
-            if self.available(route).len() < self.width {
+        if self.connections_per_endpoint > 1
+            && self.calls_per_connection > 1
+            && route.protocol == Protocol::Grpc
+        {
+            if self.available(route).len() < self.connections_per_endpoint {
                 self.connect(sockets, route);
             } else {
                 self.available(route).rotate_left(1);
@@ -112,15 +117,13 @@ impl Pool {
         id
     }
 
-    fn available(&mut self, Route { endpoint, protocol }: Route) -> &mut Vec<ConnectionId> {
-        if self.available.len() <= endpoint {
-            self.available.resize_with(endpoint + 1, Default::default);
-        }
-        &mut self.available[endpoint][protocol as usize]
+    fn available(&mut self, route: Route) -> &mut Vec<ConnectionId> {
+        self.available.entry(route).or_default()
     }
 
     fn is_full(&self, id: ConnectionId) -> bool {
-        let calls_max = if self.protocol(id) == Protocol::Http { 1 } else { self.calls_max };
+        let calls_max =
+            if self.protocol(id) == Protocol::Http { 1 } else { self.calls_per_connection };
         self.connections[id].calls.len() == calls_max
     }
 
@@ -129,11 +132,14 @@ impl Pool {
     }
 
     fn connect(&mut self, sockets: &mut impl Sockets, route: Route) -> ConnectionId {
-        let id = self.free.pop().unwrap_or_else(|| {
-            self.connections.push(Connection::default());
+        let connection = Connection { route, ..Connection::default() };
+        let id = if let Some(id) = self.free.pop() {
+            self.connections[id] = connection;
+            id
+        } else {
+            self.connections.push(connection);
             self.connections.len() - 1
-        });
-        self.connections[id] = Connection { route, ..Connection::default() };
+        };
         self.available(route).push(id);
         let dialect = self.dialects.as_mut().map(Dialect::split);
         sockets.connect(id, route.endpoint, Speech { protocol: route.protocol, dialect });

@@ -50,11 +50,11 @@ pub(super) struct WatchStream {
     assigned_ids: Option<BTreeMap<OpId, i64>>,
     /// The watches that have left the stream, by watch ID. Later responses to them are still
     /// recorded.
-    left: BTreeMap<i64, OpId>,
+    departed: BTreeMap<i64, OpId>,
     /// Whether the member closes the stream when it has had no leader for too long.
-    requires_leader: bool,
+    pub requires_leader: bool,
     /// The watches whose create request has no response yet, in order. Some may have ended since.
-    unanswered: VecDeque<OpId>,
+    pub unanswered: VecDeque<OpId>,
     /// Whether any watch of the stream has a limited read rate.
     is_slow: bool,
     /// When the client will have consumed everything received so far.
@@ -71,19 +71,13 @@ impl WatchState {
 }
 
 impl WatchStream {
-    /// Notes that a watch's create request is sent. Returns whether the stream requires a leader.
-    pub fn sent(&mut self, op: OpId) -> bool {
-        self.unanswered.push_back(op);
-        self.requires_leader
-    }
-
     /// Removes a watch. Returns whether others are left.
     pub fn leave(&mut self, op: OpId) -> bool {
         self.watches.remove(&op);
         if let Some(id) = self.id(op)
             && !self.unanswered.contains(&op)
         {
-            self.left.insert(id, op);
+            self.departed.insert(id, op);
         }
         if let Some(ids) = &mut self.assigned_ids {
             ids.remove(&op);
@@ -92,17 +86,11 @@ impl WatchStream {
     }
 
     /// The ID of a watch on a shared stream, once it has one.
-    fn id(&self, op: OpId) -> Option<i64> {
+    pub fn id(&self, op: OpId) -> Option<i64> {
         match &self.assigned_ids {
             Some(ids) => ids.get(&op).copied(),
             None => Some(own_id(op)),
         }
-    }
-
-    /// The request that cancels one watch on a shared stream. `None` if the watch has no ID yet; it
-    /// is then canceled when it gets one.
-    pub fn cancel(&self, stream_id: OpId, op: OpId) -> Option<ClientFrame> {
-        self.id(op).map(|watch_id| cancel(stream_id, watch_id))
     }
 
     /// Notes the response to a create request. If the member has assigned an ID to a watch that the
@@ -131,19 +119,20 @@ fn own_id(op: OpId) -> i64 {
     i64::from(op.0) + 1
 }
 
-fn request(stream_id: OpId, request: RequestUnion) -> ClientFrame {
+fn request_frame(stream_id: OpId, request: RequestUnion) -> ClientFrame {
     let request = pb::WatchRequest { request_union: Some(request) };
     ClientFrame::Message(stream_id, Box::new(StreamMessage::Watch(request)))
 }
 
-fn cancel(stream_id: OpId, watch_id: i64) -> ClientFrame {
-    request(stream_id, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
+/// The request that cancels one watch of a shared stream.
+pub(super) fn cancel_frame(stream_id: OpId, watch_id: i64) -> ClientFrame {
+    request_frame(stream_id, RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id }))
 }
 
 impl Clients {
     /// Adds a watch to the member's stream with the same number, or to a new stream. Returns the
-    /// stream's ID and the operation's state. The watch also joins a stream whose connection is
-    /// half open, as it would in a real client.
+    /// stream's ID and the operation's state. If the client chooses the watch's ID, it is
+    /// written into the request in `shape`.
     pub(super) fn add_watch(
         &mut self,
         sockets: &mut impl Sockets,
@@ -152,28 +141,17 @@ impl Clients {
         watch: &Watch,
         shape: &mut Shape,
     ) -> (OpId, Awaited) {
-        let mut stream_id = op;
         let is_shared = watch.stream > 0;
+        let stream_id = if is_shared { self.join_stream(op, route, watch) } else { op };
         // With dialects, every other stream leaves the choice of IDs to the member.
         let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
-        if is_shared {
-            let known = self.joinable.entry(SharedStream {
-                endpoint: route.endpoint,
-                number: watch.stream,
-                requires_leader: watch.require_leader,
-            });
-            let known = known.or_insert(op);
-            if self.calls.get(known).is_none_or(|call| self.pool.is_retired(call.connection)) {
-                *known = op;
-            }
-            stream_id = *known;
-            if let Shape::Stream(_, message) = shape
-                && !server_assigns_ids
-                && let StreamMessage::Watch(request) = &mut **message
-                && let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
-            {
-                create.watch_id = own_id(op);
-            }
+        if is_shared
+            && !server_assigns_ids
+            && let Shape::Stream(_, message) = shape
+            && let StreamMessage::Watch(request) = &mut **message
+            && let Some(RequestUnion::CreateRequest(create)) = &mut request.request_union
+        {
+            create.watch_id = own_id(op);
         }
         let stream = self.open_call(sockets, stream_id, route).watches.get_or_insert_default();
         stream.is_shared = is_shared;
@@ -191,6 +169,22 @@ impl Clients {
             last_header: Header::default(),
         };
         (stream_id, Awaited::Watch(Box::new(state)))
+    }
+
+    /// Returns the ID of the shared stream for a watch. This is `op`, for a new stream, if the last
+    /// one has ended or its connection is retired. A watch does join a stream whose connection is
+    /// half open, as it would in a real client.
+    fn join_stream(&mut self, op: OpId, route: Route, watch: &Watch) -> OpId {
+        let key = SharedStream {
+            endpoint: route.endpoint,
+            number: watch.stream,
+            requires_leader: watch.require_leader,
+        };
+        let stream_id = self.joinable.entry(key).or_insert(op);
+        if self.calls.get(stream_id).is_none_or(|call| self.pool.is_retired(call.connection)) {
+            *stream_id = op;
+        }
+        *stream_id
     }
 
     /// Closes a watch, if it is still open.
@@ -270,13 +264,14 @@ impl Clients {
         response: pb::WatchResponse,
         bytes: u64,
     ) {
+        // `recipients` needs the queue of create requests as it is before `note_creation`.
         let watches = self.recipients(stream_id, &response);
         let now = sockets.now();
         let stream = self.stream(stream_id).expect("a stream that has received a response is open");
-        let departed = stream.left.get(&response.watch_id).copied();
+        let departed = stream.departed.get(&response.watch_id).copied();
         let abandoned = if response.created { stream.note_creation(&response) } else { None };
         if let Some(watch_id) = abandoned {
-            sockets.send(self.calls[&stream_id].connection, cancel(stream_id, watch_id));
+            sockets.send(self.calls[&stream_id].connection, cancel_frame(stream_id, watch_id));
         }
         for op in &watches {
             self.kept.add(*op, || response.encode_to_vec());
@@ -287,6 +282,7 @@ impl Clients {
         }
         let header = convert::header(response.header);
         let has_ended = response.canceled;
+        // `repeat_n` moves the message to its last recipient, so a single one costs no copy.
         let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
         for (&op, message) in watches.iter().zip(messages) {
             let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
@@ -301,7 +297,7 @@ impl Clients {
             watch.is_created = true;
             self.events.push_back(ClientEvent::Watched(op, message));
         }
-        self.consumed(sockets, stream_id, bytes);
+        self.acknowledge(sockets, stream_id, bytes);
         if has_ended {
             for op in watches {
                 self.close_watch(sockets, op);
@@ -316,9 +312,9 @@ impl Clients {
         let mut due = watch.last_at.after(watch.progress_after);
         if due <= now {
             due = now.after(watch.progress_after);
-            let stream_id = self.pending[&op].call;
+            let stream_id = self.pending[&op].call_id;
             let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-            sockets.send(self.calls[&stream_id].connection, request(stream_id, progress));
+            sockets.send(self.calls[&stream_id].connection, request_frame(stream_id, progress));
         }
         self.timers.push(Reverse((due, op, Timer::Progress)));
     }

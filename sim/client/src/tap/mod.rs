@@ -115,12 +115,12 @@ impl<K: Ord> Taps<K> {
     }
 
     /// Closes all matching connections, such as those of one process.
-    pub fn close_all(&mut self, is_meant: impl Fn(&K) -> bool) -> Vec<AppEvent>
+    pub fn close_all(&mut self, is_affected: impl Fn(&K) -> bool) -> Vec<AppEvent>
     where
         K: Clone,
     {
         let names: Vec<K> =
-            self.connections.keys().filter(|name| is_meant(name)).cloned().collect();
+            self.connections.keys().filter(|name| is_affected(name)).cloned().collect();
         names.iter().flat_map(|name| self.close(name)).collect()
     }
 
@@ -135,12 +135,12 @@ impl<K: Ord> Taps<K> {
             return Vec::new();
         };
         let mut captured = Events::new();
-        let fed = feed(capture, &mut captured).map_err(|opaque| opaque.to_string());
+        let decoded = feed(capture, &mut captured).map_err(|opaque| opaque.to_string());
         let mut recorder =
             Recorder { member: *member, counts: &mut self.counts, events: Vec::new() };
-        let read = dispatch(captured, rpcs, &mut recorder);
+        let recorded = dispatch(captured, rpcs, &mut recorder);
         let mut events = recorder.events;
-        if let Err(why) = read.and(fed) {
+        if let Err(why) = recorded.and(decoded) {
             events.extend(self.close(name));
             events.push(AppEvent::Unread(why));
         }

@@ -15,9 +15,9 @@ use detsim_world::AppEvent;
 use prost::DecodeError;
 
 use super::{Open, Recorder};
-use crate::answers::error;
+use crate::answers::{error, merge_chunk, refused, unanswered};
+use crate::convert;
 use crate::watches::TO_ALL;
-use crate::{convert, merge_chunk, refused, unanswered};
 
 #[derive(Debug)]
 pub(super) struct Rpc {
@@ -40,12 +40,12 @@ struct OpenWatch {
     id: i64,
     is_created: bool,
     /// The header of the watch's last message.
-    last: Header,
+    last_header: Header,
 }
 
 impl OpenWatch {
     fn close(self, recorder: &mut Recorder<'_>) {
-        let reply = Reply { header: self.last, body: Body::WatchClosed };
+        let reply = Reply { header: self.last_header, body: Body::WatchClosed };
         recorder.complete(self.open, Outcome::Ok(reply));
     }
 }
@@ -97,7 +97,9 @@ impl Rpc {
             },
             Method::HealthCheck | Method::HealthList | Method::HealthWatch => None,
         };
-        self.waiting.extend(call.map(|call| recorder.invoke(call)));
+        if let Some(call) = call {
+            self.waiting.push_back(recorder.invoke(call));
+        }
         Ok(())
     }
 
@@ -109,13 +111,13 @@ impl Rpc {
                 let require_leader = self.requires_leader;
                 let watch = Watch { stream, require_leader, ..convert::watch_call(create) };
                 let open = recorder.invoke(Call::Watch(watch));
-                let last = Header::default();
-                self.watches.push(OpenWatch { open, id, is_created: false, last });
+                let last_header = Header::default();
+                self.watches.push(OpenWatch { open, id, is_created: false, last_header });
             }
             RequestUnion::CancelRequest(cancel) => {
-                let is_meant =
+                let is_canceled =
                     |watch: &mut OpenWatch| watch.is_created && watch.id == cancel.watch_id;
-                for watch in self.watches.extract_if(.., is_meant) {
+                for watch in self.watches.extract_if(.., is_canceled) {
                     watch.close(recorder);
                 }
             }
@@ -123,7 +125,8 @@ impl Rpc {
         }
     }
 
-    /// Handles a message from the member.
+    /// Handles a message from the member. If the message lacks a part that its reply needs, the
+    /// operation stays open until the RPC ends.
     pub fn response(
         &mut self,
         message: Bytes,
@@ -171,7 +174,7 @@ impl Rpc {
         let message = convert::watch_message(response);
         for watch in self.watches.iter_mut().filter(|watch| is_recipient(watch)) {
             watch.is_created = true;
-            watch.last = convert::header(header);
+            watch.last_header = convert::header(header);
             if created {
                 watch.id = id;
             }
@@ -193,43 +196,45 @@ impl Rpc {
                         .expect("every range response has a reply");
                     recorder.complete(open, Outcome::Ok(reply));
                 }
-                self.close(errors::STREAM_ENDED, recorder);
+                self.abandon(errors::STREAM_ENDED, recorder);
             }
             (Ending::Unprocessed, _) => {
-                self.fail(recorder, |_| Outcome::Fail(errors::REFUSED.to_owned()))
+                self.complete_all(recorder, |_| Outcome::Fail(errors::REFUSED.to_owned()))
             }
             // After the first chunk, an error is about a later state than the read's revision, so
             // it must not count as a refusal.
             (Ending::Failed(_, text), Some(_)) => {
-                self.fail(recorder, |_| Outcome::Fail(format!("{}{text}", errors::STREAM_BROKE)));
+                self.complete_all(recorder, |_| {
+                    Outcome::Fail(format!("{}{text}", errors::STREAM_BROKE))
+                });
             }
             (Ending::Failed(code, text), None) => {
                 let error = error(code, text);
-                self.fail(recorder, |open| refused(open.is_read, &error));
+                self.complete_all(recorder, |open| refused(open.is_read, &error));
             }
         }
     }
 
     /// Handles the cancellation of the RPC by the client.
     pub fn cancel(self, recorder: &mut Recorder<'_>) {
-        self.close("context canceled", recorder);
+        self.abandon("context canceled", recorder);
     }
 
     /// Handles the loss of the connection.
     pub fn lose(self, recorder: &mut Recorder<'_>) {
-        self.fail(recorder, |open| unanswered(open.is_read, errors::CONNECTION_LOST));
+        self.complete_all(recorder, |open| unanswered(open.is_read, errors::CONNECTION_LOST));
     }
 
     /// Closes the watches in good order, and leaves the other operations unanswered.
-    fn close(mut self, why: &str, recorder: &mut Recorder<'_>) {
+    fn abandon(mut self, why: &str, recorder: &mut Recorder<'_>) {
         for watch in self.watches.drain(..) {
             watch.close(recorder);
         }
-        self.fail(recorder, |open| unanswered(open.is_read, why));
+        self.complete_all(recorder, |open| unanswered(open.is_read, why));
     }
 
     /// Completes all open operations, each with the result of `outcome`.
-    fn fail(self, recorder: &mut Recorder<'_>, outcome: impl Fn(Open) -> Outcome) {
+    fn complete_all(self, recorder: &mut Recorder<'_>, outcome: impl Fn(Open) -> Outcome) {
         for open in self.waiting.into_iter().chain(self.watches.into_iter().map(|watch| watch.open))
         {
             recorder.complete(open, outcome(open));

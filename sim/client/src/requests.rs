@@ -19,10 +19,12 @@ use crate::convert::{self, Shape};
 /// How a request can end.
 pub const ENDINGS: [&str; 3] = ["succeeds", "is refused", "is lost"];
 
-/// The indices of `ENDINGS`.
-const SUCCEEDS: usize = 0;
-const IS_REFUSED: usize = 1;
-const IS_LOST: usize = 2;
+/// The variants are in the order of [`ENDINGS`].
+enum Ending {
+    Succeeds,
+    IsRefused,
+    IsLost,
+}
 
 /// Client errors that mean no response arrived.
 const UNANSWERED: [&str; 2] = [errors::CONNECTION_LOST, detsim_spec::outcomes::TIMED_OUT];
@@ -47,7 +49,7 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
     let mut by_ending = ENDINGS.map(|_| vec![false; API.rows.len()]);
     for operation in &run.history.operations {
         for shape in requests(&operation.call) {
-            API.mark(&shape, &mut by_ending[ending(operation)]);
+            API.mark(&shape, &mut by_ending[ending(operation) as usize]);
         }
     }
     let mut cells = Vec::new();
@@ -58,21 +60,21 @@ pub fn reached(run: &RunRecord) -> Vec<String> {
     cells
 }
 
-/// An outcome's index in `ENDINGS`. A read without a response is a definite failure, but counts as
-/// lost here.
-fn ending(operation: &Operation) -> usize {
+/// How an operation has ended. A read without a response is a definite failure, but counts as lost
+/// here. Every other definite failure counts as refused, even if the request reached no member.
+fn ending(operation: &Operation) -> Ending {
     match &operation.outcome {
-        Some(Outcome::Ok(_)) => SUCCEEDS,
+        Some(Outcome::Ok(_)) => Ending::Succeeds,
         Some(Outcome::Fail(text)) if UNANSWERED.iter().any(|error| text.starts_with(error)) => {
-            IS_LOST
+            Ending::IsLost
         }
-        Some(Outcome::Fail(_)) => IS_REFUSED,
-        Some(Outcome::Unknown(_)) | None => IS_LOST,
+        Some(Outcome::Fail(_)) => Ending::IsRefused,
+        Some(Outcome::Unknown(_)) | None => Ending::IsLost,
     }
 }
 
-/// The request of a call. For a watch, this includes the requests that its client later sends on
-/// the stream.
+/// The request of a call. For a watch, this includes the further requests that its options ask
+/// the client to send. The history does not say whether the client got to send them.
 fn requests(call: &Call) -> impl Iterator<Item = Shape> {
     let mut more = Vec::new();
     if let Call::Watch(watch) = call {
@@ -96,7 +98,7 @@ fn requests(call: &Call) -> impl Iterator<Item = Shape> {
 /// The rows of the coverage table that belong to one field.
 enum Field {
     Scalar(usize),
-    /// One row for each value of the enum other than the default.
+    /// One row for each value of the enum that can be seen in an encoded message.
     Enum(BTreeMap<u64, usize>),
     Message(Nested),
 }
@@ -125,8 +127,8 @@ impl Api {
         for service in DESCRIPTORS.services() {
             for method in service.methods() {
                 let name = format!("{}.{}", service.name(), method.name());
-                let row = api.row(name.clone());
-                let message = api.message(&name, &method.input(), &mut BTreeMap::new());
+                let row = api.add_row(name.clone());
+                let message = api.add_message(&name, &method.input(), &mut BTreeMap::new());
                 api.methods.insert(
                     format!("/{}/{}", service.full_name(), method.name()),
                     Nested { row, message },
@@ -136,14 +138,14 @@ impl Api {
         api
     }
 
-    fn row(&mut self, name: String) -> usize {
+    fn add_row(&mut self, name: String) -> usize {
         self.rows.push(name);
         self.rows.len() - 1
     }
 
     /// Adds the rows of a message for one method, and returns the message's index. `known` has the
     /// messages that this method already contains, which ends the recursion.
-    fn message(
+    fn add_message(
         &mut self,
         method: &str,
         message: &MessageDescriptor,
@@ -159,19 +161,24 @@ impl Api {
         for field in message.fields() {
             let name = format!("{method} {within}{}", field.name());
             let rows = match field.kind() {
-                Kind::Enum(values) => {
-                    let values =
-                        values.values().filter(|value| value.number() != 0 || field.is_list());
-                    let rows = values.map(|value| {
-                        (value.number() as u64, self.row(format!("{name}={}", value.name())))
-                    });
-                    Field::Enum(rows.collect())
+                Kind::Enum(descriptor) => {
+                    let mut rows = BTreeMap::new();
+                    for value in descriptor.values() {
+                        // Protobuf encodes the default value only as an item of a list.
+                        if value.number() != 0 || field.is_list() {
+                            rows.insert(
+                                value.number() as u64,
+                                self.add_row(format!("{name}={}", value.name())),
+                            );
+                        }
+                    }
+                    Field::Enum(rows)
                 }
                 Kind::Message(inner) => Field::Message(Nested {
-                    row: self.row(name),
-                    message: self.message(method, &inner, known),
+                    row: self.add_row(name),
+                    message: self.add_message(method, &inner, known),
                 }),
-                _ => Field::Scalar(self.row(name)),
+                _ => Field::Scalar(self.add_row(name)),
             };
             self.messages[index].insert(field.number(), rows);
         }

@@ -42,6 +42,15 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
         }
     }
     replace_ipv6(deployment);
+    drop_unsupported_urls(deployment);
+    share_loopback(deployment);
+    assign_addresses(deployment);
+    Ok(())
+}
+
+/// Drops the URLs of Unix sockets and of IPv6, and repeated URLs, which [`replace_ipv6`] can leave.
+/// A flag that has no other URL is removed, so that its default applies.
+fn drop_unsupported_urls(deployment: &mut Deployment) {
     let is_tcp_over_ipv4 =
         |url: &&String| !url.starts_with("unix") && url::host(url).parse::<Ipv6Addr>().is_err();
     for member in &mut deployment.members {
@@ -59,9 +68,6 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
             }
         }
     }
-    share_loopback(deployment);
-    assign_addresses(deployment);
-    Ok(())
 }
 
 /// Makes a member log JSON at the level `info` to a standard stream. An invalid format or level is
@@ -72,6 +78,7 @@ fn make_log_readable(member: &mut Member, changes: &mut Vec<String>) {
         let replacement = match (flag, value.as_str()) {
             ("log-outputs", "default" | "stderr" | "stdout") => continue,
             ("log-outputs", _) => "stderr",
+            // An empty replacement removes the flag.
             ("enable-log-rotation", value) if value != "false" => "",
             ("log-format", "console") => "json",
             ("log-level", "debug" | "warn" | "error" | "panic" | "fatal") => "info",
@@ -136,26 +143,21 @@ pub fn use_host_paths(member: &mut Member) {
 fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
     let Some(container) = &member.container else { return };
     for Published { outer, inner } in container.published.clone() {
-        for (advertised, flag) in [
+        for (advertise_flag, listen_flag) in [
             ("initial-advertise-peer-urls", "listen-peer-urls"),
             ("advertise-client-urls", "listen-client-urls"),
         ] {
             let with_port = |flag, port: &str| {
                 member.list(flag).into_iter().find(|address| url::port(address) == port)
             };
-            if with_port(advertised, &outer).is_some()
-                && with_port(flag, &outer).is_none()
-                && let Some(own) = with_port(flag, &inner)
+            if with_port(advertise_flag, &outer).is_some()
+                && with_port(listen_flag, &outer).is_none()
+                && let Some(inner_url) = with_port(listen_flag, &inner)
             {
-                let both = format!(
-                    "{},{}",
-                    own.replace(&format!(":{inner}"), &format!(":{outer}")),
-                    member.list(flag).join(",")
-                );
-                changes.push(
-                    set_and_report(member, flag, &both, "the container publishes that port")
-                        .to_string(),
-                );
+                let outer_url = inner_url.replace(&format!(":{inner}"), &format!(":{outer}"));
+                let urls = format!("{outer_url},{}", member.list(listen_flag).join(","));
+                let why = "the container publishes that port";
+                changes.push(set_and_report(member, listen_flag, &urls, why).to_string());
             }
         }
     }
@@ -233,15 +235,17 @@ impl Deployment {
         let mut shared = BTreeSet::new();
         for host in self.members.iter().flat_map(Member::hosts) {
             if url::is_routable(&host) {
-                // `replace` returns the host if it was seen before.
-                shared.extend(seen.replace(host));
+                // `hosts` lists a host once, so a repetition comes from another member.
+                let repeated = seen.replace(host);
+                shared.extend(repeated);
             }
         }
         shared
     }
 }
 
-/// Gives each member's host its IPv4 addresses and DNS names.
+/// Gives each member's host its IPv4 addresses and DNS names. A host for which the files name no
+/// address gets a free one.
 fn assign_addresses(deployment: &mut Deployment) {
     let shared = deployment.shared_hosts();
     for index in 0..deployment.members.len() {
@@ -263,14 +267,15 @@ fn assign_addresses(deployment: &mut Deployment) {
         if member.addresses.is_empty() {
             member.addresses.push(free);
         }
-        let own = member.own_entry().map(|url| url::host(&url).to_owned());
-        let names = routable.into_iter().chain(own);
-        let names =
-            names.filter(|name| url::is_routable(name) && name.parse::<Ipv4Addr>().is_err());
+        let listed_host = member.own_entry().map(|url| url::host(&url).to_owned());
+        let dns_names = routable
+            .into_iter()
+            .chain(listed_host)
+            .filter(|name| url::is_routable(name) && name.parse::<Ipv4Addr>().is_err());
         // If the file lists the member's DNS names, a name without a dot resolves only if it is
         // among them.
-        let is_known = |name: &String| member.aliases.is_none() || name.contains('.');
-        let names = names.filter(is_known).chain(member.aliases.clone().unwrap_or_default());
+        let resolves = |name: &String| member.aliases.is_none() || name.contains('.');
+        let names = dns_names.filter(resolves).chain(member.aliases.clone().unwrap_or_default());
         member.aliases = Some(Vec::from_iter(BTreeSet::from_iter(names)));
     }
 }

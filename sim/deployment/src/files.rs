@@ -1,7 +1,7 @@
 //! Reads the user's files. Those files refer to others by their paths on the production host, so
 //! this module also finds the local copies of such files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use crate::{Place, Unreadable};
 
 /// Larger files are refused, because no configuration or certificate is that large.
-const SIZE_MAX: u64 = 8 << 20;
+const SIZE_MAX_MB: u64 = 8;
 
 /// How the first line of a private key ends, in PEM (RFC 7468).
 pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
@@ -35,16 +35,7 @@ impl Text {
     /// Finds the first line at or after `from` that contains `needle` and is not a comment. A match
     /// must not be the prefix of a longer name. Falls back to the line `from`.
     pub fn find(&self, needle: &str, from: usize) -> Place {
-        let has = |line: &str| {
-            let is_whole = |(at, _)| {
-                let next = line[at + needle.len()..].chars().next();
-                !next.is_some_and(|character: char| {
-                    character.is_alphanumeric() || "-_".contains(character)
-                })
-            };
-            !line.trim_start().starts_with('#') && line.match_indices(needle).any(is_whole)
-        };
-        self.first(from, has)
+        self.first(from, |line| !line.trim_start().starts_with('#') && contains_name(line, needle))
     }
 
     /// Like `find`, for a line that begins with the YAML key `key`.
@@ -68,6 +59,12 @@ impl Text {
     }
 }
 
+/// Whether `needle` occurs in `line` other than as the prefix of a longer name.
+fn contains_name(line: &str, needle: &str) -> bool {
+    let continues_name = |next: char| next.is_alphanumeric() || "-_".contains(next);
+    line.match_indices(needle).any(|(at, _)| !line[at + needle.len()..].starts_with(continues_name))
+}
+
 /// Reads files, and caches their text.
 #[derive(Debug)]
 pub struct Files {
@@ -76,30 +73,32 @@ pub struct Files {
     /// Whether only the files in `texts` exist, so that the real file system is never used.
     is_simulated: bool,
     /// The paths that `read` or `read_public` was called with.
-    requested: Vec<PathBuf>,
+    requested: BTreeSet<PathBuf>,
 }
 
 impl Files {
     /// Reads the real file system. `texts` overrides the contents of some paths.
     pub fn new(root: Option<PathBuf>, texts: BTreeMap<String, String>) -> Files {
-        Files { root, texts, is_simulated: false, requested: Vec::new() }
+        Files { root, texts, is_simulated: false, requested: BTreeSet::new() }
     }
 
     /// Reads a simulated host, which has only the files in `texts`.
     pub fn simulated(texts: BTreeMap<String, String>) -> Files {
-        Files { root: Some("/".into()), texts, is_simulated: true, requested: Vec::new() }
+        Files { root: Some("/".into()), texts, is_simulated: true, requested: BTreeSet::new() }
     }
 
+    /// The text of each file that was read or given, by its path.
     pub fn into_texts(self) -> BTreeMap<String, String> {
         self.texts
     }
 
+    /// Whether a file was asked for under exactly this path, even if reading it failed.
     pub fn has_read(&self, path: &Path) -> bool {
-        self.requested.iter().any(|requested| requested == path)
+        self.requested.contains(path)
     }
 
     pub fn exists(&self, path: &Path) -> bool {
-        self.texts.contains_key(&*path.to_string_lossy()) || !self.is_simulated && path.is_file()
+        self.texts.contains_key(&*path.to_string_lossy()) || (!self.is_simulated && path.is_file())
     }
 
     /// The entries of a directory. One that cannot be listed counts as empty, because callers probe
@@ -128,10 +127,10 @@ impl Files {
     }
 
     /// Reads a regular file, up to the header of its first private key. The text then ends with
-    /// `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX`.
+    /// `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX_MB`.
     pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let mut text = Text { path: path.to_owned(), text: String::new() };
-        self.requested.push(path.to_owned());
+        self.requested.insert(path.to_owned());
         if let Some(known) = self.texts.get(&text.at(0).file) {
             return Ok(Text { text: known.clone(), ..text });
         }
@@ -163,6 +162,7 @@ impl Files {
         let parts: Vec<Component<'_>> = parts.collect();
         let suffix = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
         let directory = owner.parent()?;
+        // `parent` only drops the last component, which is wrong for `..` and for an empty path.
         let above = match directory.parent() {
             Some(parent) if directory.file_name().is_some() => parent.to_owned(),
             _ => directory.join(".."),
@@ -189,10 +189,10 @@ fn before_private_key(path: &Path) -> io::Result<Vec<u8>> {
             "this is not a regular file: save its content to a file, and pass that",
         ));
     }
-    if metadata.len() > SIZE_MAX {
-        return Err(io::Error::other(
-            "the file is larger than 8 MB: pass only the part about etcd",
-        ));
+    if metadata.len() > SIZE_MAX_MB << 20 {
+        return Err(io::Error::other(format!(
+            "the file is larger than {SIZE_MAX_MB} MB: pass only the part about etcd"
+        )));
     }
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();

@@ -27,7 +27,7 @@ const WITH_SHA1: [&str; 2] = ["1.2.840.113549.1.1.5", "1.2.840.10045.4.1"];
 const SYSTEM_TRUST: &str = "/etc/ssl/certs/ca-certificates.crt";
 
 /// The flag of each certificate, the flag of its key, and the traffic that they serve.
-const PAIRS: [(&str, &str, Side); 4] = [
+const KEY_PAIRS: [(&str, &str, Side); 4] = [
     ("cert-file", "key-file", Side::Client),
     ("client-cert-file", "client-key-file", Side::Client),
     ("peer-cert-file", "peer-key-file", Side::Peer),
@@ -56,7 +56,7 @@ impl Identity {
     }
 
     /// Whether both identify the same party. The key IDs count only if both are known.
-    fn is(&self, other: &Identity) -> bool {
+    fn matches(&self, other: &Identity) -> bool {
         let keys_differ =
             self.key_id.is_some() && other.key_id.is_some() && self.key_id != other.key_id;
         self.distinguished_name == other.distinguished_name && !keys_differ
@@ -138,7 +138,7 @@ fn parse(
     flag: &str,
     now_s: i64,
 ) -> Result<Vec<Parsed>, Unreadable> {
-    let keys: Vec<String> = PAIRS.iter().filter_map(|(_, key, _)| member.get(key)).collect();
+    let keys: Vec<String> = KEY_PAIRS.iter().filter_map(|(_, key, _)| member.get(key)).collect();
     let named = member.get(flag).filter(|path| !keys.contains(path));
     let Some(path) = named.and_then(|path| locate(files, member, &path)) else {
         return Ok(Vec::new());
@@ -172,7 +172,7 @@ fn parse(
 
 /// Returns the index of an authority in `all`, and adds the authority if it is new.
 fn find_or_add_authority(all: &mut Vec<Authority>, identity: &Identity) -> usize {
-    if let Some(index) = all.iter().position(|known| known.identity.is(identity)) {
+    if let Some(index) = all.iter().position(|known| known.identity.matches(identity)) {
         return index;
     }
     let plain = scenario_name(&identity.common_name);
@@ -184,8 +184,17 @@ fn find_or_add_authority(all: &mut Vec<Authority>, identity: &Identity) -> usize
     all.len() - 1
 }
 
+/// Why a chain of certificates is unusable, if it is.
+fn flaw_of(chain: &[Parsed]) -> Option<&'static str> {
+    let first = &chain.first()?.subject;
+    if chain.iter().any(|parsed| parsed.issuer.matches(first) && !parsed.subject.matches(first)) {
+        return Some("must come before those of its authorities");
+    }
+    chain.iter().find_map(|parsed| parsed.certificate.flaw)
+}
+
 /// Reads the certificates and trusted authorities of all members. Files that are not found are
-/// skipped.
+/// skipped. Fails if a file is unreadable, malformed or empty.
 pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Result<(), Unreadable> {
     let Deployment { members, authorities, .. } = deployment;
     for member in members.iter_mut() {
@@ -203,29 +212,25 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
         }
     }
     for member in members {
-        for (flag, key, _) in PAIRS {
+        for (flag, key, _) in KEY_PAIRS {
             let chain = parse(files, member, flag, now_s)?;
             let (Some(leaf), Some(path), None) =
                 (chain.first(), member.get(flag), member.certificate(flag))
             else {
                 continue;
             };
-            // The stand-in is signed directly by the first trusted authority in its chain.
+            // The stand-in is signed directly by the first known authority in its chain.
             let mut ancestors = chain.iter().flat_map(|parsed| [&parsed.subject, &parsed.issuer]);
             let known = ancestors
-                .find(|ancestor| authorities.iter().any(|known| known.identity.is(ancestor)));
+                .find(|ancestor| authorities.iter().any(|known| known.identity.matches(ancestor)));
             let issuer = find_or_add_authority(authorities, known.unwrap_or(&leaf.issuer));
+            // A chain is valid until its first certificate expires.
             let expiries = chain.iter().filter_map(|parsed| parsed.certificate.expiry.clone());
-            // A scenario must name a file for the stand-in's key, even if no flag refers to it.
-            let key_path = member.get(key).unwrap_or_else(|| "/unused.key".to_owned());
-            let is_reversed = chain[1..]
-                .iter()
-                .any(|parsed| parsed.issuer.is(&leaf.subject) && !parsed.subject.is(&leaf.subject));
-            let reversed = is_reversed.then_some("must come before those of its authorities");
             member.certificates.push(Certificate {
-                flaw: reversed.or(chain.iter().find_map(|parsed| parsed.certificate.flaw)),
+                flaw: flaw_of(&chain),
                 path,
-                key_path,
+                // A scenario must name a file for the stand-in's key, even if no flag refers to it.
+                key_path: member.get(key).unwrap_or_else(|| "/unused.key".to_owned()),
                 issuer,
                 expiry: expiries.min_by_key(|expiry| expiry.left_s),
                 ..leaf.certificate.clone()
@@ -241,7 +246,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
     let Deployment { members, authorities, guesses, .. } = deployment;
     let mut assumed = BTreeSet::new();
     for member in members.iter_mut() {
-        for (flag, key, side) in PAIRS {
+        for (flag, key, side) in KEY_PAIRS {
             let (Some(path), Some(key_path), None) =
                 (member.get(flag), member.get(key), member.certificate(flag))
             else {
@@ -272,6 +277,8 @@ pub fn assume_missing(deployment: &mut Deployment) {
             });
         }
     }
+    // A file of trusted authorities that was not read gets the issuers of all certificates. Peers
+    // without such a file use the system's.
     let all = members.iter().flat_map(|member| &member.certificates);
     let issuers = Vec::from_iter(BTreeSet::from_iter(all.map(|certificate| certificate.issuer)));
     for member in members.iter_mut() {
@@ -319,6 +326,38 @@ impl Member {
     pub(crate) fn trusted_by(&self, side: Side) -> Option<&Trusted> {
         self.trusted(&self.get(&side.flag("trusted-ca-file"))?)
     }
+
+    /// Returns a guess if the member's peer certificate is valid only through a wildcard. etcd then
+    /// accepts a connection only if the member's address has a matching PTR record. The sandbox
+    /// always has such a record, but the real network may not.
+    fn reverse_dns_guess(&self) -> Option<Guess> {
+        let certificate =
+            self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
+        let mut own = self.hosts().into_iter().filter(|host| url::is_routable(host));
+        let skips = self.is_on("peer-skip-client-san-verification")
+            || self.is_on("experimental-peer-skip-client-san-verification");
+        let has_wildcard = certificate.names.iter().any(|name| name.starts_with("*."));
+        let needs_reverse_dns = self.has_tls(Side::Peer)
+            && has_wildcard
+            && !skips
+            && !own.any(|host| certificate.names.contains(&host));
+        needs_reverse_dns.then(|| {
+            self.place_of("peer-cert-file").guess(
+                Topic::Certificates,
+                "Peers accept this wildcard certificate only if reverse DNS gives a matching name.",
+                "Check each member's address with `dig -x`, or put its name in its certificate.",
+            )
+        })
+    }
+
+    /// The certificates that the member presents as a server.
+    fn in_use(&self) -> Vec<(Side, &Certificate)> {
+        [Side::Client, Side::Peer]
+            .into_iter()
+            .filter(|side| self.has_tls(*side))
+            .filter_map(|side| Some((side, self.certificate(&side.flag("cert-file"))?)))
+            .collect()
+    }
 }
 
 impl Deployment {
@@ -338,39 +377,5 @@ impl Deployment {
             .flatten();
         let first = all.min_by_key(|expiry| expiry.left_s)?;
         Some((first.file.clone(), first.left_s.div_euclid(DAY_S)))
-    }
-}
-
-impl Member {
-    /// Returns a guess if the member's peer certificate is valid only through a wildcard. etcd then
-    /// accepts a connection only if the member's address has a matching PTR record. The sandbox
-    /// always has such a record, but the real network may not.
-    fn reverse_dns_guess(&self) -> Option<Guess> {
-        let certificate =
-            self.certificate("peer-client-cert-file").or(self.certificate("peer-cert-file"))?;
-        let mut own = self.hosts().into_iter().filter(|host| url::is_routable(host));
-        let skips = self.is_on("peer-skip-client-san-verification")
-            || self.is_on("experimental-peer-skip-client-san-verification");
-        let has_wildcard = certificate.names.iter().any(|name| name.starts_with("*."));
-        let needs_it = self.has_tls(Side::Peer)
-            && has_wildcard
-            && !skips
-            && !own.any(|host| certificate.names.contains(&host));
-        needs_it.then(|| {
-            self.place_of("peer-cert-file").guess(
-                Topic::Certificates,
-                "Peers accept this wildcard certificate only if reverse DNS gives a matching name.",
-                "Check each member's address with `dig -x`, or put its name in its certificate.",
-            )
-        })
-    }
-
-    /// The certificates that the member presents as a server.
-    fn in_use(&self) -> Vec<(Side, &Certificate)> {
-        [Side::Client, Side::Peer]
-            .into_iter()
-            .filter(|side| self.has_tls(*side))
-            .filter_map(|side| Some((side, self.certificate(&side.flag("cert-file"))?)))
-            .collect()
     }
 }

@@ -46,7 +46,8 @@ fn is_for_etcd(name: &str) -> bool {
 }
 
 /// Strips leading variable assignments and wrappers such as `sudo` from a command, so that it
-/// begins with the actual program.
+/// begins with the actual program. A wrapper is stripped only if it runs etcd or a container,
+/// because otherwise its options cannot be told from the program.
 pub fn unwrapped(words: &[String]) -> &[String] {
     let words = &words[words.iter().take_while(|word| assignment(word).is_some()).count()..];
     if !words.first().is_some_and(|first| WRAPPERS.contains(&program(first))) {
@@ -97,25 +98,27 @@ impl Reader<'_> {
         if let Some(service) = docker::service_of(command) {
             return self.container(text, line, &service, &variables).map(Vec::from_iter);
         }
-        let Some((mut named, arguments)) = command.split_first() else { return Ok(Vec::new()) };
-        if is_server(named) {
+        let Some((mut target, arguments)) = command.split_first() else { return Ok(Vec::new()) };
+        if is_server(target) {
             return Ok(vec![self.server(text, line, arguments, variables)?]);
         }
-        if SHELLS.contains(&program(named)) {
+        if SHELLS.contains(&program(target)) {
             let is_option = |word: &&String| word.starts_with('-') || *word == "pipefail";
-            named = arguments.iter().find(|word| !is_option(word)).unwrap_or(named);
-            if arguments.iter().take_while(is_option).any(|option| option.contains('c'))
-                && (named.contains(' ') || is_server(named.trim()))
-            {
-                return self.script(text, line, named, variables);
+            // The shell's first operand is a script file, or with `-c` the script itself.
+            target = arguments.iter().find(|word| !is_option(word)).unwrap_or(target);
+            let is_inline =
+                arguments.iter().take_while(is_option).any(|option| option.contains('c'));
+            // An inline script of one word other than `etcd` names a file, which is read below.
+            if is_inline && (target.contains(' ') || is_server(target.trim())) {
+                return self.script(text, line, target, variables);
             }
         }
-        match self.named_file(text, named.trim()) {
+        match self.named_file(text, target.trim()) {
             Ok(Some(file)) if !file.text.contains('\0') && file.text != text.text => {
                 self.script(&file, 1, &file.text, variables)
             }
-            // The program is missing, binary, or too large to be a script. Most commands of a
-            // script are like that, and `member` fails if a command had to start etcd.
+            // The program is missing, unreadable, binary, or the very script that calls it. Most
+            // commands of a script are like that, and `member` fails if one had to start etcd.
             _ => Ok(Vec::new()),
         }
     }
@@ -140,10 +143,12 @@ impl Reader<'_> {
             );
         }
         // A flag that the command does not spell out came from a variable, so it gets that place.
-        for flag in flags.iter_mut().filter(|flag| !text.text.contains(&flag.spelled()[1..])) {
-            let source =
-                variables.iter().rfind(|variable| variable.value.contains(&flag.spelled()));
-            if let Some(variable) = source {
+        for flag in &mut flags {
+            let spelled = flag.spelled();
+            // The first dash is skipped, because Go also accepts a flag with one dash.
+            if !text.text.contains(&spelled[1..])
+                && let Some(variable) = variables.iter().rfind(|it| it.value.contains(&spelled))
+            {
                 flag.place = variable.place.clone();
             }
         }
@@ -173,9 +178,9 @@ impl Reader<'_> {
     /// Adds a flag or variable to a member. It withholds secrets, drops variables that are not for
     /// etcd, and fails if etcd needs a value that only running a command could reveal.
     fn add(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
-        let name = setting.name.clone();
+        let name = &setting.name;
         let place = &setting.place;
-        if setting.source == Source::Variable && !is_for_etcd(&name) {
+        if setting.source == Source::Variable && !is_for_etcd(name) {
             // An operator's script may rely on these variables of `etcdctl`.
             let of_tools = ["API", "ENDPOINTS", "CACERT", "CERT", "KEY"];
             if name.strip_prefix("ETCDCTL_").is_some_and(|name| of_tools.contains(&name))
@@ -199,7 +204,7 @@ impl Reader<'_> {
                         WITHOUT_SCRIPT,
                     );
                 }
-                None if setting.source == Source::Variable && set_by(&name).is_none() => self
+                None if setting.source == Source::Variable && set_by(name).is_none() => self
                     .change(place, &format!("{name} is left out, because its value is not known.")),
                 None => {
                     return place.refuse(format!(
@@ -218,21 +223,28 @@ impl Reader<'_> {
             let why = "no variable is expanded there, so etcd would get this text as it stands";
             return place.refuse(format!("the value of {name} is `{}`: {why}", setting.value));
         }
-        match member.given.iter_mut().find(|given| given.name == name) {
-            Some(gates) if name == "feature-gates" => gates.value += &format!(",{}", setting.value),
-            Some(earlier) => {
-                // An environment file is meant to override its unit's defaults, so that is no
-                // mistake.
-                let is_mistake = earlier.source == Source::Flag
-                    || earlier.place.file == setting.place.file && earlier.value != setting.value;
-                let earlier = std::mem::replace(earlier, setting);
-                if is_mistake {
-                    member.overridden.push(earlier);
-                }
-            }
-            None => member.given.push(setting),
-        }
+        insert(member, setting);
         Ok(())
+    }
+}
+
+/// Stores a setting in place of an earlier one of the same name. Only feature gates accumulate.
+fn insert(member: &mut Member, setting: Setting) {
+    match member.given.iter_mut().find(|given| given.name == setting.name) {
+        Some(gates) if gates.name == "feature-gates" => {
+            gates.value += &format!(",{}", setting.value)
+        }
+        Some(earlier) => {
+            // An environment file is meant to override its unit's defaults, so that is no
+            // mistake.
+            let is_mistake = earlier.source == Source::Flag
+                || (earlier.place.file == setting.place.file && earlier.value != setting.value);
+            let earlier = std::mem::replace(earlier, setting);
+            if is_mistake {
+                member.overridden.push(earlier);
+            }
+        }
+        None => member.given.push(setting),
     }
 }
 

@@ -15,6 +15,7 @@ use crate::{
 /// The host port and the container port of an item of `ports`, or `None` if the item has
 /// no host port or the two are equal.
 fn published(port: &Value) -> Option<Published> {
+    // The long syntax is first rewritten as the short one, `[ADDRESS:]HOST:CONTAINER[/tcp]`.
     let text = port
         .get("published")
         .map_or(plain(port), |outer| format!("{}:{}", plain(outer), port["target"]));
@@ -31,7 +32,8 @@ fn in_service_or_anchor(line: usize, find: impl Fn(usize) -> Place) -> Place {
     if place.line == line { find(1) } else { place }
 }
 
-/// The restart policy of a service, and the edit that would give it one.
+/// The restart policy of a service, and the edit that would give it one. Any `restart_policy` under
+/// `deploy` counts as always restarting, because its `condition` is not read.
 fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
     let restart = match service["restart"].as_str().unwrap_or_default() {
         "always" | "unless-stopped" => Some(Restart::Always),
@@ -44,23 +46,28 @@ fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
     Launcher { kind: LauncherKind::Container, restart, enable_restart, ..Launcher::default() }
 }
 
-/// The volumes, the network and the ports of a service.
-fn container_of(service: &Value) -> Container {
+/// The directory and the volume of an item of `volumes`, in the short or the long syntax.
+fn mount(volume: &Value) -> (String, Volume) {
     let host = |source: &str| Volume::Host(source.trim_start_matches("./").into());
-    let mount = |volume: &Value| match volume.as_str() {
+    match volume.as_str() {
         Some(short) => match short.split(':').collect::<Vec<_>>()[..] {
             [source, target, ..] => (target.to_owned(), host(source)),
             _ => (short.to_owned(), Volume::Scratch),
         },
         None if volume["type"] == "tmpfs" => (plain(&volume["target"]), Volume::Memory),
         None => (plain(&volume["target"]), volume["source"].as_str().map_or(Volume::Scratch, host)),
-    };
-    let memory = strings(&service["tmpfs"]);
-    // An item is a directory, optionally followed by a colon and options.
-    let memory = memory.map(|tmpfs| (tmpfs.split(':').take(1).collect(), Volume::Memory));
-    let provided = ["secrets", "configs"].iter().flat_map(|key| items(&service[key]));
-    let provided = provided.map(|item| {
-        item["target"].as_str().filter(|target| target.starts_with('/')).unwrap_or("/run/secrets")
+    }
+}
+
+/// The volumes, the network and the ports of a service.
+fn container_of(service: &Value) -> Container {
+    // An item of `tmpfs` is a directory, optionally followed by a colon and options.
+    let in_memory = strings(&service["tmpfs"])
+        .map(|tmpfs| (tmpfs.split(':').take(1).collect(), Volume::Memory));
+    // A secret or a config without an absolute target counts as mounted at `/run/secrets`.
+    let provided = ["secrets", "configs"].iter().flat_map(|key| items(&service[key])).map(|item| {
+        let target = item["target"].as_str().filter(|target| target.starts_with('/'));
+        (target.unwrap_or("/run/secrets").to_owned(), Volume::Other)
     });
     let network = match &service["networks"] {
         // Every other mode counts as the host's network. `Reader::service` reports the mode `none`.
@@ -69,9 +76,13 @@ fn container_of(service: &Value) -> Container {
         Value::Null => Network::Named(vec!["default".to_owned()]),
         list => Network::Named(strings(list).collect()),
     };
-    let mounts = items(&service["volumes"]).iter().map(mount).chain(memory);
     Container {
-        mounts: mounts.chain(provided.map(|target| (target.to_owned(), Volume::Other))).collect(),
+        mounts: items(&service["volumes"])
+            .iter()
+            .map(mount)
+            .chain(in_memory)
+            .chain(provided)
+            .collect(),
         root: if service["volumes_from"].is_null() { Volume::Scratch } else { Volume::Other },
         working_dir: service["working_dir"].as_str().unwrap_or("/").into(),
         network,
@@ -103,7 +114,7 @@ fn access(place: &Place, service: &Value, container: &Container) -> Access {
 }
 
 /// The name that Compose gives the project without `--project-name`.
-fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String {
+fn project(text: &Text, keys: &Map<String, Value>, inheritable: &[Setting]) -> String {
     let directory = || {
         let path = std::path::absolute(&text.path).ok()?;
         let mut directory = path.parent()?.to_owned();
@@ -116,7 +127,7 @@ fn project(text: &Text, keys: &Map<String, Value>, known: &[Setting]) -> String 
             "",
         ))
     };
-    let named = lookup(known, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));
+    let named = lookup(inheritable, "COMPOSE_PROJECT_NAME").or(keys.get("name").map(plain));
     named.or_else(directory).unwrap_or_default()
 }
 
@@ -129,19 +140,19 @@ impl Reader<'_> {
         keys: &Map<String, Value>,
     ) -> Result<Vec<Member>, Unreadable> {
         let beside = text.path.with_file_name(".env");
-        let known = if self.files.exists(&beside) {
+        let inheritable = if self.files.exists(&beside) {
             variables::of_file(&self.files.read(&beside)?)?
         } else {
             Vec::new()
         };
-        let project = project(text, keys, &known);
+        let project = project(text, keys, &inheritable);
         let mut members = Vec::new();
         for (name, service) in keys["services"].as_object().into_iter().flatten() {
             let mut service = service.clone();
             let mut unset = Vec::new();
             // Only the variables of `.env` count, and not those of detsim's own environment.
             for_each_string(&mut service, &mut |text| {
-                *text = expand(text, Syntax::Shell, &known, &mut unset)
+                *text = expand(text, Syntax::Shell, &inheritable, &mut unset)
             });
             if !is_etcd(&service) {
                 continue;
@@ -158,7 +169,7 @@ impl Reader<'_> {
             if service["container_name"].is_null() {
                 service["container_name"] = used.into();
             }
-            members.extend(self.service(text, place.line, name, &service, &known)?);
+            members.extend(self.service(text, place.line, name, &service, &inheritable)?);
         }
         if members.is_empty() {
             return text.find("services", 1).refuse("none of these services runs etcd");
@@ -166,15 +177,15 @@ impl Reader<'_> {
         Ok(members)
     }
 
-    /// Reads the member that a Compose service runs, if it runs one. `known` holds the variables
-    /// that the service can inherit.
+    /// Reads the member that a Compose service runs, if it runs one. `inheritable` holds the
+    /// variables that the service can inherit.
     pub(super) fn service(
         &mut self,
         text: &Text,
         line: usize,
         name: &str,
         service: &Value,
-        known: &[Setting],
+        inheritable: &[Setting],
     ) -> Result<Option<Member>, Unreadable> {
         let mut words = Vec::new();
         for part in [&service["entrypoint"], &service["command"]] {
@@ -184,7 +195,7 @@ impl Reader<'_> {
                 None => words.extend(strings(part)),
             }
         }
-        let variables = self.service_environment(text, line, service, known)?;
+        let variables = self.service_environment(text, line, service, inheritable)?;
         let hostname = service["hostname"]
             .as_str()
             .map(|name| Setting::variable(text.at(line), "HOSTNAME", name));
@@ -193,9 +204,10 @@ impl Reader<'_> {
             return Ok(None);
         };
         let networks = || service["networks"].as_object().into_iter().flat_map(Map::values);
-        let names = [&service["hostname"], &service["container_name"]].into_iter().flat_map(items);
-        let names =
-            names.chain(networks().flat_map(|network| items(&network["aliases"]))).map(plain);
+        let aliases = [&service["hostname"], &service["container_name"]]
+            .into_iter()
+            .chain(networks().map(|network| &network["aliases"]))
+            .flat_map(strings);
         if service["network_mode"] == "none" {
             let remedy = Remedy::new("Attach all members to one network.", []);
             self.reject(&text.at(line), "This container has no network.", remedy);
@@ -212,18 +224,19 @@ impl Reader<'_> {
             addresses: networks()
                 .filter_map(|network| network["ipv4_address"].as_str()?.parse().ok())
                 .collect(),
-            aliases: Some(names.chain([name.to_owned()]).collect()),
+            aliases: Some(aliases.chain([name.to_owned()]).collect()),
             ..member
         }))
     }
 
-    /// The variables of a service's `env_file`, followed by those of its `environment`.
+    /// The variables of a service's `env_file`, followed by those of its `environment`. Fails if a
+    /// required file is missing or malformed.
     fn service_environment(
         &mut self,
         text: &Text,
         line: usize,
         service: &Value,
-        known: &[Setting],
+        inheritable: &[Setting],
     ) -> Result<Vec<Setting>, Unreadable> {
         let mut all = Vec::new();
         for file in items(&service["env_file"]) {
@@ -253,9 +266,10 @@ impl Reader<'_> {
                 })
                 .collect(),
         };
+        // A variable without a value inherits one, or else stays unset.
         for (name, value) in pairs {
             let place = in_service_or_anchor(line, |from| text.find(&name, from));
-            let value = value.or_else(|| lookup(known, &name));
+            let value = value.or_else(|| lookup(inheritable, &name));
             all.extend(value.map(|value| Setting::variable(place, &name, &value)));
         }
         Ok(all)

@@ -38,17 +38,17 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     let mut service =
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {
-        let (name, value) = match option.trim_start_matches('-') {
-            "read-only" => {
-                service["read_only"] = true.into();
-                continue;
-            }
-            name if SWITCHES.contains(&name)
-                || name.chars().all(|letter| SHORT_SWITCHES.contains(letter)) =>
-            {
-                continue;
-            }
-            name => name.split_once('=').or_else(|| Some((name, words.next()?)))?,
+        let option = option.trim_start_matches('-');
+        if option == "read-only" {
+            service["read_only"] = true.into();
+            continue;
+        }
+        if SWITCHES.contains(&option) || option.chars().all(|it| SHORT_SWITCHES.contains(it)) {
+            continue;
+        }
+        let (name, value) = match option.split_once('=') {
+            Some(pair) => pair,
+            None => (option, words.next()?),
         };
         let key = match name {
             "e" | "env" => "environment",
@@ -67,6 +67,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "volumes-from" => "volumes_from",
             same => same,
         };
+        // The keys that were created as lists collect values. Any other key keeps its last value.
         match &mut service[key] {
             Value::Array(items) if name == "mount" => items.push(mount(value)),
             Value::Array(items) => items.push(value.into()),
@@ -118,6 +119,8 @@ impl Reader<'_> {
         if service["networks"].is_null() {
             member.aliases = None;
         }
+        // Docker refuses `--restart` together with `--rm`. The service does not record switches, so
+        // `--rm` anywhere in the file withholds the edit.
         let may_restart = service["restart"].is_null() && !text.text.contains("--rm");
         member.launcher.enable_restart =
             may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));

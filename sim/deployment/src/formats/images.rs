@@ -57,7 +57,8 @@ pub fn items(value: &Value) -> &[Value] {
     }
 }
 
-/// The name and the tag of a container's image.
+/// The name and the tag of a container's image, without its registry, directories and digest. The
+/// tag is empty if there is none.
 fn image(container: &Value) -> (&str, &str) {
     let image = container["image"].as_str().unwrap_or_default();
     let name = program(image.split('@').next().unwrap_or_default());
@@ -68,18 +69,25 @@ fn image(container: &Value) -> (&str, &str) {
 pub fn is_etcd(container: &Value) -> bool {
     let mut words = strings(&container["entrypoint"]).chain(strings(&container["command"]));
     let first = words.next().unwrap_or_default();
-    let program = first.split_whitespace().next().unwrap_or_default();
+    let executable = first.split_whitespace().next().unwrap_or_default();
+    // The suffixes cover the shells and `.sh` files, and clients such as `etcdctl`.
+    let is_shell = executable.ends_with("sh");
+    let is_client = executable.ends_with("ctl");
     let (name, _) = image(container);
     // Old releases of Kubernetes have an image for each architecture, such as `etcd-amd64`.
-    let is_image = name.ends_with("etcd") || name.starts_with("etcd-a") && name.ends_with("64");
+    let is_etcd_image =
+        name.ends_with("etcd") || (name.starts_with("etcd-a") && name.ends_with("64"));
+    is_server(executable)
+        || (is_shell && has_script_that_starts_etcd(container))
+        || (is_etcd_image && !is_client)
+}
+
+/// Whether any word of a container's command line, read as a shell script, starts etcd.
+fn has_script_that_starts_etcd(container: &Value) -> bool {
     let scripts = ["entrypoint", "command", "args"].iter().flat_map(|key| strings(&container[key]));
-    let mut commands = scripts.flat_map(|script| shell::commands(&script));
-    let starts = |command: shell::Command| {
+    scripts.flat_map(|script| shell::commands(&script)).any(|command| {
         unwrapped(&shell::words(&command.text, &[])).first().is_some_and(|first| is_server(first))
-    };
-    let is_started_by_shell = program.ends_with("sh") && commands.any(starts);
-    let is_client = program.ends_with("ctl");
-    is_server(program) || is_started_by_shell || is_image && !is_client
+    })
 }
 
 /// The release in a tag such as `v3.6.5` or `3.6.5-0`.

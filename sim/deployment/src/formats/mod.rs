@@ -50,7 +50,8 @@ pub struct Reader<'a> {
     mounted: BTreeMap<String, Text>,
 }
 
-/// Reads the member of one unit or manifest. It does not read etcd's configuration file.
+/// Reads the first member of one unit or manifest. The result may lack the settings of etcd's
+/// configuration file, and has none of the assumptions that [`read_all`] adds.
 pub fn read_one(path: &Path, files: &mut Files) -> Result<Member, Unreadable> {
     let mut reader = Reader { files, found: &mut Deployment::default(), mounted: BTreeMap::new() };
     Ok(reader.launchers(&[path.to_owned()])?.swap_remove(0))
@@ -92,10 +93,11 @@ pub fn read_all(
 /// deletes it. Returns `None` if the directory is persistent.
 fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
     let data = member.get(flag)?;
-    let is_hit =
+    // A unit removes the data if it deletes the subdirectory `member`, or a directory above it.
+    let is_removed_by =
         |path: &String| Path::new(&data).join("member").starts_with(path.trim_end_matches('*'));
     match &member.container {
-        _ if member.removed.iter().any(is_hit) => {
+        _ if member.removed.iter().any(is_removed_by) => {
             Some(Volatile { why: "is removed by its unit", at_restart: true, at_power_loss: true })
         }
         Some(container) => container.volatile(&data),
@@ -110,25 +112,26 @@ impl Reader<'_> {
         let mut objects = Vec::new();
         // Read units first, so that the drop-ins and environment files that they include are
         // skipped below.
-        let (first, rest): (Vec<_>, Vec<_>) = paths
+        let (units, others): (Vec<_>, Vec<_>) = paths
             .iter()
             .partition(|path| path.extension().is_some_and(|extension| extension == "service"));
-        for path in first.into_iter().chain(rest) {
+        for path in units.into_iter().chain(others) {
             if self.files.has_read(path) {
                 continue;
             }
             let text = self.files.read(path)?;
             let own = kubernetes::objects::read(&text)?;
             if own.is_empty() {
-                members.extend(self.members(&text)?);
+                members.extend(self.detect_and_read(&text)?);
             }
             objects.extend(own);
         }
         Ok([members, self.kubernetes(&objects)?].concat())
     }
 
-    /// Detects the format of a file that is not a Kubernetes manifest, and reads its members.
-    fn members(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
+    /// Detects the format of a file that is not a Kubernetes manifest, and reads its members. The
+    /// formats with a clear mark are tried first, because almost any text can be read as a script.
+    fn detect_and_read(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
         let lines = || {
             (1..)
                 .zip(text.text.lines().map(str::trim))
@@ -139,19 +142,24 @@ impl Reader<'_> {
             |line: &str| line.contains("{{") && line.contains("}}") && !line.contains("{{.");
         if let Some(member) = self.running(text)? {
             return Ok(vec![member]);
-        } else if let Some((line, _)) = lines().find(|(_, line)| is_template(line)) {
+        }
+        if let Some((line, _)) = lines().find(|(_, line)| is_template(line)) {
             return text.at(line).refuse("this is a template: pass the file that it renders to");
-        } else if lines().any(|(_, line)| line == "[Service]") {
+        }
+        if lines().any(|(_, line)| line == "[Service]") {
             return Ok(vec![self.unit(text)?]);
-        } else if lines().all(|(_, line)| line.starts_with("--")) {
+        }
+        if lines().all(|(_, line)| line.starts_with("--")) {
             let arguments = lines().flat_map(|(_, line)| shell::words(line, &[]));
             let words = Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments));
             return Ok(vec![self.member(text, 0, &words, Vec::new())?]);
-        } else if lines().any(|(_, line)| line == "services:")
+        }
+        // A Compose file is also recognized by its text, so that a syntax error is reported as one.
+        if lines().any(|(_, line)| line == "services:")
             || map_of(text)
                 .is_ok_and(|keys| keys.keys().any(|key| key == "services" || flags::is_flag(key)))
         {
-            return self.yaml(text);
+            return self.compose_or_config(text);
         }
         let started = self.script(text, 1, &text.text, Vec::new())?;
         if !started.is_empty() {
@@ -163,7 +171,7 @@ impl Reader<'_> {
         }) {
             Ok(vec![self.environment_file(text)?])
         } else {
-            self.yaml(text)
+            self.compose_or_config(text)
         }
     }
 
@@ -187,7 +195,7 @@ impl Reader<'_> {
     }
 
     /// Reads a Compose file or etcd's own configuration file.
-    fn yaml(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
+    fn compose_or_config(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
         let keys = map_of(text)?;
         if keys.contains_key("services") {
             return self.compose(text, &keys);
@@ -195,6 +203,7 @@ impl Reader<'_> {
         if !keys.keys().any(|key| flags::is_flag(key)) {
             return text.at(0).refuse(UNKNOWN_FORMAT);
         }
+        // Nothing says where the host keeps this file, so it gets a customary path.
         let given = vec![Setting::flag_at(text.at(0), CONFIG_FILE, "/etc/etcd/etcd.yaml")];
         let file = Some((text.clone(), keys));
         Ok(vec![Member { place: text.at(0), given, file, ..Member::default() }])
@@ -229,7 +238,8 @@ impl Reader<'_> {
     }
 
     /// Completes a member after all of its files have been read: removes secrets, applies the
-    /// defaults of known images, and determines whether its data is persistent.
+    /// defaults of known images, and determines whether its data is persistent. Fails if the member
+    /// has no setting of etcd at all.
     fn finish(&mut self, member: &mut Member) -> Result<(), Unreadable> {
         let is_setting = |setting: &Setting| {
             flags::is_flag(&setting.flag()) && ![CONFIG_FILE, "version"].contains(&&*setting.flag())

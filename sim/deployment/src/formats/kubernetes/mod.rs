@@ -27,13 +27,14 @@ const REPLICAS_MAX: u64 = 9;
 
 impl Reader<'_> {
     /// Reads the members of all workloads among these objects. Fails if there are objects, but none
-    /// runs etcd.
+    /// runs etcd, or if a workload has no replicas or too many.
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
         let has_controller =
             all.iter().any(|object| object.is("StatefulSet") || object.is("Deployment"));
         for owner in all.iter().filter(|object| WORKLOADS.iter().any(|kind| object.is(kind))) {
             // Take the first container that runs etcd, and prefer one that is named `etcd`.
+            // The list is reversed, because `max_by_key` returns the last of equals.
             let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
             let container = containers
                 .filter(|container| is_etcd(container))
@@ -63,6 +64,7 @@ impl Reader<'_> {
             }));
             let mut own =
                 pods.iter().map(|pod| self.pod(pod, replicas)).collect::<Result<Vec<_>, _>>()?;
+            // If a script computes `initial-cluster`, it is assumed to list all replicas.
             let listed = initial_cluster(&own);
             for member in &mut own {
                 if member.origin("initial-cluster") == Origin::Assumed && !owner.is("Pod") {
@@ -108,6 +110,7 @@ impl Reader<'_> {
             self.read_config_file(&mut member)?;
         }
         self.mounted.clear();
+
         let is_static = pod.owner.is("Pod")
             && pod.all.iter().all(|object| object.is("Pod"))
             && pod.has_host_network();
@@ -120,6 +123,7 @@ impl Reader<'_> {
             .into_iter()
             .filter_map(|key| self.probe(pod, key, &member))
             .collect();
+
         if !pod.has_host_network() {
             member.addresses = vec![pod.address];
             member.hostname = Some(pod.name.clone());
@@ -148,9 +152,9 @@ impl Reader<'_> {
     /// cannot expand.
     fn check_pod(&mut self, pod: &Pod<'_>, member: &Member) {
         self.note_container(&pod.owner.text, pod.container, pod.spec());
-        for (key, hooks) in [("initContainers", pod.spec()), ("lifecycle", pod.container)] {
-            let hooks = hooks[key].to_string();
-            // A script file, or the default command of an image, may do anything.
+        for (key, parent) in [("initContainers", pod.spec()), ("lifecycle", pod.container)] {
+            let hooks = parent[key].to_string();
+            // A script file, or the default command of an init container, may do anything.
             let is_opaque = hooks.contains(".sh")
                 || items(&pod.spec()[key]).iter().any(|container| container["command"].is_null());
             if is_opaque || manages_members(&hooks) {

@@ -36,7 +36,7 @@ impl Pod<'_> {
     }
 
     /// The pod's namespace. If the manifest does not set one, it is taken from the `*.svc` names in
-    /// the manifest's own URLs.
+    /// the manifest's own URLs. A match with a `$`, a space or a line break is not a literal name.
     pub fn namespace(&self) -> &str {
         let text = &self.owner.text.text;
         let in_url = text
@@ -130,6 +130,7 @@ impl Pod<'_> {
                 all.push(Setting::variable(object.at(key), &name, &value));
             }
         }
+        // The variables of `env` override those of `envFrom`.
         for item in items(&self.container["env"]) {
             let variable = self.variable(item, &all);
             all.retain(|earlier| earlier.name != variable.name);
@@ -163,17 +164,16 @@ impl Pod<'_> {
         Setting::variable(place, &name, &value)
     }
 
-    /// Pairs each volume mount with its volume or its volume claim template.
+    /// Pairs each volume mount with its volume or its volume claim template. A mount that has
+    /// neither is left out.
     fn mounts(&self) -> impl Iterator<Item = (&Value, &Value)> {
         items(&self.container["volumeMounts"]).iter().filter_map(|mount| {
             let claims = items(&self.owner.value["spec"]["volumeClaimTemplates"]).iter();
             let mut volumes = claims.chain(items(&self.spec()["volumes"]));
-            Some((
-                mount,
-                volumes.find(|volume| {
-                    volume["name"] == mount["name"] || volume["metadata"]["name"] == mount["name"]
-                })?,
-            ))
+            let volume = volumes.find(|volume| {
+                volume["name"] == mount["name"] || volume["metadata"]["name"] == mount["name"]
+            })?;
+            Some((mount, volume))
         })
     }
 

@@ -28,14 +28,10 @@ impl Reader<'_> {
         let place = pod.owner.at(key);
         let request = &probe["httpGet"];
         let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
+        // The script is that of Bitnami's image.
         let is_command =
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
-        let named = items(&pod.container["ports"])
-            .iter()
-            .find(|port| port.get("name") == Some(&request["port"]));
-        let port = plain(named.map_or(&request["port"], |named| &named["containerPort"]));
-        let dialed =
-            format!("{}://:{port}", request["scheme"].as_str().unwrap_or("http").to_lowercase());
+        let dialed = dialed_url(pod, request);
         let serves = |flag: &str| reaches(request, &dialed, &member.list(flag));
         let needs_certificate =
             dialed.starts_with("https") && member.get("trusted-ca-file").is_some();
@@ -56,7 +52,7 @@ impl Reader<'_> {
                 plain_port_remedy(member, &dialed, request["host"].as_str().unwrap_or("0.0.0.0"));
             self.reject(
                 &place,
-                format!("The {key} on port {port} always fails, since {why}."),
+                format!("The {key} on port {} always fails, since {why}.", url::port(&dialed)),
                 remedy,
             );
             return None;
@@ -71,16 +67,13 @@ impl Reader<'_> {
             );
             return None;
         }
-        let path = without_secrets(request["path"].as_str().unwrap_or(if is_command {
-            "health"
-        } else {
-            ""
-        }));
+        let default_path = if is_command { "health" } else { "" };
+        let path = without_secrets(request["path"].as_str().unwrap_or(default_path));
         if is_served && !ENDPOINTS.contains(&path.split(['/', '?']).nth(1).unwrap_or_default()) {
-            let right = if key == "livenessProbe" { "/livez" } else { "/readyz" };
+            let suitable = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
-                format!("Let the {key} request {right}."),
-                request["path"].is_string().then(|| place.replace(&path, right)),
+                format!("Let the {key} request {suitable}."),
+                request["path"].is_string().then(|| place.replace(&path, suitable)),
             );
             self.reject(&place, format!("etcd has no endpoint {path}."), remedy);
             return None;
@@ -91,6 +84,15 @@ impl Reader<'_> {
             ..http_probe(probe, key, place, path)
         })
     }
+}
+
+/// The scheme and the port of an `httpGet` request, as a URL without a host. The request may name a
+/// port of the container. If the probe has no such request, the URL matches no listen URL.
+fn dialed_url(pod: &Pod<'_>, request: &Value) -> String {
+    let mut ports = items(&pod.container["ports"]).iter();
+    let named = ports.find(|port| port.get("name") == Some(&request["port"]));
+    let port = plain(named.map_or(&request["port"], |named| &named["containerPort"]));
+    format!("{}://:{port}", request["scheme"].as_str().unwrap_or("http").to_lowercase())
 }
 
 /// Whether a probe's `request`, which dials the scheme and port in `dialed`, reaches one of the

@@ -39,35 +39,42 @@ pub struct Identity {
 pub fn pem(certificate: &Certificate, began_s: i64) -> Identity {
     let encode = || -> Result<Identity, Box<dyn Error>> {
         let subject = parameters(certificate, began_s)?;
-        let own = key(&certificate.key)?;
+        let key_pair = key(&certificate.key)?;
         let signed = match &certificate.issuer {
-            None => subject.self_signed(&own)?,
-            Some(by) => {
-                subject.signed_by(&own, &Issuer::new(parameters(by, began_s)?, key(&by.key)?))?
-            }
+            None => subject.self_signed(&key_pair)?,
+            Some(issuer) => subject.signed_by(
+                &key_pair,
+                &Issuer::new(parameters(issuer, began_s)?, key(&issuer.key)?),
+            )?,
         };
-        Ok(Identity { certificate: signed.pem(), key: own.serialize_pem() })
+        Ok(Identity { certificate: signed.pem(), key: key_pair.serialize_pem() })
     };
-    encode().expect("the parser has checked its names")
+    encode().expect("the names and the validity fit into a certificate")
 }
 
-fn parameters(of: &Certificate, began_s: i64) -> Result<CertificateParams, Box<dyn Error>> {
-    let mut parameters = CertificateParams::new(of.names.clone())?;
+fn parameters(
+    certificate: &Certificate,
+    began_s: i64,
+) -> Result<CertificateParams, Box<dyn Error>> {
+    let mut parameters = CertificateParams::new(certificate.names.clone())?;
     parameters.distinguished_name = DistinguishedName::new();
     parameters.distinguished_name.push(DnType::OrganizationName, "detsim");
-    if !of.common_name.is_empty() {
-        parameters.distinguished_name.push(DnType::CommonName, &of.common_name);
+    if !certificate.common_name.is_empty() {
+        parameters.distinguished_name.push(DnType::CommonName, &certificate.common_name);
     }
-    let (from_s, until_s) = of.valid;
+    let (from_s, until_s) = certificate.valid;
     parameters.not_before = OffsetDateTime::from_unix_timestamp(began_s + from_s)?;
     parameters.not_after = OffsetDateTime::from_unix_timestamp(began_s + until_s)?;
-    if of.issuer.is_none() {
+    if certificate.issuer.is_none() {
         parameters.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     }
-    parameters.extended_key_usages.extend(of.usages.iter().map(|usage| match usage.as_str() {
-        "server" => ExtendedKeyUsagePurpose::ServerAuth,
-        _ => ExtendedKeyUsagePurpose::ClientAuth,
-    }));
+    for usage in &certificate.usages {
+        parameters.extended_key_usages.push(match usage.as_str() {
+            "server" => ExtendedKeyUsagePurpose::ServerAuth,
+            // The only other usage is `client`.
+            _ => ExtendedKeyUsagePurpose::ClientAuth,
+        });
+    }
     Ok(parameters)
 }
 

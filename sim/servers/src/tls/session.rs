@@ -125,20 +125,21 @@ impl Tls {
         leaf.subject_alt_names = addresses.map(SanType::IpAddress).collect();
         leaf.extended_key_usages =
             vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
-        let signer = key(&[1; 32])?;
-        let key = key(&[2; 32])?;
-        let root = authority.self_signed(&signer)?;
-        let leaf = leaf.signed_by(&key, &Issuer::new(authority, signer))?;
+        // Any two different seeds would do.
+        let authority_key = key(&[1; 32])?;
+        let leaf_key = key(&[2; 32])?;
+        let root = authority.self_signed(&authority_key)?;
+        let leaf = leaf.signed_by(&leaf_key, &Issuer::new(authority, authority_key))?;
         let files =
-            [(AUTHORITY, root.pem()), (CERTIFICATE, leaf.pem()), (KEY, key.serialize_pem())];
+            [(AUTHORITY, root.pem()), (CERTIFICATE, leaf.pem()), (KEY, leaf_key.serialize_pem())];
 
         let mut roots = RootCertStore::empty();
         roots.add(root.der().clone())?;
-        let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+        let private_key = PrivateKeyDer::Pkcs8(leaf_key.serialize_der().into());
         let mut config = ClientConfig::builder_with_provider(provider())
             .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
-            .with_client_auth_cert(vec![leaf.der().clone()], key)?;
+            .with_client_auth_cert(vec![leaf.der().clone()], private_key)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         // Runs share the configuration, so session tickets would leak from one run into the next.
         config.resumption = Resumption::disabled();
@@ -160,7 +161,7 @@ impl Tls {
         &self.files
     }
 
-    /// A session that has not begun its handshake.
+    /// A session with the loopback address, which has not begun its handshake.
     pub fn session(&self) -> Session {
         self.session_with(&LOOPBACK.to_string())
     }

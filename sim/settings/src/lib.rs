@@ -32,15 +32,18 @@ pub fn file_of(given: &[(String, String)]) -> Option<&str> {
 /// The settings of a server as flags. `files` are the texts of its host's files, by path.
 ///
 /// Returns `None` if no variable, file or default contributes, so that `given` is already complete.
-/// If `is_exact` is set or there is a configuration file, detsim passes no flags of its own. The
+/// With `option exact-flags` or a configuration file, detsim passes no flags of its own. The
 /// result then includes etcd's defaults for the name, the data directory and the URLs.
 pub fn effective(
     given: &[(String, String)],
     files: &BTreeMap<String, String>,
-    is_exact: bool,
+    has_exact_flags: bool,
 ) -> Option<Flags> {
     let path = file_of(given);
-    if !is_exact && path.is_none() && given.iter().all(|(name, _)| flags::set_by(name).is_none()) {
+    if !has_exact_flags
+        && path.is_none()
+        && given.iter().all(|(name, _)| flags::set_by(name).is_none())
+    {
         return None;
     }
     let mut settings = Flags::new();
@@ -55,14 +58,16 @@ pub fn effective(
         let is_variable = flags::is_variable(name);
         let has_effect = match path {
             // With a file, etcd ignores all its flags and variables, but the Go runtime does not.
-            Some(_) => name == SERVER || is_variable && flags::set_by(name).is_none(),
+            // `server` is detsim's own flag.
+            Some(_) => name == SERVER || (is_variable && flags::set_by(name).is_none()),
+            // An empty variable counts as unset.
             None => !is_variable || !value.is_empty(),
         };
         if has_effect {
             settings.push((flags::setting(name), value.clone()));
         }
     }
-    if is_exact || path.is_some() {
+    if has_exact_flags || path.is_some() {
         add_defaults(&mut settings);
     }
     Some(settings)
@@ -90,16 +95,24 @@ fn get_or_insert(settings: &mut Flags, name: &str, default: &str) -> String {
     default.to_owned()
 }
 
+/// Why a text is not valid YAML.
+pub struct YamlError {
+    /// The number of the line, counted from 1. It is 1 if the parser names no line.
+    pub line: usize,
+    /// The parser's message.
+    pub reason: String,
+}
+
 /// Reads YAML as etcd does: of two equal keys, the last one counts.
 ///
 /// # Errors
 ///
-/// Returns the 1-based line and the reason if the text is not valid YAML.
-pub fn yaml(text: &str) -> Result<Value, (usize, String)> {
+/// Fails if the text is not valid YAML.
+pub fn yaml(text: &str) -> Result<Value, YamlError> {
     let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| {
-        let line = error.location().map_or(1, |location| location.line() as usize);
-        (line, error.without_snippet().to_string())
+    serde_saphyr::from_str_with_options(text, options).map_err(|error| YamlError {
+        line: error.location().map_or(1, |location| location.line() as usize),
+        reason: error.without_snippet().to_string(),
     })
 }
 
@@ -111,6 +124,7 @@ pub fn keys_of(file: &Value) -> Flags {
     keys
 }
 
+/// Appends the keys below `key`, which is empty for the whole file.
 fn flatten(key: &str, value: &Value, keys: &mut Flags) {
     let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
     // In a file, a duration without a unit is in nanoseconds. Two keys are plain milliseconds.
@@ -153,11 +167,11 @@ pub fn flag_of_key(key: &str) -> String {
 mod tests {
     use super::*;
 
-    fn check(given: &str, file: &str, is_exact: bool) -> Option<String> {
+    fn check(given: &str, file: &str, has_exact_flags: bool) -> Option<String> {
         let pairs = given.split(' ').filter_map(|it| it.split_once('='));
         let given: Flags = pairs.map(|(name, it)| (name.to_owned(), it.to_owned())).collect();
         let files = BTreeMap::from([("/e.yaml".to_owned(), file.to_owned())]);
-        let settings = effective(&given, &files, is_exact)?.into_iter();
+        let settings = effective(&given, &files, has_exact_flags)?.into_iter();
         let shown = settings.filter(|it| !it.0.ends_with("-urls")).map(|it| it.0 + "=" + &it.1);
         Some(shown.collect::<Vec<String>>().join(" "))
     }

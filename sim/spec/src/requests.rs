@@ -238,11 +238,32 @@ pub fn payloads(call: &Call) -> Vec<usize> {
         return vec![format!("{call:?}").len()];
     }
     let bytes = |part| match part {
-        Part::Compare(Compare { key, target: Target::Value(value), .. })
-        | Part::Put(Put { key, value, .. }) => key.0.len() + value.0.len(),
+        Part::Put(put) => put_bytes(put),
+        Part::Compare(Compare { key, range_end, target: Target::Value(value), .. }) => {
+            key.0.len() + range_end.0.len() + value.0.len()
+        }
         Part::Compare(Compare { key, range_end, .. })
         | Part::Range(Range { key, range_end, .. })
         | Part::Delete(DeleteRange { key, range_end, .. }) => key.0.len() + range_end.0.len(),
     };
     parts(call).into_iter().map(bytes).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::Blob;
+
+    use super::*;
+
+    #[test]
+    fn a_comparison_of_values_also_carries_the_end_of_its_range() {
+        let compare = Compare {
+            key: Blob::text("a"),
+            range_end: Blob::text("zz"),
+            operator: Operator::Equal,
+            target: Target::Value(Blob::text("four")),
+        };
+        let txn = Txn { compare: vec![compare], ..Txn::default() };
+        assert_eq!(payloads(&Call::Txn(txn.into())), [7]);
+    }
 }

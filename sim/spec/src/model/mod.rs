@@ -3,7 +3,7 @@
 //! contract alone.
 //!
 //! A model is one cluster's state. It has no clock, members or log; a lease expiry is a command
-//! like any other. Every step can be undone, so that the search can backtrack.
+//! like any other. Every request can be undone, so that the search can backtrack.
 
 mod access;
 mod lease;
@@ -87,7 +87,7 @@ pub struct Model {
     leases: Leases,
     /// The number of changes in the store when the current request began. It has a meaning only
     /// during `apply`.
-    begun: usize,
+    changes_before_request: usize,
 }
 
 impl Model {
@@ -100,7 +100,7 @@ impl Model {
             store: Store::default(),
             queues: Queues::default(),
             leases: Leases::default(),
-            begun: 0,
+            changes_before_request: 0,
         }
     }
 
@@ -213,9 +213,10 @@ impl Model {
         }
         let mut refusals = Vec::new();
         match call {
+            // Outside a transaction, etcd reads a negative revision as the newest.
             Call::Range(range) => refusals.extend(self.revision_refusal(range.revision.max(0))),
-            Call::Put(put) => self.put_refusals(put, &mut refusals),
-            Call::Txn(txn) => return self.txn_refusals(txn),
+            Call::Put(put) => self.add_put_refusals(put, &mut refusals),
+            Call::Txn(txn) => self.add_txn_refusals(txn, &mut refusals),
             &Call::Compact { revision, .. } => refusals.extend(self.compact_refusal(revision)),
             Call::LeaseGrant { id, .. } if self.leases.get(*id).is_some() => {
                 refusals.push(Refusal::LeaseExists);
@@ -242,7 +243,7 @@ impl Model {
         if let Some(&refusal) = self.refusals(call).first() {
             return Err(refusal);
         }
-        self.begun = self.store.changes().len();
+        self.changes_before_request = self.store.changes().len();
         let body = match call {
             Call::Put(put) => Body::Put { prev_kv: self.put(put) },
             Call::DeleteRange(delete) => {
@@ -265,12 +266,13 @@ impl Model {
             }
             read => self.read(read, self.revision),
         };
-        self.revision = self.pending();
+        self.revision = self.pending_revision();
         Ok(Answer::new(call, self.revision, body))
     }
 
-    /// Executes a log entry. Returns `None` unless it is a request about keys or leases, or the
-    /// expiry of a lease.
+    /// Executes a log entry. Returns the result of [`Model::apply`] if the entry is a request about
+    /// keys or leases, or the expiry of a lease. A restore or an import changes the state too, but
+    /// has no result.
     pub fn apply_command(&mut self, command: &Command) -> Option<Result<Answer, Refusal>> {
         match command {
             Command::Client(call) if Model::covers(call) => Some(self.apply(call)),
@@ -363,10 +365,11 @@ impl Model {
     }
 
     /// The store's revision including the changes that the current request has made so far.
-    fn pending(&self) -> i64 {
-        self.revision + i64::from(self.store.changes().len() > self.begun)
+    fn pending_revision(&self) -> i64 {
+        self.revision + i64::from(self.store.changes().len() > self.changes_before_request)
     }
 
+    /// The body of [`Model::read_at`].
     fn read(&self, call: &Call, revision: i64) -> Body {
         match call {
             Call::Range(range) => Body::Range(self.range_as_of(range, revision)),
@@ -383,11 +386,12 @@ impl Model {
         }
     }
 
-    fn time_to_live(&self, id: i64, keys: bool) -> Body {
+    /// The model has no clock, so a lease that exists has all of its TTL left.
+    fn time_to_live(&self, id: i64, wants_keys: bool) -> Body {
         let Some(lease) = self.leases.get(id) else {
             return Body::LeaseTimeToLive { id, ttl_s: -1, granted_ttl_s: 0, keys: Vec::new() };
         };
-        let attached = if keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
+        let attached = if wants_keys { lease.keys.iter().cloned().collect() } else { Vec::new() };
         Body::LeaseTimeToLive { id, ttl_s: lease.ttl_s, granted_ttl_s: lease.ttl_s, keys: attached }
     }
 
@@ -401,7 +405,7 @@ impl Model {
         }
     }
 
-    fn put_refusals(&self, put: &Put, refusals: &mut Vec<Refusal>) {
+    fn add_put_refusals(&self, put: &Put, refusals: &mut Vec<Refusal>) {
         if put.lease != 0 && self.leases.get(put.lease).is_none() {
             refusals.push(Refusal::LeaseNotFound);
         }
@@ -431,8 +435,9 @@ impl Model {
         }
     }
 
-    /// The reply to a range in the middle of a transaction.
-    fn range_now(&self, range: &Range) -> RangeReply {
+    /// The reply to a range in a transaction. Unless the range names a revision, it sees the
+    /// transaction's earlier writes.
+    fn range_in_txn(&self, range: &Range) -> RangeReply {
         let span = Span::new(&range.key, &range.range_end);
         if range.revision > 0 {
             range::reply(range, self.store.range_at(span, range.revision))
@@ -441,6 +446,7 @@ impl Model {
         }
     }
 
+    /// The reply to a range of the live keys. `Queues` answers some ranges without a scan.
     fn range_of_live(&self, range: &Range, span: Span<'_>) -> RangeReply {
         self.queues
             .reply(range, &self.store)
@@ -492,9 +498,5 @@ impl Model {
 /// The revision after a restore with a revision bump. A store that was never written has no row for
 /// revision 1, so its bump starts from 0.
 pub fn bumped_revision(revision: i64, by: i64) -> i64 {
-    match by {
-        0 => revision,
-        by if revision == 1 => by,
-        by => revision + by,
-    }
+    if revision == 1 && by != 0 { by } else { revision + by }
 }

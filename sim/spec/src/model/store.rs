@@ -49,7 +49,7 @@ pub(super) struct Store {
 
 /// A number that identifies a key, so that the key need not be looked up repeatedly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct KeyNumber(u32);
+pub(super) struct KeyNumber(usize);
 
 /// The key of a change that was undone, with its leases. 0 means no lease.
 pub(super) struct Undone {
@@ -90,7 +90,7 @@ impl Store {
         match span {
             Span::One(key) => {
                 if let Some(number) = self.keys.get(key) {
-                    positions = &self.positions[number.0 as usize];
+                    positions = &self.positions[number.0];
                 }
             }
             _ => scanned = self.changes_between(first, last),
@@ -110,17 +110,18 @@ impl Store {
 
     /// A key as its last change left it.
     pub fn last(&self, key: KeyNumber) -> &KeyValue {
-        let position = self.positions[key.0 as usize].last().expect("a key has changes");
+        let position = self.positions[key.0].last().expect("a key has changes");
         &self.changes[*position as usize].kv
     }
 
     /// The last change of a key up to `revision`.
     pub fn change_at(&self, key: &Blob, revision: i64) -> Option<&Change> {
-        self.newest(*self.keys.get(key)?, revision)
+        self.change_of_number_at(*self.keys.get(key)?, revision)
     }
 
-    fn newest(&self, key: KeyNumber, revision: i64) -> Option<&Change> {
-        let positions = &self.positions[key.0 as usize];
+    /// Like [`Store::change_at`], for a key that was already looked up.
+    fn change_of_number_at(&self, key: KeyNumber, revision: i64) -> Option<&Change> {
+        let positions = &self.positions[key.0];
         let after = positions.partition_point(|&at| self.revisions[at as usize] <= revision);
         Some(&self.changes[positions[after.checked_sub(1)?] as usize])
     }
@@ -142,7 +143,7 @@ impl Store {
         span.bounds()
             .into_iter()
             .flat_map(|bounds| self.keys.range::<Blob, _>(bounds))
-            .filter_map(move |(_, &key)| self.newest(key, revision)?.live())
+            .filter_map(move |(_, &key)| self.change_of_number_at(key, revision)?.live())
     }
 
     /// All live keys, ascending.
@@ -166,7 +167,7 @@ impl Store {
             }
             None => (revision, 1),
         };
-        let number = found.unwrap_or_else(|| self.enter(key));
+        let number = found.unwrap_or_else(|| self.make_live(key));
         let kv = KeyValue {
             key: key.clone(),
             value,
@@ -175,22 +176,23 @@ impl Store {
             version,
             lease,
         };
-        self.change(number, Change { kv, is_delete: false });
+        self.append(number, Change { kv, is_delete: false });
     }
 
     /// Adds a change from a snapshot, which may lack the key's earlier history.
     pub fn import(&mut self, kv: &KeyValue, is_delete: bool) {
-        let number = self.find(&kv.key).unwrap_or_else(|| self.enter(&kv.key));
+        // A tombstone may be the key's first change, and `delete` needs a live key.
+        let number = self.find(&kv.key).unwrap_or_else(|| self.make_live(&kv.key));
         if is_delete {
             self.delete(&kv.key, kv.mod_revision);
         } else {
-            self.change(number, Change { kv: kv.clone(), is_delete });
+            self.append(number, Change { kv: kv.clone(), is_delete });
         }
     }
 
     /// Marks an absent key as live, and gives it a number if it has never existed.
-    fn enter(&mut self, key: &Blob) -> KeyNumber {
-        let next = KeyNumber(u32::try_from(self.positions.len()).expect("fewer than 2^32 keys"));
+    fn make_live(&mut self, key: &Blob) -> KeyNumber {
+        let next = KeyNumber(self.positions.len());
         let number = *self.keys.entry(key.clone()).or_insert(next);
         if number == next {
             self.positions.push(Vec::new());
@@ -199,28 +201,28 @@ impl Store {
         number
     }
 
-    /// Deletes a live key at a revision.
+    /// Deletes a key at a revision. Panics if the key is not live.
     pub fn delete(&mut self, key: &Blob, revision: i64) {
         let number = self.live.remove(key).expect("only live keys are deleted");
         let kv = KeyValue { key: key.clone(), mod_revision: revision, ..KeyValue::default() };
-        self.change(number, Change { kv, is_delete: true });
+        self.append(number, Change { kv, is_delete: true });
     }
 
-    fn change(&mut self, key: KeyNumber, change: Change) {
+    fn append(&mut self, key: KeyNumber, change: Change) {
         let position =
             u32::try_from(self.changes.len()).expect("a run has fewer than 2^32 changes");
-        self.positions[key.0 as usize].push(position);
+        self.positions[key.0].push(position);
         self.revisions.push(change.kv.mod_revision);
         self.changes.push(change);
     }
 
-    /// Undoes the last change.
+    /// Undoes the last change. Panics if there is none.
     pub fn undo(&mut self) -> Undone {
         let change = self.changes.pop().expect("there is a change to undo");
         self.revisions.pop();
         let key = change.kv.key;
         let number = self.keys[&key];
-        let positions = &mut self.positions[number.0 as usize];
+        let positions = &mut self.positions[number.0];
         positions.pop();
         let before = positions.last().copied();
         if before.is_none() {
@@ -228,8 +230,8 @@ impl Store {
             self.positions.pop();
             self.keys.remove(&key);
         }
-        let before = before.filter(|&position| !self.changes[position as usize].is_delete);
-        let restored_lease = match before {
+        let live_before = before.filter(|&position| !self.changes[position as usize].is_delete);
+        let restored_lease = match live_before {
             Some(position) => {
                 if change.is_delete {
                     self.live.insert(key.clone(), number);

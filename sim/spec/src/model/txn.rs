@@ -18,11 +18,17 @@ struct Path {
 }
 
 impl Model {
-    /// Every reason to refuse the transaction on the path it would take, in order.
-    pub(super) fn txn_refusals(&self, txn: &Txn) -> Vec<Refusal> {
-        let mut refusals = Vec::new();
-        self.check(txn, &self.decide(txn), &mut refusals);
-        refusals
+    /// Appends every reason to refuse the transaction on the path that it would take, in order.
+    pub(super) fn add_txn_refusals(&self, txn: &Txn, refusals: &mut Vec<Refusal>) {
+        for op in branch(txn, self.succeeds(txn, self.revision)) {
+            match op {
+                // In a transaction, etcd takes a negative revision literally.
+                TxnOp::Range(range) => refusals.extend(self.revision_refusal(range.revision)),
+                TxnOp::Put(put) => self.add_put_refusals(put, refusals),
+                TxnOp::DeleteRange(_) => {}
+                TxnOp::Txn(nested) => self.add_txn_refusals(nested, refusals),
+            }
+        }
     }
 
     /// Executes a transaction that is not refused. Changes, if any, take one revision.
@@ -33,7 +39,7 @@ impl Model {
 
     /// The reply to a transaction that is not refused, and whose operations are all ranges.
     pub(super) fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
-        let succeeded = txn.compare.iter().all(|compare| self.holds(compare, revision));
+        let succeeded = self.succeeds(txn, revision);
         let taken = branch(txn, succeeded);
         let answer = |op: &TxnOp| match op {
             TxnOp::Range(range) => {
@@ -44,13 +50,19 @@ impl Model {
         TxnReply { succeeded, responses: taken.iter().filter_map(answer).collect() }
     }
 
+    /// Chooses all branches before any operation changes the keys that the comparisons read.
     fn decide(&self, txn: &Txn) -> Path {
-        let succeeded = txn.compare.iter().all(|compare| self.holds(compare, self.revision()));
+        let succeeded = self.succeeds(txn, self.revision);
         let nested = |op: &TxnOp| match op {
             TxnOp::Txn(nested) => Some(self.decide(nested)),
             _ => None,
         };
         Path { succeeded, nested: branch(txn, succeeded).iter().filter_map(nested).collect() }
+    }
+
+    /// Whether all of the transaction's own comparisons hold at `revision`.
+    fn succeeds(&self, txn: &Txn, revision: i64) -> bool {
+        txn.compare.iter().all(|compare| self.holds(compare, revision))
     }
 
     /// Whether a comparison holds at `revision` for every key of its span.
@@ -63,37 +75,22 @@ impl Model {
         }
     }
 
-    fn check(&self, txn: &Txn, path: &Path, refusals: &mut Vec<Refusal>) {
-        let mut nested = path.nested.iter();
-        for op in branch(txn, path.succeeded) {
-            match op {
-                // In a transaction, etcd takes a negative revision literally.
-                TxnOp::Range(range) => refusals.extend(self.revision_refusal(range.revision)),
-                TxnOp::Put(put) => self.put_refusals(put, refusals),
-                TxnOp::DeleteRange(_) => {}
-                TxnOp::Txn(txn) => {
-                    let path = nested.next().expect("each nested transaction has its path");
-                    self.check(txn, path, refusals);
-                }
-            }
-        }
-    }
-
     fn execute(&mut self, txn: &Txn, path: &Path) -> TxnReply {
         let mut nested = path.nested.iter();
         let mut responses = Vec::new();
         for op in branch(txn, path.succeeded) {
             responses.push(match op {
-                TxnOp::Range(range) => {
-                    TxnOpReply::Range { revision: self.pending(), reply: self.range_now(range) }
-                }
+                TxnOp::Range(range) => TxnOpReply::Range {
+                    revision: self.pending_revision(),
+                    reply: self.range_in_txn(range),
+                },
                 TxnOp::Put(put) => {
                     let prev_kv = self.put(put);
-                    TxnOpReply::Put { revision: self.pending(), prev_kv }
+                    TxnOpReply::Put { revision: self.pending_revision(), prev_kv }
                 }
                 TxnOp::DeleteRange(delete) => {
                     let (deleted, prev_kvs) = self.delete_range(delete);
-                    TxnOpReply::DeleteRange { revision: self.pending(), deleted, prev_kvs }
+                    TxnOpReply::DeleteRange { revision: self.pending_revision(), deleted, prev_kvs }
                 }
                 TxnOp::Txn(txn) => {
                     let path = nested.next().expect("each nested transaction has its path");

@@ -17,11 +17,17 @@ const USER_NOT_FOUND: &str = "etcdserver: user name not found";
 const ROLE_EXISTS: &str = "etcdserver: role name already exists";
 const ROLE_NOT_FOUND: &str = "etcdserver: role name not found";
 const ROLE_NOT_GRANTED: &str = "etcdserver: role is not granted to the user";
-const NOT_GRANTED: &str = "etcdserver: permission is not granted to the role";
+const PERMISSION_NOT_GRANTED: &str = "etcdserver: permission is not granted to the role";
 
 /// The refusals that depend on which users, roles and grants exist.
-pub const REFUSALS: [&str; 6] =
-    [USER_EXISTS, USER_NOT_FOUND, ROLE_EXISTS, ROLE_NOT_FOUND, ROLE_NOT_GRANTED, NOT_GRANTED];
+pub const REFUSALS: [&str; 6] = [
+    USER_EXISTS,
+    USER_NOT_FOUND,
+    ROLE_EXISTS,
+    ROLE_NOT_FOUND,
+    ROLE_NOT_GRANTED,
+    PERMISSION_NOT_GRANTED,
+];
 
 /// All users and roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -69,7 +75,7 @@ impl Users {
                 let is_other = |permission: &Permission| {
                     (&permission.key, &permission.range_end) != (key, range_end)
                 };
-                self.roles[role].iter().all(is_other).then_some(NOT_GRANTED)
+                self.roles[role].iter().all(is_other).then_some(PERMISSION_NOT_GRANTED)
             }),
             AuthCall::Enable
             | AuthCall::Disable
@@ -123,8 +129,10 @@ impl Users {
 
     /// Applies a change, unless [`Users::refusal`] refuses it. The caller's rights are not checked.
     pub fn change(&mut self, change: &AuthCall) {
+        if self.refusal(change).is_some() {
+            return;
+        }
         match change {
-            _ if self.refusal(change).is_some() => {}
             AuthCall::Enable => self.is_enabled = true,
             AuthCall::Disable => self.is_enabled = false,
             AuthCall::Status
@@ -180,29 +188,32 @@ impl Users {
             return true;
         }
         let Some(roles) = user.and_then(|user| self.users.get(user)) else { return false };
-        let grants = || roles.iter().filter_map(|role| self.roles.get(role)).flatten();
-        // The grants with `ReadWrite` count for both needs, so select by the right that does not.
-        let except = |other: Right| grants().filter(move |grant| grant.right != other);
-        roles.contains(ROOT)
-            || match need {
-                Need::Root => false,
-                Need::Read(key, range_end) => cover(except(Right::Write), key, range_end),
-                Need::Write(key, range_end) => cover(except(Right::Read), key, range_end),
-            }
+        if roles.contains(ROOT) {
+            return true;
+        }
+        let (right, key, range_end) = match need {
+            Need::Root => return false,
+            Need::Read(key, range_end) => (Right::Read, key, range_end),
+            Need::Write(key, range_end) => (Right::Write, key, range_end),
+        };
+        let grants = roles.iter().filter_map(|role| self.roles.get(role)).flatten();
+        let sufficient = grants.filter(|it| it.right == right || it.right == Right::ReadWrite);
+        covers(sufficient, key, range_end)
     }
 }
 
 /// Whether the grants together cover a range. An empty range is treated as its start key.
-fn cover<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end: &Blob) -> bool {
+fn covers<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end: &Blob) -> bool {
     let grants: Vec<_> = grants.map(|grant| limits(&grant.key, &grant.range_end)).collect();
+    let is_below = |key: &Vec<u8>, end: &Option<Vec<u8>>| end.as_ref().is_none_or(|end| key < end);
     let (mut reached, mut end) = limits(key, range_end);
-    if end.as_ref().is_some_and(|end| *end <= reached) {
+    if !is_below(&reached, &end) {
         (_, end) = limits(key, &NO_END);
     }
     // All keys of the range below `reached` are covered.
-    while end.as_ref().is_none_or(|end| reached < *end) {
-        let covering = grants.iter().find(|(start, end)| {
-            *start <= reached && end.as_ref().is_none_or(|end| reached < *end)
+    while is_below(&reached, &end) {
+        let covering = grants.iter().find(|(grant_start, grant_end)| {
+            *grant_start <= reached && is_below(&reached, grant_end)
         });
         let Some((_, grant_end)) = covering else { return false };
         // A grant without an end covers the rest of the range.
@@ -212,7 +223,7 @@ fn cover<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_end
     true
 }
 
-/// A range's inclusive start and exclusive end; `None` if it is unbounded.
+/// A range's inclusive start and exclusive end. The end is `None` if the range is unbounded.
 fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = key.0.to_vec();
     let end = match &range_end.0[..] {

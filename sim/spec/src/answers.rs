@@ -99,11 +99,11 @@ impl Answer {
             }
             (
                 _,
-                Body::DeleteRange { deleted: count, prev_kvs: got },
+                Body::DeleteRange { deleted: got_deleted, prev_kvs: got_prev_kvs },
                 Body::DeleteRange { deleted, prev_kvs },
             ) => {
-                compare_field("deleted", count, deleted)?;
-                compare_pairs(got, prev_kvs)
+                compare_field("deleted", got_deleted, deleted)?;
+                compare_pairs(got_prev_kvs, prev_kvs)
             }
             (_, got, expected) => compare_field("the reply", got, expected),
         }
@@ -121,43 +121,54 @@ fn compare_txns(
     compare_field("succeeded", got.succeeded, expected.succeeded)?;
     compare_field("the number of responses", got.responses.len(), expected.responses.len())?;
     let responses = got.responses.iter().zip(&expected.responses);
-    branch(txn, expected.succeeded).iter().zip(responses).try_for_each(|step| match step {
-        (TxnOp::Txn(txn), (TxnOpReply::Txn(got), TxnOpReply::Txn(expected))) => {
+    for (op, (got, expected)) in branch(txn, expected.succeeded).iter().zip(responses) {
+        compare_responses(op, got, expected, sorted)?;
+    }
+    Ok(())
+}
+
+/// Like [`compare_txns`], for one operation of a transaction.
+fn compare_responses(
+    op: &TxnOp,
+    got: &TxnOpReply,
+    expected: &TxnOpReply,
+    sorted: &mut Iter<'_, Vec<KeyValue>>,
+) -> Agreement {
+    match (op, got, expected) {
+        (TxnOp::Txn(txn), TxnOpReply::Txn(got), TxnOpReply::Txn(expected)) => {
             compare_txns(txn, got, expected, sorted)
         }
         (
             TxnOp::Range(range),
-            (
-                TxnOpReply::Range { revision: got_revision, reply: got },
-                TxnOpReply::Range { revision: expected, reply },
-            ),
+            TxnOpReply::Range { revision: got_revision, reply: got_reply },
+            TxnOpReply::Range { revision, reply },
         ) => {
-            compare_revisions(*got_revision, *expected)?;
-            compare_ranges(range, got, reply, sorted)
+            compare_revisions(*got_revision, *revision)?;
+            compare_ranges(range, got_reply, reply, sorted)
         }
         (
             _,
-            (
-                TxnOpReply::Put { revision: got_revision, prev_kv: got },
-                TxnOpReply::Put { revision: expected, prev_kv },
-            ),
+            TxnOpReply::Put { revision: got_revision, prev_kv: got_prev_kv },
+            TxnOpReply::Put { revision, prev_kv },
         ) => {
-            compare_revisions(*got_revision, *expected)?;
-            compare_pairs(got.as_slice(), prev_kv.as_slice())
+            compare_revisions(*got_revision, *revision)?;
+            compare_pairs(got_prev_kv.as_slice(), prev_kv.as_slice())
         }
         (
             _,
-            (
-                TxnOpReply::DeleteRange { revision: got_revision, deleted: count, prev_kvs: got },
-                TxnOpReply::DeleteRange { revision: expected, deleted, prev_kvs },
-            ),
+            TxnOpReply::DeleteRange {
+                revision: got_revision,
+                deleted: got_deleted,
+                prev_kvs: got_prev_kvs,
+            },
+            TxnOpReply::DeleteRange { revision, deleted, prev_kvs },
         ) => {
-            compare_revisions(*got_revision, *expected)?;
-            compare_field("deleted", count, deleted)?;
-            compare_pairs(got, prev_kvs)
+            compare_revisions(*got_revision, *revision)?;
+            compare_field("deleted", got_deleted, deleted)?;
+            compare_pairs(got_prev_kvs, prev_kvs)
         }
-        (_, (got, expected)) => compare_field("a response", got, expected),
-    })
+        _ => compare_field("a response", got, expected),
+    }
 }
 
 /// Like [`compare_txns`], for one range.
@@ -184,21 +195,21 @@ fn compare_ranges(
 fn differs_in_ties(range: &Range, got: &[KeyValue], candidates: &[KeyValue]) -> bool {
     let mut unused = BTreeMap::from_iter(candidates.iter().map(|kv| (&kv.key, kv)));
     got.iter().zip(candidates).all(|(got, expected)| {
-        unused.remove(&got.key).is_some_and(|own| {
-            by_target(range.sort_target, own, expected).is_eq()
-                && is_consistent_with(&shown(range, own), got)
+        unused.remove(&got.key).is_some_and(|candidate| {
+            by_target(range.sort_target, candidate, expected).is_eq()
+                && is_consistent_with(&shown(range, candidate), got)
         })
     })
 }
 
 /// Compares two lists of pairs, and describes the first difference.
 fn compare_pairs(got: &[KeyValue], expected: &[KeyValue]) -> Agreement {
-    let same = got
+    let matching = got
         .iter()
         .zip(expected)
         .take_while(|(got, expected)| is_consistent_with(expected, got))
         .count();
-    let text = match (got.get(same), expected.get(same)) {
+    let text = match (got.get(matching), expected.get(matching)) {
         (None, None) => return Ok(()),
         (Some(got), Some(expected)) if got.key == expected.key => {
             let (got, expected) = describe::differing(got, expected);
@@ -233,16 +244,17 @@ fn compare_field<T: Debug + PartialEq>(name: &str, got: T, expected: T) -> Agree
 }
 
 /// Whether the model's pair `kv` equals the pair that a client has `seen`, in every field that the
-/// history records.
+/// history records. The create revision `CREATED_EARLIER` fits any key that was put again.
 pub fn is_consistent_with(kv: &KeyValue, seen: &KeyValue) -> bool {
     let fits = |actual: i64, seen: i64| seen == actual || seen == UNRECORDED;
     kv == seen
-        || (&kv.key, &kv.value) == (&seen.key, &seen.value)
+        || (kv.key == seen.key
+            && kv.value == seen.value
             && (fits(kv.create_revision, seen.create_revision)
-                || seen.create_revision == CREATED_EARLIER && kv.version > 1)
+                || (seen.create_revision == CREATED_EARLIER && kv.version > 1))
             && fits(kv.mod_revision, seen.mod_revision)
             && fits(kv.version, seen.version)
-            && fits(kv.lease, seen.lease)
+            && fits(kv.lease, seen.lease))
 }
 
 /// Whether a key-value pair has a field that its imported history does not record.

@@ -5,7 +5,7 @@ use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome
 
 use crate::model::{Model, NOT_PRIMARY, Refusal, stream_refusal, users};
 use crate::outcomes::{
-    DENIED, INVALID_TOKEN, NO_SPACE, OLD_AUTH_REVISION, TOO_LARGE, is_timeout, revokes_token,
+    DENIED, INVALID_TOKEN, NO_SPACE, OLD_AUTH_REVISION, TOO_LARGE, is_timeout_text, revokes_token,
 };
 
 /// The client's error if nothing listens at a member's address.
@@ -92,14 +92,12 @@ pub fn bare(text: &str) -> &str {
 
 /// Classifies the error `text` that a call has received.
 pub fn meaning(call: &Call, text: &str) -> Meaning {
-    let has = |parts: &[&str]| parts.iter().any(|part| text.contains(part));
     match call {
-        _ if text == REFUSED => Meaning::Connection,
         _ if applies(call, bare(text)).is_some() => Meaning::Assertion,
-        _ if has(&OF_QUORUMS) => Meaning::Unavailable,
-        _ if has(&OF_CONNECTIONS) => Meaning::Connection,
+        _ if contains_any(text, &OF_QUORUMS) => Meaning::Unavailable,
+        _ if contains_any(text, &OF_CONNECTIONS) => Meaning::Connection,
         // A member that knows its client's deadline may end the call first.
-        _ if has(&["deadline exceeded", "RST_STREAM"]) => Meaning::ClientTimeout,
+        _ if contains_any(text, &["deadline exceeded", "RST_STREAM"]) => Meaning::ClientTimeout,
         // These calls pass on any error from the way to the leader, or from the requests that the
         // member makes for them.
         Call::LeaseKeepAlive { .. }
@@ -110,13 +108,17 @@ pub fn meaning(call: &Call, text: &str) -> Meaning {
     }
 }
 
+fn contains_any(text: &str, parts: &[&str]) -> bool {
+    parts.iter().any(|part| text.contains(part))
+}
+
 /// Whether an error shows that the cluster does not serve, even if what the error asserts is true.
 /// For requests that are not about keys or leases, only a timeout shows that.
 pub fn is_unserved(call: &Call, text: &str) -> bool {
     if Model::covers(call) {
         meaning(call, text) != Meaning::Assertion || [NO_SPACE, CORRUPT, LEARNER].contains(&text)
     } else {
-        is_timeout(&Outcome::Fail(text.to_owned())) && !waits(call)
+        is_timeout_text(text) && !waits(call)
     }
 }
 
@@ -140,33 +142,38 @@ pub fn is_auth_error(text: &str) -> bool {
 /// Whether etcd can return this error for such a call in some state. `None` if the error asserts
 /// nothing.
 pub fn applies(call: &Call, text: &str) -> Option<bool> {
-    use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
-    let is_http = matches!(call, Call::Http { .. });
     if let Some(refusal) = Refusal::from_text(text) {
         return Some(refusal_applies(call, refusal));
     }
-    Some(match text.strip_prefix("etcdserver: ").unwrap_or(text) {
+    let is_http = matches!(call, Call::Http { .. });
+    Some(match text {
         // etcd cancels a watch instead of returning an error, and keeps its stream open.
         _ if is_auth_error(text) => !is_http && !matches!(call, Call::Watch(_)),
-        _ if text == TOO_LARGE => call.is_proposal(),
-        _ if [NO_SPACE, CORRUPT].contains(&text) => {
+        TOO_LARGE => call.is_proposal(),
+        NO_SPACE | CORRUPT => {
             call.is_linearizable()
                 || call.is_serializable_read()
                 || matches!(call, Call::Concurrency(_))
         }
-        _ if text == LEARNER => {
+        LEARNER => {
             !is_http
                 && *call != Call::Status
                 && !matches!(call, Call::Range(it) if it.serializable && !it.streamed)
         }
+        UNHEALTHY_FOR_NO_REASON => is_http,
+        _ => return service_error_applies(call, text),
+    })
+}
+
+/// Like [`applies`], for the errors that belong to one service, such as `Auth` or `Cluster`.
+fn service_error_applies(call: &Call, text: &str) -> Option<bool> {
+    use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
+    Some(match text.strip_prefix("etcdserver: ").unwrap_or(text) {
         // The caller of any administrative request may have been deleted.
-        "user name not found" => {
-            !is_http
-                && !matches!(
-                    call,
-                    Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
-                )
-        }
+        "user name not found" => !matches!(
+            call,
+            Call::Http { .. } | Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
+        ),
         _ if users::REFUSALS.contains(&text) => matches!(call, Call::Auth(_)),
         "invalid auth management" | "role name is empty" | "permission not given" => {
             matches!(call, Call::Auth(_))
@@ -190,11 +197,10 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
         error if error.starts_with("can only promote a learner member") => {
             matches!(call, MemberPromote { .. })
         }
-        UNHEALTHY_FOR_NO_REASON => is_http,
         "not leader" | "bad leader transferee" => matches!(call, Call::MoveLeader { .. }),
         error if error.contains("downgrade") => matches!(call, Call::Downgrade { .. }),
         error if error.starts_with("election: ") || error.starts_with("mutex: ") => {
-            service_error_applies(call, error)
+            concurrency_error_applies(call, error)
         }
         error => return protocol_error_applies(call, error),
     })
@@ -203,7 +209,7 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
 /// Like [`applies`], for HTTP's status codes, gRPC's own limits, and methods that a release lacks.
 fn protocol_error_applies(call: &Call, text: &str) -> Option<bool> {
     let is_http = matches!(call, Call::Http { .. });
-    Some(if text.starts_with("HTTP 503") && OF_STATE.iter().any(|part| text.contains(part)) {
+    Some(if text.starts_with("HTTP 503") && contains_any(text, &OF_STATE) {
         is_http
     } else if text.starts_with("HTTP 4") {
         matches!(call, Call::Http { path } if !ALWAYS_SERVED.contains(&path.as_str()))
@@ -234,7 +240,7 @@ fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
 }
 
 /// Whether a call can get this error of the `Lock` or the `Election` service.
-fn service_error_applies(call: &Call, text: &str) -> bool {
+fn concurrency_error_applies(call: &Call, text: &str) -> bool {
     let Call::Concurrency(call) = call else { return false };
     match **call {
         ConcurrencyCall::Leader { .. } => text == ELECTION_NO_LEADER,
@@ -246,7 +252,8 @@ fn service_error_applies(call: &Call, text: &str) -> bool {
     }
 }
 
-/// The login whose token an operation presents.
+/// The login whose token an operation presents: its own, or else the last one before it that all
+/// clients share.
 pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a Operation> {
     let is_shared = |operation: &&Operation| {
         matches!(operation.call, Call::Authenticate { .. })
@@ -261,8 +268,11 @@ pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a O
 /// only in memory, so a restart loses them, and a change of their user revokes them.
 pub fn may_lack_token(history: &History, operation: &Operation) -> bool {
     let Some(login) = login_of(history, operation) else { return false };
+    let has_restarted = history.process_of(operation).is_some_and(|it| it.started >= login.invoked);
     let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
-    history.process_of(operation).is_some_and(|it| it.started >= login.invoked)
-        || changes
-            .any(|it| (it.reply().is_none() || !it.precedes(login)) && !operation.precedes(it))
+    // A change without a reply may take effect at any later time.
+    let may_come_between = |change: &Operation| {
+        (change.reply().is_none() || !change.precedes(login)) && !operation.precedes(change)
+    };
+    has_restarted || changes.any(may_come_between)
 }

@@ -37,9 +37,12 @@ pub fn is_client_timeout(outcome: &Outcome) -> bool {
 
 /// Whether the client or the member gave up.
 pub fn is_timeout(outcome: &Outcome) -> bool {
-    is_client_timeout(outcome)
-        || matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text)
-            if text.starts_with("etcdserver: request timed out"))
+    matches!(outcome, Outcome::Fail(text) | Outcome::Unknown(text) if is_timeout_text(text))
+}
+
+/// Like [`is_timeout`], for the text of an error.
+pub(crate) fn is_timeout_text(text: &str) -> bool {
+    text.starts_with(TIMED_OUT) || text.starts_with("etcdserver: request timed out")
 }
 
 /// Whether the operation failed with the quota error.

@@ -156,7 +156,7 @@ pub const DEFECTS: &[Defect] = &[
     Defect {
         name: "21671",
         what: "a leader that is delayed refuses a keep-alive with the status code Unknown \
-             (etcd-io/etcd#21671)",
+               (etcd-io/etcd#21671)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
         fix: "",
         workaround: None,

@@ -1,12 +1,14 @@
-//! Deadlines that a correct member must meet. Each deadline is derived from etcd's own timers, the
-//! run's settings and the size of its data. To fix a false alarm, correct the derivation or add an
-//! exemption for its cause. Never add a safety margin.
+//! Deadlines that a correct member must meet. They are derived from etcd's own timers, the run's
+//! settings and the size of its data. Work that no timer bounds, such as a sync or a password hash,
+//! gets a round allowance. To fix a false alarm, correct the derivation or add an exemption for its
+//! cause. Never add a safety margin.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Call, Command, History, Internals, MemberIndex, Outcome, Retention, Settings, Time,
+    Blob, Call, Command, History, Internals, MemberIndex, Operation, Outcome, Retention, Settings,
+    Time,
 };
 
 use crate::errors::waits;
@@ -84,10 +86,12 @@ pub fn patient_timeout(election: Duration) -> Duration {
         Settings { election_timeout_ms: election.as_millis() as u64, ..Settings::default() };
     let bounds = Bounds { settings, ..Bounds::default() };
     let latest = bounds.catch_up() + bounds.round() + bounds.lost_proposal() + TIMER_DELAY;
+    // The timeout is the next whole second.
     Duration::from_secs(latest.as_secs() + 1)
 }
 
-/// How long a member may take to catch up once it has a working leader.
+/// How long a member may take to catch up once it has a working leader. The ten election timeouts
+/// are an allowance.
 pub fn catch_up(settings: &Settings) -> Duration {
     Duration::from_millis(settings.election_timeout_ms) * 10
 }
@@ -98,7 +102,8 @@ pub fn request_timeout(settings: &Settings) -> Duration {
 }
 
 /// How long a graceful stop may take. etcd waits for up to two request timeouts, and each request
-/// timeout includes two election timeouts.
+/// timeout is five seconds plus two election timeouts. The other five seconds and the minimum of
+/// 30 seconds are allowances.
 pub fn stop(election: Duration) -> Duration {
     Duration::from_secs(30).max(Duration::from_secs(15) + election * 4)
 }
@@ -115,7 +120,7 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
             && process.started <= operation.invoked
             && !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
     });
-    if unanswered.any(|it| matches!(it.call, Call::Compact { physical: true, .. })) {
+    if unanswered.any(is_physical_compaction) {
         return Some("a physical compaction");
     }
     // The check is slow only while it waits for a peer that does not answer.
@@ -127,6 +132,16 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
 /// How long a link with this bandwidth takes to carry all the data that clients have put.
 pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
     time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
+}
+
+fn is_physical_compaction(operation: &Operation) -> bool {
+    matches!(operation.call, Call::Compact { physical: true, .. })
+}
+
+/// The number of distinct keys that clients have tried to put.
+fn count_put_keys(history: &History) -> u64 {
+    let all_puts = history.operations.iter().flat_map(|operation| puts(&operation.call));
+    BTreeSet::from_iter(all_puts.map(|put| &put.key)).len() as u64
 }
 
 /// The size of a value if it is large, and otherwise 0.
@@ -180,16 +195,9 @@ impl Bounds {
         let mut bytes = 0;
         let mut leases = 0;
         let mut compactions = 0;
-        let is_physical = |call: &Call| matches!(call, Call::Compact { physical: true, .. });
-        // Only the deadline of a physical compaction depends on the number of keys.
-        let needs_keys = history.operations.iter().any(|it| is_physical(&it.call));
-        let mut keys = BTreeSet::new();
         let restored = history.restored.last().and_then(|it| it.content.as_ref());
-        let mut bulk_bytes = restored
-            .iter()
-            .flat_map(|it| it.changes.iter())
-            .map(|it| bulk_size(&it.kv.value))
-            .sum();
+        let restored_changes = restored.iter().flat_map(|it| it.changes.iter());
+        let mut bulk_bytes = restored_changes.map(|it| bulk_size(&it.kv.value)).sum();
         for operation in &history.operations {
             leases += u64::from(matches!(operation.call, Call::LeaseGrant { .. }));
             compactions += u64::from(matches!(operation.call, Call::Compact { .. }));
@@ -198,12 +206,11 @@ impl Bounds {
                 rows += 2;
                 bulk_bytes += bulk_size(&put.value);
                 bytes += row_bytes(put_bytes(put));
-                if needs_keys {
-                    keys.insert(&put.key);
-                }
             }
         }
-        let mut key_count = keys.len() as u64;
+        // Only the deadline of a physical compaction depends on the number of keys.
+        let needs_keys = history.operations.iter().any(is_physical_compaction);
+        let mut key_count = if needs_keys { count_put_keys(history) } else { 0 };
         // Automatic compactions and imported keys show only in the log.
         for entry in internals.iter().flat_map(|internals| &internals.committed) {
             match &entry.command {
@@ -212,7 +219,7 @@ impl Bounds {
                 _ => {}
             }
         }
-        let minima = history.processes.iter().map(|it| it.settings.lease_ttl_min_s as u64);
+        let minimum_ttls = history.processes.iter().map(|it| it.settings.lease_ttl_min_s as u64);
         let measured = internals.iter().flat_map(|internals| &internals.measured);
         let database_bytes = measured.map(|sample| sample.database_bytes).max().unwrap_or(bytes);
         let carrying = history.hardware.bandwidth.map(|it| time_for(database_bytes.max(bytes), it));
@@ -229,7 +236,7 @@ impl Bounds {
             // A row is removed once, but each compaction visits the row that every key keeps.
             compacted_rows: rows + compactions * key_count,
             leases,
-            largest_minimum_ttl_s: minima.max().unwrap_or(0),
+            largest_minimum_ttl_s: minimum_ttls.max().unwrap_or(0),
         }
     }
 
@@ -238,12 +245,12 @@ impl Bounds {
         Duration::from_millis(self.settings.election_timeout_ms)
     }
 
-    /// How long a member may take to catch up once it has a working leader.
+    /// [`catch_up`] for the settings of this run.
     pub fn catch_up(&self) -> Duration {
         catch_up(&self.settings)
     }
 
-    /// The time after which etcd gives up on a request.
+    /// [`request_timeout`] for the settings of this run.
     pub fn request_timeout(&self) -> Duration {
         request_timeout(&self.settings)
     }
@@ -255,7 +262,8 @@ impl Bounds {
     }
 
     /// How long one raft round may take. It covers the renewal of an expired lease, which blocks
-    /// until the lease is revoked, and a defragmentation, which blocks applying.
+    /// until the lease is revoked, and a defragmentation, which blocks applying. The two seconds
+    /// and the three election timeouts are allowances.
     pub fn round(&self) -> Duration {
         Duration::from_secs(2) + self.election() * 3 + self.rewrite()
     }
@@ -348,7 +356,8 @@ impl Bounds {
     }
 
     /// The time from a lease's expiry to its removal: the leader scans twice a second, then
-    /// proposes and commits the revocation.
+    /// proposes and commits the revocation. Three seconds are allowed for that, and more if the
+    /// run has so many leases that their revocations may queue.
     pub fn lease_removal(&self) -> Duration {
         Duration::from_secs(3 + self.leases / REVOKE_RATE)
     }
@@ -364,6 +373,7 @@ impl Bounds {
     pub fn compaction_lag(&self, retention: Retention) -> Option<(Duration, i64)> {
         let (lag, kept) = match retention {
             Retention::All => return None,
+            // This allows two periods and two sampling intervals.
             Retention::Period(ms) => (Duration::from_millis(ms) * 22 / 10, 0),
             Retention::Revisions(kept) => (REVISION_COMPACTIONS_APART, kept),
         };

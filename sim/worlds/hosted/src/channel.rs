@@ -129,12 +129,12 @@ impl<F: Fn() -> Vec<String>> Dialer<F> {
     /// configured.
     fn choose_member(&self, random: &mut Stream) -> Result<String, Status> {
         let started = (self.started)();
-        let member = match (&*self.options.members, &*started) {
-            ([], []) => {
-                return Err(Status::unavailable("the scenario has not started any member yet"));
-            }
-            ([], members) | (members, _) => random.pick(members),
-        };
+        let configured = &self.options.members;
+        let candidates = if configured.is_empty() { &started } else { configured };
+        if candidates.is_empty() {
+            return Err(Status::unavailable("the scenario has not started any member yet"));
+        }
+        let member = random.pick(candidates);
         if !started.contains(member) {
             let what = format!(
                 "the scenario has started no member named `{member}`: check \

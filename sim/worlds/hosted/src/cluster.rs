@@ -42,12 +42,12 @@ struct State<S: Simulator> {
 /// A handle to the cluster of one run. Clones share it.
 pub struct Cluster<S: Simulator> {
     state: Arc<Mutex<State<S>>>,
-    world: Reporter,
+    reporter: Reporter,
 }
 
 impl<S: Simulator> Clone for Cluster<S> {
     fn clone(&self) -> Cluster<S> {
-        Cluster { state: Arc::clone(&self.state), world: self.world.clone() }
+        Cluster { state: Arc::clone(&self.state), reporter: self.reporter.clone() }
     }
 }
 
@@ -99,7 +99,7 @@ impl<S: Simulator> Cluster<S> {
         let Some((_, Statement::At(_, parsed))) = script.statements().last() else {
             return Err(invalid("expected an action, such as `kill n1`"));
         };
-        self.world.tell(Report::Asked(Box::new(parsed.clone())));
+        self.reporter.tell(Report::Asked(Box::new(parsed.clone())));
         Ok(())
     }
 
@@ -110,7 +110,7 @@ impl<S: Simulator> Cluster<S> {
         self.state().changes.push(Box::new(change));
     }
 
-    pub(crate) fn new(script: &Script, seed: u64, world: Reporter) -> Cluster<S> {
+    pub(crate) fn new(script: &Script, seed: u64, reporter: Reporter) -> Cluster<S> {
         let state = State {
             scenario: script.to_string(),
             streams: Streams::new(seed),
@@ -118,13 +118,14 @@ impl<S: Simulator> Cluster<S> {
             members: Vec::new(),
             changes: Vec::new(),
         };
-        Cluster { state: Arc::new(Mutex::new(state)), world }
+        Cluster { state: Arc::new(Mutex::new(state)), reporter }
     }
 
     pub(crate) fn reporter(&self) -> Reporter {
-        self.world.clone()
+        self.reporter.clone()
     }
 
+    /// Adds a member. Members must be declared in the order of their indexes.
     pub(crate) fn declare(&self, member: &str) {
         self.state().members.push(Member { name: member.to_owned(), was_started: false });
     }
@@ -134,6 +135,7 @@ impl<S: Simulator> Cluster<S> {
     }
 
     pub(crate) fn apply_changes(&self, sim: &mut S::Sim) {
+        // The lock is released first, because a change may use the cluster.
         let changes = std::mem::take(&mut self.state().changes);
         for change in changes {
             change(sim);

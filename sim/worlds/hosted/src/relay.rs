@@ -32,6 +32,7 @@ pub enum Link {
 pub enum Report {
     /// The application has connected. Dropping the sender of its responses closes the connection.
     Accepted(MemberIndex, Link, UnboundedSender<Bytes>),
+    /// These bytes have arrived on the connection.
     Read(Link, Bytes),
     /// The other end has closed the connection, and all its bytes were read.
     Closed(Link),
@@ -93,7 +94,7 @@ async fn fill_pipe<R: Runtime>(Dial { pipe, host, mut bytes }: Dial) -> io::Resu
     }
 }
 
-/// Writes all queued bytes as one segment, since a simulator's buffers count segments.
+/// Writes `output` and all queued bytes as one segment, since a simulator's buffers count segments.
 async fn write_queued(
     stream: &mut (impl AsyncWriteExt + Unpin),
     mut output: Vec<u8>,
@@ -106,6 +107,7 @@ async fn write_queued(
     stream.flush().await
 }
 
+/// Reports the bytes of each pipe that another host opens, until the listener fails.
 async fn accept_pipes<R: Runtime>(world: Reporter) {
     let listener = R::bind(PIPE_PORT).await.expect("nothing else runs on this host");
     while let Ok(mut stream) = R::accept(&listener).await {
@@ -121,6 +123,7 @@ async fn accept_pipes<R: Runtime>(world: Reporter) {
     }
 }
 
+/// Reports and serves each connection of the application, until the listener fails.
 async fn accept_application<R: Runtime>(member: MemberIndex, world: Reporter) {
     let listener = R::bind(CLIENT_PORT).await.expect("nothing else runs on this host");
     for number in 0.. {

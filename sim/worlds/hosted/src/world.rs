@@ -26,8 +26,8 @@ use crate::simulator::Simulator;
 const CLIENTS: &str = "clients";
 const CLIENTS_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 255, 1);
 
-/// The shortest step.
-const STEP: Duration = Duration::from_millis(1);
+/// The least time between two steps of the simulator.
+const STEP_MIN: Duration = Duration::from_millis(1);
 
 /// A cluster whose connections all cross the network of the simulator `S`.
 pub struct HostedWorld<S: Simulator> {
@@ -41,7 +41,7 @@ pub struct HostedWorld<S: Simulator> {
     /// The queue that carries the responses of each such socket back to the application.
     answers: BTreeMap<SocketId, UnboundedSender<Bytes>>,
     /// When the simulator takes its next step.
-    due: Time,
+    next_step: Time,
     /// The application has failed. Its later failures and its requests for faults are ignored.
     has_failed: bool,
 }
@@ -61,7 +61,7 @@ impl<S: Simulator> HostedWorld<S> {
             pipes: Pipes::default(),
             sockets: BTreeMap::new(),
             answers: BTreeMap::new(),
-            due: Time::ZERO,
+            next_step: Time::ZERO,
             has_failed: false,
         };
         world.add_host(CLIENTS, CLIENTS_ADDRESS.into(), None);
@@ -83,9 +83,9 @@ impl<S: Simulator> HostedWorld<S> {
         self.simulator.add_host(name, address, relay);
     }
 
-    /// Lets the simulator take a step. Returns the application's first failure.
-    fn step(&mut self) -> Option<String> {
-        self.pipes.send(&mut self.inner);
+    /// Passes the members' responses on to the application. A socket that yields no bytes was
+    /// closed by its member, and dropping its queue closes the application's connection.
+    fn forward_answers(&mut self) {
         for (socket, bytes) in self.inner.take_answers() {
             match (self.answers.get(&socket), bytes) {
                 // If the send fails, the relay task has already reported the connection as ended.
@@ -96,9 +96,16 @@ impl<S: Simulator> HostedWorld<S> {
                 }
             }
         }
+    }
+
+    /// Lets the simulator take a step. Returns the application's failure, if this is its first.
+    fn step(&mut self) -> Option<String> {
+        self.pipes.send(&mut self.inner);
+        self.forward_answers();
         let stepped = self.simulator.step();
         self.cluster.apply_changes(self.simulator.sim());
-        self.due = Time::ZERO.after(self.simulator.elapsed()).max(self.due.after(STEP));
+        self.next_step =
+            Time::ZERO.after(self.simulator.elapsed()).max(self.next_step.after(STEP_MIN));
         if self.has_failed {
             return None;
         }
@@ -118,6 +125,7 @@ impl<S: Simulator> HostedWorld<S> {
                 self.sockets.insert(link, socket);
                 self.answers.insert(socket, answers);
             }
+            // A link has no socket once its member has closed it. Its reports are then dropped.
             Report::Read(link, bytes) => inner.write(*self.sockets.get(&link)?, bytes),
             Report::Closed(link) | Report::Broken(link) => {
                 let socket = self.sockets.remove(&link)?;
@@ -151,8 +159,8 @@ impl<S: Simulator> World for HostedWorld<S> {
                     return event;
                 }
             }
-            let event = self.inner.advance(until.min(self.due));
-            if event != WorldEvent::Reached || until <= self.due {
+            let event = self.inner.advance(until.min(self.next_step));
+            if event != WorldEvent::Reached || until <= self.next_step {
                 return event;
             }
             if let Some(failure) = self.step() {

@@ -59,7 +59,7 @@ impl Snapshots {
         import(&self.0.get(name)?.file).ok()
     }
 
-    /// Damages the snapshot with this name, or fails if there is none.
+    /// Damages the snapshot with this name, or fails as [`Snapshots::get`] does.
     pub fn corrupt(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
         let mut file = self.get(name)?.file.to_vec();
         corrupt_backup(&mut file, damage);
@@ -78,16 +78,16 @@ impl Snapshots {
 }
 
 /// The revision and index recorded in a database.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Position {
     /// The database's newest revision.
     revision: i64,
-    /// The consistent index: the last log entry applied to the database.
+    /// The consistent index: the last log entry applied to the database, or 0 if it records none.
     index: u64,
 }
 
 /// Joins the chunks of a snapshot stream. Returns the file if the chunks are complete, and the
-/// outcome of the client's operation.
+/// outcome of the client's operation. A complete file that fails its verification is returned too,
+/// with a failed outcome.
 pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, Outcome) {
     let disk = MemoryDisk::new();
     let at = NamedPath::new(name, format!("{name}.db"));
@@ -115,8 +115,7 @@ pub fn assemble(name: &str, chunks: Vec<SnapshotResponse>) -> (Option<Vec<u8>>, 
 fn position_of(file: Vec<u8>) -> Result<Position, BackupError> {
     let disk = MemoryDisk::new();
     disk.put("file", file);
-    let disk: Arc<dyn Disk> = Arc::new(disk);
-    let database = Bolt::open(disk, "file", BoltOptions::ETCD)?;
+    let database = Bolt::open(Arc::new(disk), "file", BoltOptions::ETCD)?;
     let image = DatabaseImage::read_buckets(&database.read(), &[bucket::KEY, bucket::META])?;
     Ok(Position {
         revision: current_revision(&image)?,
@@ -286,12 +285,11 @@ pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
         return Err(damaged(format!("the bucket `{first}` is missing")));
     }
     let image = DatabaseImage::read(&database.read()).map_err(damaged)?;
-    content_of(&image).map_err(ImportError::Damaged)
+    content_of(&image).map_err(damaged)
 }
 
 /// Extracts the key history, the leases and the cluster's settings from a database.
-fn content_of(image: &DatabaseImage) -> Result<Imported, String> {
-    let to_text = |error: SchemaError| error.to_string();
+fn content_of(image: &DatabaseImage) -> Result<Imported, Box<dyn Error>> {
     let mut changes = Vec::new();
     let rows = image.bucket(bucket::KEY).ok_or("the bucket `key` is missing")?;
     rows.try_each(|key, row| -> Result<(), String> {
@@ -303,27 +301,23 @@ fn content_of(image: &DatabaseImage) -> Result<Imported, String> {
         changes.push(Event { is_delete, kv, prev_kv: None });
         Ok(())
     })?;
-    let compact_revision = compact_revision(image).map_err(to_text)?;
+    let compact_revision = compact_revision(image)?;
     // This equals `current_revision`, which would build a map of all rows.
     let revision = changes.last().map_or(1, |change| change.kv.mod_revision).max(compact_revision);
-    let is_guarded = image.auth_enabled().map_err(to_text)?;
-    let mut imported = Imported { revision, compact_revision, is_guarded, ..Imported::default() };
-    imported.changes = changes.into();
-    imported.has_users = [bucket::AUTH_USERS, bucket::AUTH_ROLES]
-        .into_iter()
-        .any(|it| image.rows(it).next().is_some());
-    let alarms: Result<Vec<_>, _> = image.alarms().collect();
-    imported.alarms = alarms_of(&alarms.map_err(to_text)?);
-    let version = image.cluster_version().map_err(to_text)?;
-    imported.cluster_version =
-        version.map(|version| format!("{}.{}", version.major, version.minor));
-    let downgrade = image.downgrade().map_err(to_text)?;
-    imported.downgrade = downgrade.filter(|it| it.enabled).map(|it| it.target);
-    for lease in image.leases() {
-        let lease = lease.map_err(to_text)?;
-        imported.leases.push((lease.id, lease.ttl));
-    }
-    Ok(imported)
+    let has_rows = |name| image.rows(name).next().is_some();
+    let leases = image.leases().map(|row| row.map(|lease| (lease.id, lease.ttl)));
+    Ok(Imported {
+        revision,
+        compact_revision,
+        changes: changes.into(),
+        is_guarded: image.auth_enabled()?,
+        has_users: has_rows(bucket::AUTH_USERS) || has_rows(bucket::AUTH_ROLES),
+        alarms: alarms_of(&image.alarms().collect::<Result<Vec<_>, _>>()?),
+        cluster_version: image.cluster_version()?.map(|it| format!("{}.{}", it.major, it.minor)),
+        downgrade: image.downgrade()?.filter(|it| it.enabled).map(|it| it.target),
+        leases: leases.collect::<Result<_, _>>()?,
+        is_private: false,
+    })
 }
 
 /// Damages a file, unless it is empty.

@@ -68,7 +68,7 @@ pub struct KernelSockets<'a> {
     connections: &'a mut Connections,
 }
 
-/// The socket that an event concerns, if the socket is open and carries bytes.
+/// The socket that an event concerns, if the event reports bytes, room to write, or a close.
 #[inline]
 pub fn socket_of(event: &Event) -> Option<SocketId> {
     match *event {
@@ -120,6 +120,10 @@ impl Connections {
 
     /// Hands the clients an event of their sockets or their timer. If a server breaks the protocol,
     /// they close its connection, as gRPC's clients do, and its endpoint is returned.
+    ///
+    /// # Panics
+    ///
+    /// If the event is one that only a server gets, such as an accepted connection.
     pub fn handle(
         &mut self,
         kernel: &mut Kernel,
@@ -130,16 +134,16 @@ impl Connections {
         self.lend(kernel, |sockets| match event {
             Event::Deadline | Event::Task(_) => clients.tick(sockets),
             Event::Message(socket, Frame::Server(frame)) => {
-                let id = sockets.id(socket);
+                let id = sockets.connection_id(socket);
                 clients.receive(sockets, id, frame);
             }
             Event::Writable(socket) => {
-                let id = sockets.id(socket);
+                let id = sockets.connection_id(socket);
                 sockets.flush_unless_batched(id);
             }
             Event::Bytes(socket, bytes) => unreadable = sockets.receive(clients, socket, &bytes),
             Event::Closed(socket, _) => {
-                let id = sockets.id(socket);
+                let id = sockets.connection_id(socket);
                 clients.closed(sockets, id);
             }
             other => unreachable!("{other:?} is not for clients"),
@@ -168,7 +172,7 @@ impl Connection {
 }
 
 impl KernelSockets<'_> {
-    fn id(&mut self, socket: SocketId) -> ConnectionId {
+    fn connection_id(&mut self, socket: SocketId) -> ConnectionId {
         (*self.kernel.token(socket) - FIRST_TOKEN) as usize
     }
 
@@ -176,6 +180,19 @@ impl KernelSockets<'_> {
         self.connections.open[id].as_mut().expect("clients use only open connections")
     }
 
+    /// A new TLS session with an endpoint, or `None` if the endpoint is reached without TLS.
+    fn tls_session(&self, endpoint: usize, protocol: Protocol) -> Option<Box<dyn Encryption>> {
+        let Connections { host, tls, server_names, certificates, .. } = &*self.connections;
+        let name = server_names.get(&endpoint).map(String::as_str);
+        // `--tls` covers all endpoints. Without it, only those with a server name use TLS.
+        let connector = tls.or(name.and(certificates.as_deref()))?;
+        let now = Duration::from_nanos(self.kernel.clocks(*host).wall.0.max(0) as u64);
+        let alpn = if protocol == Protocol::Http { "http/1.1" } else { "h2" };
+        Some(connector.connect(name.unwrap_or_default(), now, alpn))
+    }
+
+    /// Sends a connection's output now, or leaves it to the end of [`Connections::lend`]. The
+    /// connection may have been closed.
     fn flush_unless_batched(&mut self, id: ConnectionId) {
         let Connections { encoding, open, unflushed, .. } = self.connections;
         match (*encoding, open.get_mut(id)) {
@@ -194,7 +211,7 @@ impl KernelSockets<'_> {
         bytes: &[u8],
     ) -> Option<(usize, Unreadable)> {
         self.kernel.consume(socket, bytes.len() as u64);
-        let id = self.id(socket);
+        let id = self.connection_id(socket);
         let mut plain = Vec::new();
         let Connection { endpoint, tls, codec, .. } = self.connection(id);
         // The alert is set if TLS fails. What was decrypted before that is still decoded.
@@ -237,13 +254,7 @@ impl Sockets for KernelSockets<'_> {
     }
 
     fn connect(&mut self, id: ConnectionId, endpoint: usize, speech: Speech) {
-        let Connections { host, tls, server_names, certificates, .. } = &*self.connections;
-        let name = server_names.get(&endpoint).map(String::as_str);
-        let tls = tls.or(name.and(certificates.as_deref())).map(|connector| {
-            let now = Duration::from_nanos(self.kernel.clocks(*host).wall.0.max(0) as u64);
-            let protocol = if speech.protocol == Protocol::Http { "http/1.1" } else { "h2" };
-            connector.connect(name.unwrap_or_default(), now, protocol)
-        });
+        let tls = self.tls_session(endpoint, speech.protocol);
         let Connections { endpoints, host, encoding, open, window_bytes, .. } = self.connections;
         let socket =
             self.kernel.connect(*host, endpoints[endpoint].clone(), FIRST_TOKEN + id as u32);

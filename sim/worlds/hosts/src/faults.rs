@@ -58,7 +58,7 @@ fn requirements(fault: &Fault) -> Requirements {
         Fault::CrashPoint(member, Some(point)) => {
             (Some(point.occasion.capability()), vec![member], Any)
         }
-        Fault::CrashPoint(member, _) => (Some(Capability::CrashPoints), vec![member], Any),
+        Fault::CrashPoint(member, None) => (Some(Capability::CrashPoints), vec![member], Any),
         Fault::Processor(member, _) => (Some(Capability::SlowProcessors), vec![member], Any),
         Fault::Stall(member, Some(_)) => (Some(Capability::Stalls), vec![member], Any),
         Fault::Stall(member, None) => (None, vec![member], Any),
@@ -83,7 +83,7 @@ fn requirements(fault: &Fault) -> Requirements {
     Requirements { capability, members, state }
 }
 
-/// Injects a fault, or ends one.
+/// Injects a fault, or ends one. A signal for an application that has exited has no effect.
 ///
 /// # Errors
 ///
@@ -97,18 +97,14 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
     for member in members {
         testbed.need_member(member)?;
         match state {
-            HostState::Running if !testbed.kernel.has_process(host_of(member)) => {
-                // An application may have exited without the runner knowing yet, so that is not an
-                // error.
-                let is_app = testbed.hosts[member].is_app;
-                return if is_app {
-                    Ok(())
-                } else {
-                    Err(testbed.error(member, "is not running: start it first"))
-                };
-            }
+            HostState::Any => {}
             HostState::Idle => testbed.need_unmounted(member)?,
-            HostState::Running | HostState::Any => {}
+            HostState::Running if testbed.kernel.has_process(host_of(member)) => {}
+            // An application may have exited without the runner knowing yet.
+            HostState::Running if testbed.hosts[member].is_app => return Ok(()),
+            HostState::Running => {
+                return Err(testbed.error(member, "is not running: start it first"));
+            }
         }
     }
     world.before_fault(&fault)?;
@@ -129,7 +125,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         Fault::Resume(member) => kernel.resume(host_of(member)),
         Fault::CrashPoint(member, point) => {
             hosts[member].crash_point = point;
-            kernel.set_crash_point(host_of(member), point.and_then(on_disk));
+            kernel.set_crash_point(host_of(member), point.and_then(disk_crash_point));
         }
         Fault::Processor(member, step) => kernel.set_step_time(host_of(member), step),
         Fault::Network(fault) => inject_network(kernel, hosts.len(), &fault),
@@ -141,7 +137,9 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         }
         Fault::Disk(member, fault) => inject_disk(world.testbed_mut(), member, &fault),
         Fault::UsualDisk(member, model) => kernel.disk(host_of(member)).set_model(&model),
-        Fault::CopyDisk(from, to) => kernel.disk(host_of(to)).take_copy(kernel.disk(host_of(from))),
+        Fault::CopyDisk(from, to) => {
+            kernel.disk(host_of(to)).copy_durably_from(kernel.disk(host_of(from)))
+        }
         Fault::Clock(member, fault) => kernel.skew_clocks(host_of(member), fault),
     }
     Ok(())
@@ -181,7 +179,7 @@ fn members_of(fault: &NetworkFault) -> Vec<MemberIndex> {
 
 /// Injects a network fault. The kernel cannot tell raft's messages apart, so a partition that drops
 /// only one class is left to `before_fault`.
-fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
+fn inject_network(kernel: &mut Kernel, member_count: usize, fault: &NetworkFault) {
     match *fault {
         NetworkFault::Cut { from, to, class: MessageClass::All } => {
             kernel.cut(host_at(from), host_at(to))
@@ -189,7 +187,8 @@ fn inject_network(kernel: &mut Kernel, members: usize, fault: &NetworkFault) {
         NetworkFault::Cut { .. } => {}
         NetworkFault::Heal { from, to } => kernel.heal(host_at(from), host_at(to)),
         NetworkFault::HealAll => {
-            let hosts = || (0..=members).map(HostId);
+            // The clients' host comes before those of the members.
+            let hosts = || (0..=member_count).map(HostId);
             for from in hosts() {
                 for to in hosts() {
                     kernel.set_quality(from, to, None);
@@ -244,8 +243,8 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
     kernel.count_on_host(host, FaultEffect::Damage, usize::from(is_damaged));
 }
 
-/// The kernel's crash point, unless the trigger is a message.
-fn on_disk(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
+/// The kernel's crash point, if the trigger is a disk operation.
+fn disk_crash_point(point: CrashPoint) -> Option<detsim_kernel::CrashPoint> {
     use OperationKind::{Metadata, Sync, Write};
     let CrashPoint { side, occasion, count, power, names_only, .. } = point;
     let kinds: &[OperationKind] = match occasion {

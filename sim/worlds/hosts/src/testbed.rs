@@ -142,23 +142,24 @@ impl Testbed {
 
     /// See `Simulation::usage` and `OnKernel::cpu_usage`.
     pub fn usage(&self, cpu_usage: impl Fn(MemberIndex) -> Option<CpuUsage>) -> Vec<HostUsage> {
-        // `None` stands for the clients' host, which comes last.
-        let ends = || self.names.indices().map(Some).chain([None]);
-        let host = |end: Option<MemberIndex>| end.map_or(CLIENTS, host_of);
-        let of_host = |from| {
-            let link = |to| {
-                let net::LinkUsage { latency_ns, sending_ns, window_full_ns } =
-                    self.kernel.link_usage(host(from), host(to));
-                LinkUsage { latency_ns, sending_ns, window_full_ns }
-            };
-            let links = ends().map(link).collect();
-            // A host whose computing takes no simulated time reports zero for both.
-            let CpuUsage { cores, cpu_ns } = from.and_then(&cpu_usage).unwrap_or_default();
-            let DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs } =
-                self.kernel.disk(host(from)).usage();
-            HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, bytes, syncs, links }
-        };
-        ends().map(of_host).collect()
+        let of_members = self.names.indices().map(|member| {
+            // A host whose computing takes no simulated time reports no cores and no CPU time.
+            self.host_usage(host_of(member), cpu_usage(member).unwrap_or_default())
+        });
+        of_members.chain([self.host_usage(CLIENTS, CpuUsage::default())]).collect()
+    }
+
+    /// The usage of one host. Its links lead to each member in order, and then to the clients.
+    fn host_usage(&self, host: HostId, CpuUsage { cores, cpu_ns }: CpuUsage) -> HostUsage {
+        let mut links = Vec::new();
+        for peer in self.names.indices().map(host_of).chain([CLIENTS]) {
+            let net::LinkUsage { latency_ns, sending_ns, window_full_ns } =
+                self.kernel.link_usage(host, peer);
+            links.push(LinkUsage { latency_ns, sending_ns, window_full_ns });
+        }
+        let DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs } =
+            self.kernel.disk(host).usage();
+        HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, bytes, syncs, links }
     }
 
     /// The random stream of the process with this number on a host.
@@ -231,6 +232,7 @@ impl Testbed {
         let mut files = Vec::new();
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
+            // Only a file has an extent, so any other path is a directory.
             let Some(extent) = disk.extent(&path) else {
                 paths.extend(disk.names(&path).iter().map(|name| format!("{path}/{name}")));
                 continue;
@@ -242,7 +244,8 @@ impl Testbed {
         files
     }
 
-    /// Keeps an external snapshot under a name. Returns its content and its size in bytes.
+    /// Keeps an external snapshot under a name. Returns its content and its size in bytes, or
+    /// fails as [`backup::obtain`] does.
     pub fn import(&mut self, name: &str, origin: &Origin) -> Result<(Imported, u64), WorldError> {
         let (file, imported) = backup::obtain(origin)?;
         let size = file.len() as u64;

@@ -29,7 +29,7 @@ impl RecordFrame {
     /// Decodes a frame, whose low 56 bits are the length, and whose next three are the padding.
     pub fn decode(bytes: [u8; FRAME as usize]) -> RecordFrame {
         let frame = u64::from_le_bytes(bytes);
-        RecordFrame { length: frame & u64::MAX >> 8, padding: frame >> 56 & 7 }
+        RecordFrame { length: frame & (u64::MAX >> 8), padding: (frame >> 56) & 7 }
     }
 }
 
@@ -40,6 +40,13 @@ pub struct Appended {
     pub entry: raftpb::Entry,
     /// The term of the entry before it, if this WAL shows that.
     pub previous_term: Option<u64>,
+}
+
+/// The inodes of a segment and of the directory in which it was found.
+#[derive(Debug)]
+struct Inodes {
+    segment: u64,
+    directory: u64,
 }
 
 /// Reads the WAL of one process. A restart needs a new reader, because it may repair or replace the
@@ -59,8 +66,8 @@ pub struct WalReader {
     /// The name of the current segment, and the offset of its next record.
     segment: String,
     offset: u64,
-    /// The inodes of the current segment and of its directory.
-    inodes: Option<(u64, u64)>,
+    /// Where the current segment is; `None` until there is one.
+    inodes: Option<Inodes>,
     /// The checksum of the last record.
     chain: u32,
     /// The terms of the member's entries, by index.
@@ -73,12 +80,12 @@ impl WalReader {
         let mut appended = Vec::new();
         // A missing directory counts as the inode 0, so it differs from the one that was opened.
         let directory = disk.metadata(dir).map_or(0, |it| it.inode);
-        if let Some((segment, opened_in)) = self.inodes
-            && opened_in != directory
+        if let Some(inodes) = &self.inodes
+            && inodes.directory != directory
         {
             // A script has moved or removed the directory, and the server still writes to its open
             // segment.
-            self.read_segment(disk, segment, &mut appended);
+            self.read_segment(disk, inodes.segment, &mut appended);
             return appended;
         }
         let mut names = disk.names(dir);
@@ -91,7 +98,7 @@ impl WalReader {
                 self.segment = name;
                 self.offset = 0;
             }
-            self.inodes = Some((segment.inode, directory));
+            self.inodes = Some(Inodes { segment: segment.inode, directory });
             self.read_segment(disk, segment.inode, &mut appended);
         }
         appended

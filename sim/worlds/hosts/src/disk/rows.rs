@@ -8,13 +8,17 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+/// The size in bytes of a page's header.
 const HEADER: usize = 16;
+/// The size in bytes of an element.
 const ELEMENT: usize = 16;
 const META_BYTES: usize = HEADER + 64;
-const MAGIC: u32 = 0xED0C_DAED;
-const BRANCH: u16 = 1;
-const LEAF: u16 = 2;
-const IS_BUCKET: u32 = 1;
+const MAGIC: u64 = 0xED0C_DAED;
+/// The flags of a branch page and of a leaf page.
+const BRANCH: u64 = 1;
+const LEAF: u64 = 2;
+/// The flag of a leaf element that holds a bucket.
+const IS_BUCKET: u64 = 1;
 /// The bucket header (root page and sequence), which precedes an inline page.
 const BUCKET_HEAD: usize = 16;
 /// Main and sub revision, separated by an underscore. A longer key is a tombstone.
@@ -101,7 +105,7 @@ impl<'a> Database<'a> {
         // The offsets in bbolt's `Meta` are: 0 magic, 8 page size, 16 root page, 40 high-water
         // mark, 48 transaction ID, and 56 checksum.
         let field = |offset: usize| number::<8>(meta, HEADER + offset);
-        let is_valid = number::<4>(meta, HEADER)? == u64::from(MAGIC)
+        let is_valid = number::<4>(meta, HEADER)? == MAGIC
             && field(56)? == checksum(&meta[HEADER..HEADER + 56]);
         let database = Database {
             bytes,
@@ -117,6 +121,7 @@ impl<'a> Database<'a> {
     /// The newest value of each live key, skipping empty values. Leased keys are included only if
     /// there are no others, because they may expire before they are read.
     pub fn values(&self) -> Vec<Range<usize>> {
+        // Each live key has its value, and whether it has a lease. Rows are in revision order.
         let mut newest: BTreeMap<&[u8], (Range<usize>, bool)> = BTreeMap::new();
         for row in self.rows_of(b"key") {
             let Some(Pair { key: Some(key), value, has_lease }) = self.pair(&row.value) else {
@@ -141,18 +146,19 @@ impl<'a> Database<'a> {
         let mut at = range.start;
         while at < range.end {
             let tag = self.varint(&mut at)?;
-            // The low three bits of a tag are the wire type: 0 for a number, and 2 for bytes, which
-            // their length precedes.
+            let field = tag >> 3;
+            // The wire type is 0 for a number, and 2 for bytes, which their length precedes.
+            let wire_type = tag & 7;
             let content = self.varint(&mut at)?;
-            if tag & 7 == 0 {
-                pair.has_lease |= tag >> 3 == LEASE_FIELD && content != 0;
+            if wire_type == 0 {
+                pair.has_lease |= field == LEASE_FIELD && content != 0;
                 continue;
             }
             let end = at.checked_add(usize::try_from(content).ok()?)?;
-            if tag & 7 != 2 || end > range.end {
+            if wire_type != 2 || end > range.end {
                 return None;
             }
-            match tag >> 3 {
+            match field {
                 KEY_FIELD => pair.key = Some(at..end),
                 VALUE_FIELD => pair.value = Some(at..end),
                 _ => {}
@@ -162,6 +168,7 @@ impl<'a> Database<'a> {
         Some(pair)
     }
 
+    /// Reads the varint at `at`, and moves `at` past it.
     fn varint(&self, at: &mut usize) -> Option<u64> {
         let mut number = 0;
         for shift in (0..64).step_by(7) {
@@ -177,27 +184,23 @@ impl<'a> Database<'a> {
 
     /// The rows of a bucket, in order.
     fn rows_of(&self, name: &[u8]) -> Vec<Row> {
-        let mut buckets = Vec::new();
-        self.walk(self.root, &mut |page| buckets.extend(self.rows(page)));
+        let is_wanted = |row: &Row| row.is_bucket && &self.bytes[row.key.clone()] == name;
         let mut rows = Vec::new();
-        for bucket in buckets.iter().filter(|row| row.is_bucket) {
-            if &self.bytes[bucket.key.clone()] != name {
-                continue;
-            }
+        for bucket in self.rows_below(self.root).into_iter().filter(is_wanted) {
             match number::<8>(self.bytes, bucket.value.start) {
                 // A root page of 0 marks an inline bucket.
-                Some(0) => rows.extend(self.rows(bucket.value.start + BUCKET_HEAD)),
-                Some(root) => {
-                    self.walk(root, &mut |page| rows.extend(self.rows(page)));
-                }
+                Some(0) => rows.extend(self.leaf_rows(bucket.value.start + BUCKET_HEAD)),
+                Some(root) => rows.extend(self.rows_below(root)),
                 None => {}
             }
         }
         rows
     }
 
-    /// Visits the leaf pages below a page, in order.
-    fn walk(&self, root: u64, visit: &mut dyn FnMut(usize)) {
+    /// The rows of the leaf pages below the page with the ID `root`, in order.
+    fn rows_below(&self, root: u64) -> Vec<Row> {
+        let mut rows = Vec::new();
+        // The pages of a damaged file may form a cycle.
         let mut seen = BTreeSet::new();
         let mut waiting = vec![root];
         while let Some(page) = waiting.pop() {
@@ -206,24 +209,26 @@ impl<'a> Database<'a> {
             }
             let at = (page * self.page_bytes) as usize;
             // A page's flags are at offset 8. A branch element has its child's page ID at offset 8.
-            match number::<2>(self.bytes, at + 8).map(|flags| flags as u16) {
-                Some(LEAF) => visit(at),
+            match number::<2>(self.bytes, at + 8) {
+                Some(LEAF) => rows.extend(self.leaf_rows(at)),
                 Some(BRANCH) => {
                     let child = |index| number::<8>(self.bytes, at + HEADER + index * ELEMENT + 8);
-                    waiting.extend((0..self.count(at)).rev().filter_map(child));
+                    waiting.extend((0..self.element_count(at)).rev().filter_map(child));
                 }
                 _ => {}
             }
         }
+        rows
     }
 
     /// The number of elements of the page at offset `page`. A page beyond the file's end has none.
-    fn count(&self, page: usize) -> usize {
+    fn element_count(&self, page: usize) -> usize {
+        // The count follows the page's ID and flags.
         number::<2>(self.bytes, page + 10).unwrap_or(0) as usize
     }
 
     /// The elements of the leaf page at offset `page`.
-    fn rows(&self, page: usize) -> Vec<Row> {
+    fn leaf_rows(&self, page: usize) -> Vec<Row> {
         let row = |index: usize| {
             let at = page + HEADER + index * ELEMENT;
             // A leaf element has four fields: flags, key offset, key length and value length.
@@ -231,13 +236,13 @@ impl<'a> Database<'a> {
             let key = at + field(4)? as usize;
             let value = key + field(8)? as usize;
             let end = value + field(12)? as usize;
-            let is_bucket = field(0)? & u64::from(IS_BUCKET) != 0;
+            let is_bucket = field(0)? & IS_BUCKET != 0;
             (end <= self.bytes.len()).then_some(Row {
                 is_bucket,
                 key: key..value,
                 value: value..end,
             })
         };
-        (0..self.count(page)).filter_map(row).collect()
+        (0..self.element_count(page)).filter_map(row).collect()
     }
 }

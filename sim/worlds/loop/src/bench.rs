@@ -9,8 +9,7 @@ use std::time::Duration;
 use detcd_os::usage::thread_cpu_time;
 use detsim_judge::check::{self, Checker, Selection};
 use detsim_record::{
-    Blob, Call, ClientId, History, Internals, MemberIndex, OpId, Operation, Outcome, Put, Range,
-    Time,
+    Blob, Call, ClientId, History, Internals, MemberIndex, OpId, Outcome, Put, Range, Time,
 };
 use detsim_world::{Clients, Hosts, Simulation, World, WorldEvent};
 
@@ -65,7 +64,7 @@ pub fn idle(seed: u64, simulated: Duration) -> Measurement {
 /// # Panics
 ///
 /// If `puts_per_s` is zero.
-pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
+fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
     let mut benchmark = Benchmark::begin(&format!("{puts_per_s} puts/s"), seed);
     let pause = Duration::from_nanos(1_000_000_000 / puts_per_s);
     let end = benchmark.world.now().after(simulated);
@@ -74,12 +73,12 @@ pub fn paced(seed: u64, simulated: Duration, puts_per_s: u64) -> Measurement {
         let client = ClientId(benchmark.history.operations.len() as u32 % PACED_CLIENTS);
         benchmark.invoke(client, next.0, Access::Put);
         next = next.after(pause);
-        benchmark.pass(next.min(end));
+        benchmark.advance_to(next.min(end));
     }
     benchmark.finish()
 }
 
-/// Runs `operations` operations, half of them puts, from closed-loop clients.
+/// Runs closed-loop clients until `operations` operations have succeeded. Half of them are puts.
 pub fn saturated(seed: u64, operations: u64, clients: u32) -> Measurement {
     let name = format!("{clients} clients, closed loop");
     Benchmark::saturate(&name, seed, operations, clients).finish()
@@ -140,9 +139,9 @@ struct Benchmark {
     succeeded: u64,
     /// The virtual time and the counters when the measurement began.
     began: Time,
-    inputs: u64,
-    events: u64,
-    cpu: Duration,
+    inputs_before: u64,
+    events_before: u64,
+    cpu_before: Duration,
 }
 
 impl Benchmark {
@@ -160,10 +159,10 @@ impl Benchmark {
             history: History { members: world.members().to_vec(), ..History::default() },
             succeeded: 0,
             began: world.now(),
-            inputs: world.shared.steps,
-            events: world.shared.testbed.kernel.scheduled(),
+            inputs_before: world.shared.steps,
+            events_before: world.shared.testbed.kernel.scheduled(),
             world,
-            cpu: thread_cpu_time(),
+            cpu_before: thread_cpu_time(),
         }
     }
 
@@ -171,14 +170,14 @@ impl Benchmark {
     fn saturate(name: &str, seed: u64, operations: u64, clients: u32) -> Benchmark {
         let mut benchmark = Benchmark::begin(name, seed);
         for client in 0..clients {
-            benchmark.alternate(ClientId(client), u64::from(client));
+            benchmark.invoke_put_or_get(ClientId(client), u64::from(client));
         }
         while benchmark.succeeded < operations {
             match benchmark.world.advance(Time::NEVER) {
                 WorldEvent::Completed { op, outcome } => {
                     benchmark.complete(op, outcome);
                     let client = benchmark.history.operations[op.0 as usize].client;
-                    benchmark.alternate(client, u64::from(op.0));
+                    benchmark.invoke_put_or_get(client, u64::from(op.0));
                 }
                 WorldEvent::Reached => break,
                 _ => {}
@@ -188,16 +187,16 @@ impl Benchmark {
     }
 
     /// Invokes the next operation, a put after each read.
-    fn alternate(&mut self, client: ClientId, draw: u64) {
+    fn invoke_put_or_get(&mut self, client: ClientId, key_offset: u64) {
         let is_even = self.history.operations.len().is_multiple_of(2);
-        self.invoke(client, draw, if is_even { Access::Put } else { Access::Get });
+        self.invoke(client, key_offset, if is_even { Access::Put } else { Access::Get });
     }
 
-    /// Invokes the next operation of a client. `draw` is any number, and varies the key.
-    fn invoke(&mut self, client: ClientId, draw: u64, access: Access) {
+    /// Invokes the next operation of a client. `key_offset` is any number, and varies the key.
+    fn invoke(&mut self, client: ClientId, key_offset: u64, access: Access) {
         let number = self.history.operations.len() as u32;
         // Multiplying by a prime scatters consecutive operations over the keys.
-        let key = self.keys[((u64::from(number) * 7919 + draw) % KEYS) as usize].clone();
+        let key = self.keys[((u64::from(number) * 7919 + key_offset) % KEYS) as usize].clone();
         let call = match access {
             Access::Put => Call::Put(Put::new(key, Blob(number.to_string().into()))),
             Access::Get => Call::Range(Range::get(key)),
@@ -205,28 +204,16 @@ impl Benchmark {
         let op = OpId(number);
         let member = MemberIndex(number as usize % MEMBERS);
         self.world.invoke(op, member, &call, CLIENT_TIMEOUT);
-        self.history.operations.push(Operation {
-            id: op,
-            client,
-            member,
-            invoked: self.world.now(),
-            call,
-            completed: Time::NEVER,
-            outcome: None,
-            login: None,
-            sequence: Default::default(),
-        });
+        self.history.invoke(client, member, call, self.world.now());
     }
 
     fn complete(&mut self, op: OpId, outcome: Outcome) {
-        self.succeeded += u64::from(matches!(outcome, Outcome::Ok(_)));
-        let operation = &mut self.history.operations[op.0 as usize];
-        operation.completed = self.world.now();
-        operation.outcome = Some(outcome);
+        self.succeeded += u64::from(outcome.is_ok());
+        self.history.complete(op, outcome, self.world.now());
     }
 
     /// Advances time, and records the operations that complete meanwhile.
-    fn pass(&mut self, until: Time) {
+    fn advance_to(&mut self, until: Time) {
         loop {
             match self.world.advance(until) {
                 WorldEvent::Completed { op, outcome } => self.complete(op, outcome),
@@ -254,9 +241,9 @@ impl Benchmark {
             name: self.name.clone(),
             simulated,
             operations: self.succeeded,
-            inputs: self.world.shared.steps - self.inputs,
-            events: self.world.shared.testbed.kernel.scheduled() - self.events,
-            cpu: thread_cpu_time().saturating_sub(self.cpu),
+            inputs: self.world.shared.steps - self.inputs_before,
+            events: self.world.shared.testbed.kernel.scheduled() - self.events_before,
+            cpu: thread_cpu_time().saturating_sub(self.cpu_before),
             checking: Duration::ZERO,
             hash,
         };

@@ -25,12 +25,12 @@ use super::process::{Process, parse};
 const TOOL_LANE: usize = 0;
 
 /// The exit status of a failed tool.
-fn exit(error: BackupError) -> Exit {
+fn exit_of(error: BackupError) -> Exit {
     Exit { code: error.exit_code().into(), reason: error.to_string() }
 }
 
 /// Builds the restore settings from the tool's flags.
-fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSettings {
+fn restore_settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSettings {
     let dir = |named: &str| NamedPath::new(path(named), named);
     let file = &restore.from;
     RestoreSettings {
@@ -56,7 +56,7 @@ fn settings(config: &Config, restore: &Restore, planted: Planted) -> RestoreSett
 impl Backups for LoopWorld {
     /// Copies a snapshot to a host, and restores a data directory from it.
     fn restore(&mut self, index: MemberIndex, restore: &Restore) -> Result<(), WorldError> {
-        self.need_tools(index)?;
+        self.need_ready_for_tool(index)?;
         let Snapshot { file, is_imported } = self.shared.testbed.snapshots.get(&restore.from)?;
         self.shared.testbed.fact(("restore", index, format!("{restore:?}")));
         if restore.wipe {
@@ -75,20 +75,20 @@ impl Backups for LoopWorld {
         let names = self.shared.testbed.kernel.names().clone();
         self.run_tool(index, |disk, lines| {
             let config = parse(&server_flags).map_err(|failed| failed.exit)?;
-            let settings = settings(&config, restore, planted);
+            let settings = restore_settings(&config, restore, planted);
             let copied = put_file(&**disk, &settings.snapshot.path, &file);
-            copied.map_err(|error| exit(BackupError::io("write", &settings.snapshot)(error)))?;
-            backup::restore(disk, &settings, &names, lines).map_err(exit)
+            copied.map_err(|error| exit_of(BackupError::io("write", &settings.snapshot)(error)))?;
+            backup::restore(disk, &settings, &names, lines).map_err(exit_of)
         });
         Ok(())
     }
 
     /// Defragments the database in a data directory.
     fn defragment_offline(&mut self, index: MemberIndex, data_dir: &str) -> Result<(), WorldError> {
-        self.need_tools(index)?;
+        self.need_ready_for_tool(index)?;
         self.shared.testbed.fact(("defragment", index, data_dir));
         let dir = NamedPath::new(path(data_dir), data_dir);
-        self.run_tool(index, |disk, lines| backup::defragment(disk, &dir, lines).map_err(exit));
+        self.run_tool(index, |disk, lines| backup::defragment(disk, &dir, lines).map_err(exit_of));
         Ok(())
     }
 
@@ -113,7 +113,7 @@ impl Backups for LoopWorld {
         let disk = disk_with(name, &self.shared.testbed.snapshots.get(name)?.file);
         let file = NamedPath::new(name, format!("{name}.db"));
         let status = backup::status(&disk, &file, CompatVersion::default());
-        Ok(status.map_err(exit).map(|status| BackupStatus {
+        Ok(status.map_err(exit_of).map(|status| BackupStatus {
             hash: status.hash,
             revision: status.revision,
             keys: status.total_keys,
@@ -130,7 +130,7 @@ impl Backups for LoopWorld {
 
 impl LoopWorld {
     /// Fails unless an offline tool can run on a host.
-    fn need_tools(&self, index: MemberIndex) -> Result<(), WorldError> {
+    fn need_ready_for_tool(&self, index: MemberIndex) -> Result<(), WorldError> {
         self.shared.testbed.need_idle(index)?;
         if self.shared.disk(index).is_hung() {
             let predicate = "has a hung disk, so no tool can run: recover the disk first";
@@ -139,7 +139,8 @@ impl LoopWorld {
         Ok(())
     }
 
-    /// Starts a tool, which exits when its disk operations are complete.
+    /// Starts a tool. Its code runs at once, but its process exits only when the simulated disk has
+    /// completed its operations. The caller must have called `need_ready_for_tool`.
     fn run_tool(
         &mut self,
         index: MemberIndex,

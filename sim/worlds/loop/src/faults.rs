@@ -62,7 +62,7 @@ impl Shared {
         let CrashPoint { side, occasion, count, .. } =
             self.testbed.hosts[index].crash_point.as_mut()?;
         let CrashTrigger::Send(class) = *occasion else { return None };
-        if *count == 0 || class != MessageClass::All && class_of(kind) != Some(class) {
+        if *count == 0 || (class != MessageClass::All && class_of(kind) != Some(class)) {
             return None;
         }
         *count -= 1;
@@ -131,6 +131,7 @@ fn trace(testbed: &mut Testbed, fault: &Fault) {
             testbed.fact(("crash point", member, format!("{point:?}")))
         }
         Fault::Processor(member, step) => testbed.fact(("processor", member, step)),
+        // This world has no stalls, so the end of one changes nothing.
         Fault::Stall(_, None) => {}
         Fault::Network(fault) => testbed.fact(("network", format!("{fault:?}"))),
         Fault::Resolve(name, address) => testbed.fact(("resolve", name, address)),

@@ -81,7 +81,7 @@ impl<'a> Layout<'a> {
                 @for Part { heading, tables, .. } in self.with_tables() {
                     section.summary { h2 { (heading) } @for table in tables { (table) } }
                 }
-                (crate::summary::tally_section(self.tally, &[]))
+                (crate::render::tally::tally_section(self.tally, &[]))
             }
             (script(&[COPY]))
         };

@@ -7,10 +7,11 @@ use detsim_record::words::measured;
 use maud::{Markup, html};
 
 use super::show;
-use crate::render::plot::{COLOURS, Line, Plot, Point, Scale};
+use crate::render::plot::{COLOURS, Line, Plot, Point};
+use crate::render::scale::Scale;
 
-/// The number of points on a percentile curve.
-const POINTS: u32 = 160;
+/// The number of straight segments in a percentile curve.
+const CURVE_SEGMENTS: u32 = 160;
 
 /// The percentile axis ends at p99.99, or earlier if there are too few requests for that.
 const NINES_MAX: f64 = 4.0;
@@ -32,26 +33,23 @@ type Curve = (String, Vec<Sample>);
 /// Draws curves over a logarithmic latency axis. Requests that were never answered are drawn at the
 /// top. Returns empty markup if no request was answered.
 fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
-    let all = || curves.iter().flat_map(|(_, points)| points).map(|point| point.latency);
-    let answered = || all().filter(|latency| (1..NEVER).contains(latency));
-    let Some((least, most)) = answered().min().zip(answered().max()) else {
+    let latencies = curves.iter().flat_map(|(_, points)| points).map(|point| point.latency);
+    // A logarithmic axis has no place for zero, which is drawn at the bottom.
+    let answered = latencies.clone().filter(|latency| (1..NEVER).contains(latency));
+    let Some((least, most)) = answered.clone().min().zip(answered.max()) else {
         return Markup::default();
     };
     let scale = Scale::up_to_mark(least, most);
-    let never = all().any(|latency| latency == NEVER).then_some(NEVER);
+    let has_unanswered = latencies.max() == Some(NEVER);
     // Heights are fractions of the axis. The labels of faults need a line of text at the top, and a
     // gap sets `never` apart from the real latencies.
     let top = if plot.events.is_empty() { 1.0 } else { 0.92 };
-    let answered_top = if never.is_some() { top - 0.1 } else { top };
+    let answered_top = if has_unanswered { top - 0.1 } else { top };
     let height =
         |latency: u64| if latency == NEVER { top } else { answered_top * scale.position(latency) };
-    let y_labels = never
-        .into_iter()
-        .chain(scale.marks())
-        .map(|latency| {
-            (height(latency), if latency == NEVER { "never".to_owned() } else { measured(latency) })
-        })
-        .collect();
+    let marks = has_unanswered.then_some(NEVER).into_iter().chain(scale.marks());
+    let label = |latency| if latency == NEVER { "never".to_owned() } else { measured(latency) };
+    let y_labels = marks.map(|latency| (height(latency), label(latency))).collect();
     let line = |(name, points): &Curve| {
         let point = |sample: &Sample| Point {
             x: sample.x,
@@ -66,12 +64,13 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
 /// Chooses round tick values from 0 to `most`, with at most ten steps. Returns each label with its
 /// position, from 0 to 1.
 fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> {
+    // `most` is between 4 and 40 times this power of ten.
     let decade = 10_f64.powf((most / 4.0).log10().floor());
-    let step = [1.0, 2.0, 5.0]
-        .map(|factor| factor * decade)
-        .into_iter()
-        .find(|step| most / step <= 10.0)
-        .unwrap_or(10.0 * decade);
+    let step = match most / decade {
+        ..=10.0 => decade,
+        ..=20.0 => 2.0 * decade,
+        _ => 5.0 * decade,
+    };
     (0..=10)
         .map(|tick| f64::from(tick) * step)
         .filter(|value| *value <= most)
@@ -81,11 +80,12 @@ fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> 
 
 /// Plots latency by percentile. As in HdrHistogram's plots, p90, p99 and p99.9 are evenly spaced.
 pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
-    let most = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
-    let nines = (most.max(10) as f64).log10().ceil().min(NINES_MAX);
+    let requests = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
+    // The length of the axis, in nines of the last percentile: 2 for p99, and 3 for p99.9.
+    let nines = (requests.max(10) as f64).log10().ceil().min(NINES_MAX);
     let curve = |(name, latencies): &(String, &Latencies)| {
         let point = |step: u32| {
-            let x = f64::from(step) / f64::from(POINTS);
+            let x = f64::from(step) / f64::from(CURVE_SEGMENTS);
             let percentile = f64::from(WHOLE) * (1.0 - 10_f64.powf(-x * nines));
             Some(Sample {
                 x,
@@ -93,8 +93,9 @@ pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
                 tooltip: String::new(),
             })
         };
-        (name.clone(), (0..=POINTS).filter_map(point).collect())
+        (name.clone(), (0..=CURVE_SEGMENTS).filter_map(point).collect())
     };
+    // A label's position is the number of its nines, as a fraction of the axis.
     let labels = [0.0, 50.0, 90.0, 99.0, 99.9, 99.99].map(|percentile: f64| {
         ((2.0 - (100.0 - percentile).log10()) / nines, format!("p{percentile}"))
     });
@@ -136,9 +137,9 @@ fn steps(subject: &Subject) -> Vec<Interval> {
     if count == 0 {
         return Vec::from_iter(subject.requests_of("all").and_then(|all| Interval::of(0, all)));
     }
-    let step = |index: usize| {
-        let median = |of: fn(&Interval) -> f64| {
-            Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| of(&run.ramp[index]))))
+    let median_step = |index: usize| {
+        let median = |field: fn(&Interval) -> f64| {
+            Estimate::of(&Vec::from_iter(subject.runs.iter().map(|run| field(&run.ramp[index]))))
                 .expect("a subject with a ramp has a run")
                 .median
         };
@@ -150,7 +151,7 @@ fn steps(subject: &Subject) -> Vec<Interval> {
             p99: median(|step| step.p99 as f64) as u64,
         }
     };
-    (0..count).map(step).collect()
+    (0..count).map(median_step).collect()
 }
 
 /// Plots the p50 and p99 latency of all requests against the offered rate. Returns empty markup if
@@ -159,8 +160,8 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
     let all = Vec::from_iter(subjects.iter().map(steps));
     // The axis extends 5% beyond the highest rate. Rates that all lie in its last sixth would only
     // make a cluster of dots.
-    let most = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
-    if all.iter().flatten().all(|step| 1.2 * step.offered > most) {
+    let axis_end = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
+    if all.iter().flatten().all(|step| 1.2 * step.offered > axis_end) {
         return Markup::default();
     }
     let plot = |latency: fn(&Interval) -> u64| {
@@ -169,13 +170,13 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
                 [step.offered, step.achieved].map(|rate| show(Unit::Rate, rate));
             let latency = latency(step);
             let tooltip = format!("{achieved} of {offered}: {}", measured(latency));
-            Sample { x: step.offered / most, latency, tooltip }
+            Sample { x: step.offered / axis_end, latency, tooltip }
         };
         let curves = subjects
             .iter()
             .zip(&all)
             .map(|(subject, steps)| (subject.title(), steps.iter().map(point).collect()));
-        let x_labels = linear_labels(most, |rate| show(Unit::Rate, rate));
+        let x_labels = linear_labels(axis_end, |rate| show(Unit::Rate, rate));
         draw(
             Plot { label: "latency against throughput", x_labels, ..Plot::default() },
             curves.collect(),
@@ -197,8 +198,8 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
 pub fn over_time(subject: &Subject) -> Markup {
     let ends = subject.runs.iter().filter_map(|run| Some(run.timeline.last()?.at - run.begins));
     // The axis extends 1% beyond the last point.
-    let most = 1.01 * ends.max().unwrap_or(1) as f64;
-    let x = |run: &Run, at: u64| at.saturating_sub(run.begins) as f64 / most;
+    let axis_end = 1.01 * ends.max().unwrap_or(1) as f64;
+    let x = |run: &Run, at: u64| at.saturating_sub(run.begins) as f64 / axis_end;
     let curve = |(index, run): (usize, &Run)| {
         // The legend cannot tell more seeds apart than there are colours.
         let name = if index < COLOURS { format!("seed {}", run.seed) } else { String::new() };
@@ -214,7 +215,7 @@ pub fn over_time(subject: &Subject) -> Markup {
             .iter()
             .map(|mark| (x(run, mark.at), mark.what.chars().take(LABEL_CHARS_MAX).collect()))
     });
-    let x_labels = linear_labels(most, |nanos| measured(nanos as u64));
+    let x_labels = linear_labels(axis_end, |nanos| measured(nanos as u64));
     let plot =
         Plot { label: "latency over time", x_labels, events: events.collect(), ..Plot::default() };
     draw(plot, subject.runs.iter().enumerate().map(curve).collect())

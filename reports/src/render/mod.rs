@@ -1,5 +1,7 @@
-//! Rendering code that all reports share: the HTML frame, styles, tables and plots.
+//! Rendering code that all reports share: the HTML frame, styles, tables, plots and the tally.
 
-pub(super) mod html;
-pub(super) mod plot;
-pub(super) mod table;
+pub mod html;
+pub mod plot;
+pub mod scale;
+pub mod table;
+pub mod tally;

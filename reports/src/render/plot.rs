@@ -20,7 +20,7 @@ const LABEL_PADDING: f64 = 3.0;
 pub const COLOURS: usize = 6;
 
 /// A plot. Coordinates are fractions of an axis: (0, 0) is bottom left, (1, 1) top right.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Plot<'a> {
     /// The accessibility label.
     pub label: &'a str,
@@ -37,7 +37,6 @@ pub struct Plot<'a> {
 }
 
 /// One data series of a plot.
-#[derive(Clone, Debug, Default)]
 pub struct Line {
     /// The legend entry; omitted if empty.
     pub name: String,
@@ -46,7 +45,6 @@ pub struct Line {
 }
 
 /// A point of a line.
-#[derive(Clone, Debug, Default)]
 pub struct Point {
     /// The position on the horizontal axis, from 0 to 1.
     pub x: f64,
@@ -64,14 +62,18 @@ impl Plot<'_> {
         let half_width = |label: &str| label.chars().count() as f64 * CHARACTER_WIDTH / 2.0;
         let x_labels = self.x_labels.iter().map(|(position, text)| {
             let half = half_width(text);
-            Label { centre: x(*position).min(WIDTH - half), reach: half + LABEL_PADDING, text }
+            Label {
+                centre: pixel_x(*position).min(WIDTH - half),
+                reach: half + LABEL_PADDING,
+                text,
+            }
         });
         let events = self.events.iter().map(|(position, text)| {
             let reach = half_width(text);
-            Label { centre: (x(*position) + reach).min(WIDTH - reach), reach, text }
+            Label { centre: (pixel_x(*position) + reach).min(WIDTH - reach), reach, text }
         });
         let y_labels = self.y_labels.iter().map(|(position, text)| Label {
-            centre: y(*position),
+            centre: pixel_y(*position),
             reach: CHARACTER_HEIGHT / 2.0,
             text,
         });
@@ -81,32 +83,34 @@ impl Plot<'_> {
             div.scrolls {
                 svg.plot viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } role="img"
                     aria-label=(self.label) {
-                    @for label in spaced(y_labels) {
+                    @for label in without_overlaps(y_labels) {
                         @let y = label.centre;
-                        line.grid x1=(LEFT) x2=(x(1.0)) y1=(short(y)) y2=(short(y)) {}
-                        text.left x=(LEFT - 6.0) y=(short(y + 4.0)) { (label.text) }
+                        line.grid x1=(LEFT) x2=(pixel_x(1.0)) y1=(rounded(y)) y2=(rounded(y)) {}
+                        text.left x=(LEFT - 6.0) y=(rounded(y + 4.0)) { (label.text) }
                     }
                     @if let Some((from, to)) = self.marked {
-                        rect.marked x=(short(x(from))) y=(TOP) height=(y(0.0) - TOP)
-                            width=(short((x(to) - x(from)).max(2.0))) {}
+                        // A minimum width keeps the range visible if it is a single moment.
+                        rect.marked x=(rounded(pixel_x(from))) y=(TOP) height=(pixel_y(0.0) - TOP)
+                            width=(rounded((pixel_x(to) - pixel_x(from)).max(2.0))) {}
                     }
                     @for (at, label) in &self.events {
-                        line.event x1=(short(x(*at))) x2=(short(x(*at))) y1=(TOP) y2=(y(0.0)) {
-                            title { (label) }
-                        }
+                        @let x = rounded(pixel_x(*at));
+                        line.event x1=(x) x2=(x) y1=(TOP) y2=(pixel_y(0.0)) { title { (label) } }
                     }
                     @for (number, line) in self.lines.iter().enumerate() { (line.svg(number)) }
-                    @for label in spaced(events) {
-                        text.event x=(short(label.centre)) y=(TOP + 10.0) { (label.text) }
+                    @for label in without_overlaps(events) {
+                        text.event x=(rounded(label.centre)) y=(TOP + 10.0) { (label.text) }
                     }
-                    @for label in spaced(x_labels) {
-                        text x=(short(label.centre)) y=(HEIGHT - 4.0) { (label.text) }
+                    @for label in without_overlaps(x_labels) {
+                        text x=(rounded(label.centre)) y=(HEIGHT - 4.0) { (label.text) }
                     }
                 }
             }
             @if !named.is_empty() {
                 p.legend {
-                    @for (number, line) in named { i class=(colour(number)) {} (line.name) " " }
+                    @for (number, line) in named {
+                        i class=(colour_class(number)) {} (line.name) " "
+                    }
                 }
             }
         }
@@ -115,13 +119,14 @@ impl Plot<'_> {
 
 impl Line {
     fn svg(&self, number: usize) -> Markup {
-        let point = |point: &Point| format!("{:.1},{:.1}", x(point.x), y(point.y));
+        let point = |point: &Point| format!("{:.1},{:.1}", pixel_x(point.x), pixel_y(point.y));
         let points: Vec<String> = self.points.iter().map(point).collect();
         let dots = self.points.iter().filter(|point| !point.tooltip.is_empty());
         html! {
-            polyline class=(colour(number)) points=(points.join(" ")) {}
+            polyline class=(colour_class(number)) points=(points.join(" ")) {}
             @for dot in dots {
-                circle class=(colour(number)) cx=(short(x(dot.x))) cy=(short(y(dot.y))) r="3.5" {
+                circle class=(colour_class(number))
+                    cx=(rounded(pixel_x(dot.x))) cy=(rounded(pixel_y(dot.y))) r="3.5" {
                     title { (dot.tooltip) }
                 }
             }
@@ -138,7 +143,7 @@ struct Label<'a> {
 }
 
 /// Drops each label that would overlap an earlier one.
-fn spaced<'a>(labels: impl Iterator<Item = Label<'a>>) -> Vec<Label<'a>> {
+fn without_overlaps<'a>(labels: impl Iterator<Item = Label<'a>>) -> Vec<Label<'a>> {
     let mut kept: Vec<Label<'_>> = Vec::new();
     for label in labels {
         if kept.iter().all(|other| (label.centre - other.centre).abs() >= label.reach + other.reach)
@@ -150,74 +155,22 @@ fn spaced<'a>(labels: impl Iterator<Item = Label<'a>>) -> Vec<Label<'a>> {
 }
 
 /// Formats a coordinate with one decimal, to keep the SVG small.
-fn short(coordinate: f64) -> String {
+fn rounded(coordinate: f64) -> String {
     format!("{coordinate:.1}")
 }
 
-fn colour(line: usize) -> String {
+fn colour_class(line: usize) -> String {
     format!("c{}", line % COLOURS)
 }
 
-fn x(position: f64) -> f64 {
+/// Converts a fraction of the horizontal axis to pixels. A position beyond the axis is clamped.
+fn pixel_x(position: f64) -> f64 {
     LEFT + position.clamp(0.0, 1.0) * (WIDTH - RIGHT - LEFT)
 }
 
-fn y(position: f64) -> f64 {
+/// Like [`pixel_x`] for the vertical axis, along which SVG counts downwards.
+fn pixel_y(position: f64) -> f64 {
     TOP + (1.0 - position.clamp(0.0, 1.0)) * (HEIGHT - BOTTOM - TOP)
-}
-
-/// A logarithmic axis. Its fields are the base-10 logarithms of its two ends.
-pub struct Scale {
-    from: f64,
-    to: f64,
-}
-
-impl Scale {
-    /// A scale that covers both values.
-    pub fn new(least: u64, most: u64) -> Scale {
-        let from = (least.max(1) as f64).log10();
-        let to = (most as f64).log10();
-        // Span at least a tenth of a decade, even if all values are equal, and leave a small margin
-        // at both ends.
-        Scale { from: from - 0.02, to: to.max(from + 0.1) + 0.02 }
-    }
-
-    /// A value's position as a fraction of the axis.
-    pub fn position(&self, value: u64) -> f64 {
-        ((value.max(1) as f64).log10() - self.from) / (self.to - self.from)
-    }
-
-    /// Round values for tick marks.
-    pub fn marks(&self) -> impl Iterator<Item = u64> {
-        self.round_values()
-            .filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
-    }
-
-    /// Like `new`, but extends the scale so that it has a tick mark at or above `most`.
-    pub fn up_to_mark(least: u64, most: u64) -> Scale {
-        let scale = Scale::new(least, most);
-        let mark = scale.round_values().find(|value| *value >= most);
-        // Widening the scale can make its marks coarser, so repeat until the top is on a mark.
-        match mark {
-            Some(mark) if mark > most => Scale::up_to_mark(least, mark),
-            _ => scale,
-        }
-    }
-
-    /// Candidates for tick marks, in ascending order. The narrower the scale, the denser they are.
-    fn round_values(&self) -> impl Iterator<Item = u64> {
-        let decades = (0..18).map(|power| 10_u64.pow(power));
-        // The steps are tenths of a decade's first value, and the patterns are spans in decades.
-        let steps: &[u64] = match self.to - self.from {
-            ..0.4 => {
-                &[10, 11, 12, 13, 14, 16, 18, 20, 22, 25, 28, 32, 36, 40, 45, 50, 60, 70, 80, 90]
-            }
-            ..1.3 => &[10, 15, 20, 30, 40, 50, 70],
-            ..4.0 => &[10, 20, 50],
-            _ => &[10],
-        };
-        decades.flat_map(move |decade| steps.iter().map(move |step| step * decade / 10))
-    }
 }
 
 #[cfg(test)]

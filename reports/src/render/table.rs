@@ -8,21 +8,19 @@ use maud::{Markup, Render, html};
 use crate::render::html::{address, grouped, prose};
 
 /// Columns with headings, and rows with one cell for each column.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Table {
     columns: Vec<Column>,
     rows: Vec<Row>,
 }
 
 /// A column's heading and alignment.
-#[derive(Clone, Debug)]
 struct Column {
     heading: String,
     /// Numbers are aligned to the right, and never wrap.
     is_numeric: bool,
 }
 
-#[derive(Clone, Debug)]
 enum Row {
     Cells { cells: Vec<Cell>, class: Option<&'static str> },
     Heading(String),
@@ -30,7 +28,7 @@ enum Row {
 }
 
 /// One value of a row. It is made from a string or a `u64`. Only HTML groups a number's digits.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Cell {
     text: String,
     markup: Option<Markup>,
@@ -58,27 +56,22 @@ impl Table {
     }
 
     /// Appends left-aligned columns.
-    pub fn texts(self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
-        self.with_columns(headings, false)
-    }
-
-    /// Appends right-aligned columns.
-    pub fn numbers(self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
-        self.with_columns(headings, true)
-    }
-
-    fn with_columns(
-        mut self,
-        headings: impl IntoIterator<Item: Into<String>>,
-        is_numeric: bool,
-    ) -> Table {
-        self.columns.extend(
-            headings.into_iter().map(|heading| Column { heading: heading.into(), is_numeric }),
-        );
+    pub fn texts(mut self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
+        for heading in headings {
+            self.columns.push(Column { heading: heading.into(), is_numeric: false });
+        }
         self
     }
 
-    /// Adds a row that consists of a label and values.
+    /// Appends right-aligned columns.
+    pub fn numbers(mut self, headings: impl IntoIterator<Item: Into<String>>) -> Table {
+        for heading in headings {
+            self.columns.push(Column { heading: heading.into(), is_numeric: true });
+        }
+        self
+    }
+
+    /// Adds a row that consists of a label and values. Panics unless they fill the columns exactly.
     pub fn labelled_row(
         &mut self,
         label: impl Into<Cell>,
@@ -291,7 +284,7 @@ impl From<u64> for Cell {
 
 /// Escapes Markdown syntax and replaces control characters, so that the text stays in its table
 /// cell.
-pub(crate) fn markdown_text(text: &str) -> String {
+pub fn markdown_text(text: &str) -> String {
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
         if "\\|<*_`[&~".contains(character) {

@@ -60,7 +60,7 @@ fn body(
     html! {
         (header(title, runs, measurements))
         main {
-            (failures(runs)) (crate::summary::tally_section(&Tally::of(runs), &[]))
+            (failures(runs)) (crate::render::tally::tally_section(&Tally::of(runs), &[]))
             (app_goals(runs)) (after_failures)
             (scenarios(runs, catalog)) (slowest(runs)) (last)
         }

@@ -7,7 +7,7 @@ use detsim_record::words::counted;
 use super::{causes, largest, rounded, show};
 
 /// If at least this percentage of requests failed, the first sentence of the report says so.
-const ERRORS_MAX: f64 = 1.0;
+const NOTABLE_ERRORS_PERCENT: f64 = 1.0;
 
 /// The worst run is mentioned if its p99 exceeds the median p99 by this factor. The value is a
 /// chosen margin, which keeps the ordinary variation between seeds out of the summary.
@@ -34,6 +34,7 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
         return sentences;
     }
     sentences.extend(causes::saturation(subject));
+    // A ramp overloads the cluster on purpose, so only a constant load gets a verdict.
     if subject.runs.iter().all(|run| run.ramp.is_empty()) {
         sentences.push(verdict(subject));
         sentences.extend(error);
@@ -41,28 +42,34 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
         sentences.extend(causes::bottleneck(subject));
     }
     sentences.extend(causes::placement(subject));
-    let longest = largest(&subject.samples("outage_ns"));
-    if longest > 0.0 {
-        let open = subject.runs.iter().filter(|run| run.is_outage_open).count();
-        sentences.push(match open {
-            0 => format!("The longest outage lasted {}.", show(Unit::Time, longest)),
-            _ => format!("In {}, an outage lasted until the run ended.", counted(open, "runs")),
-        });
-    }
+    sentences.extend(outage(subject));
     if let Some(gets) = subject.median("get.p50_ns")
         && let Some(writes) = subject.median("write.p50_ns")
         && rounded(gets) > rounded(writes)
     {
         sentences.push(SLOW_GETS.to_owned());
     }
-    if let [Some(bytes), Some(syncs)] = WRITTEN.map(|key| subject.median(key)) {
-        // As in the sizes of a scenario, a megabyte has 2^20 bytes.
-        let megabytes = rounded(bytes / f64::from(1 << 20));
-        let syncs = rounded(syncs);
-        sentences
-            .push(format!("The busiest disk wrote {megabytes}MB/s, in {syncs} syncs a second."));
-    }
+    sentences.extend(disk_writes(subject));
     sentences
+}
+
+/// Describes the longest outage of all runs. Returns `None` if there was no outage.
+fn outage(subject: &Subject) -> Option<String> {
+    let longest = largest(&subject.samples("outage_ns"));
+    let open = subject.runs.iter().filter(|run| run.is_outage_open).count();
+    (longest > 0.0).then(|| match open {
+        0 => format!("The longest outage lasted {}.", show(Unit::Time, longest)),
+        _ => format!("In {}, an outage lasted until the run ended.", counted(open, "runs")),
+    })
+}
+
+/// Says how much the busiest disk wrote. Returns `None` if the disks were not measured.
+fn disk_writes(subject: &Subject) -> Option<String> {
+    let [bytes, syncs] = WRITTEN.map(|key| subject.median(key));
+    // As in the sizes of a scenario, a megabyte has 2^20 bytes.
+    let megabytes = rounded(bytes? / f64::from(1 << 20));
+    let syncs = rounded(syncs?);
+    Some(format!("The busiest disk wrote {megabytes}MB/s, in {syncs} syncs a second."))
 }
 
 /// Says whether the cluster served the load and met the scenario's performance expectations.
@@ -84,7 +91,7 @@ fn verdict(subject: &Subject) -> String {
             "The load does not hold: the performance expectation `{}` failed.",
             broken.expectation
         )
-    } else if errors >= ERRORS_MAX {
+    } else if errors >= NOTABLE_ERRORS_PERCENT {
         let held =
             if results.is_empty() { "" } else { ", but all performance expectations were met" };
         format!("{} of the requests failed{held}.", show(Unit::Share, errors))

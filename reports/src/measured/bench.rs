@@ -53,7 +53,8 @@ fn expectations(subject: &Subject) -> Table {
         // A scenario forbids all errors with `< 0%`, which would read as impossible.
         let name = name.replace(" < 0%", " = 0");
         let broken = results.iter().filter(|(_, result)| !result.holds);
-        table.row(match broken.clone().min_by_key(|(_, result)| -result.badness) {
+        let worst = broken.clone().min_by_key(|(_, result)| -result.badness);
+        table.row(match worst {
             None => cells![name, Cell::from("held").class("verdict passed"), ""],
             Some((seed, worst)) => cells![
                 name,
@@ -66,7 +67,8 @@ fn expectations(subject: &Subject) -> Table {
     table
 }
 
-/// A table with a row for each kind of request. Each figure is the median over the runs.
+/// A table with a row for each kind of request. Each figure is the median over the runs. If there
+/// was an outage, a note lists the longest one of each kind.
 pub(super) fn requests(subject: &Subject) -> Table {
     let figures = [
         ("achieved", "achieved_per_s", Unit::Rate),
@@ -77,8 +79,8 @@ pub(super) fn requests(subject: &Subject) -> Table {
         ("max", "max_ns", Unit::Time),
         ("errors", "errors_percent", Unit::Share),
     ];
-    let first = format!("median of {}", counted(subject.samples("all.count").len(), "runs"));
-    let mut table = Table::new([first]).numbers(figures.map(|(name, ..)| name));
+    let heading = format!("median of {}", counted(subject.samples("all.count").len(), "runs"));
+    let mut table = Table::new([heading]).numbers(figures.map(|(name, ..)| name));
     let mut outages = Vec::new();
     for (index, (kind, requests)) in subject.requests.iter().enumerate() {
         // Skip an aggregate kind (`write` or `all`) that only repeats an earlier row.
@@ -117,7 +119,8 @@ fn longest_outage(runs: &[f64]) -> String {
 /// Says which of etcd's standard Prometheus alerts would fire, and which outages would raise none.
 fn alerts(subject: &Subject) -> Vec<String> {
     let scraped = Vec::from_iter(subject.runs.iter().filter_map(|run| run.alerts.as_ref()));
-    let of_all = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
+    let of_scraped = |count: usize| format!("{count} of {}", counted(scraped.len(), "runs"));
+    // For each alert, the second at which it would fire in each run.
     let mut fired: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for alert in scraped.iter().copied().flatten() {
         fired.entry(alert.name).or_default().push(alert.at_seconds);
@@ -128,7 +131,7 @@ fn alerts(subject: &Subject) -> Vec<String> {
         sentences.push(format!(
             "The alert {name} would fire after {minutes} min if the run's final state persisted \
              ({}).",
-            of_all(times.len())
+            of_scraped(times.len())
         ));
     }
     let silent = Vec::from_iter(subject.runs.iter().filter(|run| run.has_silent_outage()));
@@ -136,7 +139,7 @@ fn alerts(subject: &Subject) -> Vec<String> {
         sentences.push(format!(
             "An outage of up to {} raised no alert ({}).",
             show(Unit::Time, longest.as_nanos() as f64),
-            of_all(silent.len())
+            of_scraped(silent.len())
         ));
     }
     if sentences.is_empty() && !scraped.is_empty() {
@@ -190,17 +193,21 @@ pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
 
 impl Report {
     fn layout(&self) -> Layout<'_> {
-        let heading = "The processor".to_owned();
-        let mut parts = vec![Part { heading, answer: self.fit.clone(), tables: Vec::new() }];
+        let mut parts = vec![Part {
+            heading: "The processor".to_owned(),
+            answer: self.fit.clone(),
+            tables: Vec::new(),
+        }];
         parts.extend(self.comparisons.iter().map(Comparison::part));
-        parts.extend(self.subjects.iter().map(|subject| {
-            Part {
-                heading: subject.title(),
-                answer: [answer::sentences(subject), alerts(subject)].concat(),
-                tables: [requests, causes::zones, causes::parts, expectations]
-                    .map(|table_of| table_of(subject))
-                    .into(),
-            }
+        parts.extend(self.subjects.iter().map(|subject| Part {
+            heading: subject.title(),
+            answer: [answer::sentences(subject), alerts(subject)].concat(),
+            tables: vec![
+                requests(subject),
+                causes::zones(subject),
+                causes::parts(subject),
+                expectations(subject),
+            ],
         }));
         Layout::new(parts, &self.subjects, &self.tally)
     }

@@ -21,7 +21,9 @@ const IDLE: f64 = 0.5;
 /// The disk or the CPU alone is the bottleneck if it is this many times as busy as the other.
 const DOMINANT: f64 = 2.0;
 /// The advice for a saturated CPU.
-const CORES: &str = "more or faster cores";
+const MORE_CORES: &str = "more or faster cores";
+/// The advice if the network is the bottleneck.
+const NETWORK: &str = "The most useful change is shorter round trips to the leader and its quorum.";
 
 /// A table of the medians for each zone in which the leader was placed. It has no rows if there is
 /// only one such zone.
@@ -42,13 +44,13 @@ pub(super) fn zones(subject: &Subject) -> Table {
     if zones.len() < 2 {
         return table;
     }
-    for (zone, own) in zones {
+    for (zone, in_zone) in zones {
         let medians = figures.iter().map(|&(key, _, unit)| {
-            own.median(key).map_or_else(String::new, |median| show(unit, median))
+            in_zone.median(key).map_or_else(String::new, |median| show(unit, median))
         });
         table.labelled_row(
             format!("zone {zone}"),
-            [own.runs.len().to_string()].into_iter().chain(medians),
+            [in_zone.runs.len().to_string()].into_iter().chain(medians),
         );
     }
     table
@@ -81,14 +83,13 @@ pub(super) fn parts(subject: &Subject) -> Table {
 /// Names the bottleneck under a constant load, and the change that would help most. Returns `None`
 /// if the hardware was not simulated, or if the measurements show no bottleneck.
 pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
-    const NETWORK: &str =
-        "The most useful change is shorter round trips to the leader and its quorum.";
-    let loads = Vec::from_iter(subject.runs.iter().filter_map(|run| run.utilizations.as_deref()));
-    if loads.is_empty() {
+    let utilizations =
+        Vec::from_iter(subject.runs.iter().filter_map(|run| run.utilizations.as_deref()));
+    if utilizations.is_empty() {
         return None;
     }
-    let saturated = loads.into_iter().find_map(describe_saturated);
-    let Some([network, disk, computing, waiting]) = shares(subject) else {
+    let saturated = utilizations.into_iter().find_map(describe_saturated);
+    let Some(shares @ [network, disk, computing, waiting]) = shares(subject) else {
         let only_reads = subject.requests_of("write").is_none();
         if saturated.is_none() && only_reads && subject.busy(Resource::Cpu) < IDLE {
             return Some(format!("The bottleneck is the network. {NETWORK}"));
@@ -102,12 +103,15 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
              {NETWORK}"
         ));
     }
-    if saturated.is_some() {
-        return saturated;
-    }
-    // Writes queue at the disk or at the CPU, so attribute the waiting time to the busier of the
-    // two. `syncing` is the share of the time that the disk spends in syncs.
+    saturated.or_else(|| disk_or_cpu(subject, shares))
+}
+
+/// Names the bottleneck if writes mostly wait inside the members, but no resource is saturated.
+/// Writes queue at the disk or at the CPU, so the busier of the two is blamed. Returns `None` if
+/// the syncs were not measured.
+fn disk_or_cpu(subject: &Subject, [_, disk, computing, waiting]: [f64; 4]) -> Option<String> {
     let [_, syncs_per_second] = WRITTEN;
+    // The share of the time that the disk spends in syncs, which includes transferring the data.
     let syncing = subject.median("write.disk_ns")? * subject.median(syncs_per_second)? / 1e9;
     let is_mostly_transfer = subject.busy(Resource::DiskBandwidth) > syncing / 2.0;
     let disk_change =
@@ -116,9 +120,9 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     let (resource, share, change) = if cpu_to_disk < 1.0 / DOMINANT {
         ("the disk", disk, disk_change.to_owned())
     } else if cpu_to_disk >= DOMINANT {
-        ("the processor", computing, CORES.to_owned())
+        ("the processor", computing, MORE_CORES.to_owned())
     } else {
-        ("the disk with the processor", disk + computing, format!("{disk_change}, or {CORES}"))
+        ("the disk with the processor", disk + computing, format!("{disk_change}, or {MORE_CORES}"))
     };
     Some(format!(
         "The bottleneck is {resource}: the median write spends {share}% of its time there, and \
@@ -129,9 +133,9 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
 /// Names the saturated resources, and says how to relieve the busiest. `all` must be sorted with
 /// the busiest first. Returns `None` if no resource is saturated.
 fn describe_saturated(all: &[Utilization]) -> Option<String> {
-    let count = all.partition_point(|one| one.share >= SATURATED);
+    let count = all.partition_point(|utilization| utilization.share >= SATURATED);
     let change = match all[..count].first()?.resource {
-        Resource::Cpu => CORES.to_owned(),
+        Resource::Cpu => MORE_CORES.to_owned(),
         Resource::TcpWindow => "shorter round trips, or more connections".to_owned(),
         limit => format!("more {}", limit.name()),
     };
@@ -143,40 +147,39 @@ fn describe_saturated(all: &[Utilization]) -> Option<String> {
 
 /// Describes the saturation point of each run whose load was a ramp (a rising rate).
 pub(super) fn saturation(subject: &Subject) -> Vec<String> {
-    let rate = |rate: u64| show(Unit::Rate, rate as f64);
-    let mut sentences = Vec::new();
-    for run in &subject.runs {
-        let point = match run.saturation {
-            None => continue,
-            Some(Saturation::Above(holds)) => {
-                sentences.push(format!(
-                    "A constant load of {} is sustained, so the saturation point is above the \
-                     ramp.",
-                    rate(holds)
-                ));
-                continue;
-            }
-            Some(Saturation::Below(grows)) => format!(
-                "below the ramp: the backlog of requests keeps growing even at {}",
-                rate(grows)
-            ),
-            Some(Saturation::Between { sustained: holds, overloading: grows }) => format!(
-                "at {}, where the backlog keeps growing. It sustains {}",
-                rate(grows),
-                rate(holds)
-            ),
-        };
-        let zone = run.leader_zone.as_ref().map(|zone| format!(" and the leader in zone {zone}"));
-        sentences.push(format!(
-            "With seed {}{}, the cluster saturates {point}.",
-            run.seed,
-            zone.unwrap_or_default()
-        ));
-        sentences.push(describe_limit(run));
-    }
+    let mut sentences = Vec::from_iter(subject.runs.iter().flat_map(describe_saturation));
     // The sentence about a sustained load names no seed, so consecutive runs can repeat it.
     sentences.dedup();
     sentences
+}
+
+/// Says at which rate one run saturates, and why. The result is empty if the run had no ramp.
+fn describe_saturation(run: &Run) -> Vec<String> {
+    let rate = |rate: u64| show(Unit::Rate, rate as f64);
+    let point = match run.saturation {
+        None => return Vec::new(),
+        Some(Saturation::Above(sustained)) => {
+            return vec![format!(
+                "A constant load of {} is sustained, so the saturation point is above the ramp.",
+                rate(sustained)
+            )];
+        }
+        Some(Saturation::Below(overloading)) => format!(
+            "below the ramp: the backlog of requests keeps growing even at {}",
+            rate(overloading)
+        ),
+        Some(Saturation::Between { sustained, overloading }) => format!(
+            "at {}, where the backlog keeps growing. It sustains {}",
+            rate(overloading),
+            rate(sustained)
+        ),
+    };
+    let zone = run.leader_zone.as_ref().map(|zone| format!(" and the leader in zone {zone}"));
+    let zone = zone.unwrap_or_default();
+    vec![
+        format!("With seed {}{zone}, the cluster saturates {point}.", run.seed),
+        describe_limit(run),
+    ]
 }
 
 /// Says what limits a run's throughput at its saturation point.
@@ -208,12 +211,13 @@ pub(super) fn placement(subject: &Subject) -> Option<String> {
     advice(&zones, "write").or_else(|| advice(&zones, "get"))
 }
 
-/// Recommends the leader's zone for one kind of request, or returns `None` if there was no such
-/// request. It compares means, because the distribution has one peak per zone and a median would
-/// jump between the peaks.
+/// Recommends the leader's zone for one kind of request, or returns `None` unless every zone had
+/// such requests. It compares means, because the distribution has one peak per zone and a median
+/// would jump between the peaks.
 fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
-    let means =
-        zones.iter().map(|(zone, own)| Some((own.median(&format!("{kind}.mean_ns"))?, *zone)));
+    let means = zones
+        .iter()
+        .map(|(zone, in_zone)| Some((in_zone.median(&format!("{kind}.mean_ns"))?, *zone)));
     let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
     let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
     let &(worst, avoided) = means.iter().max_by(|(one, _), (other, _)| one.total_cmp(other))?;

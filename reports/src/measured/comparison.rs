@@ -40,33 +40,19 @@ impl Comparison {
 
     /// Compares a subject with a stored baseline. `tolerance` is the fraction by which a median may
     /// get worse.
-    pub fn with_baseline(then: &Subject, now: &Subject, tolerance: f64) -> Comparison {
-        let titles = [format!("{} (baseline)", then.title()), now.title()];
+    pub fn with_baseline(baseline: &Subject, current: &Subject, tolerance: f64) -> Comparison {
+        let titles = [format!("{} (baseline)", baseline.title()), current.title()];
         let is_missing = |figure: &&Figure| {
-            now.estimate(figure.key).is_none() && then.estimate(figure.key).is_some()
+            current.estimate(figure.key).is_none() && baseline.estimate(figure.key).is_some()
         };
         let missing =
             COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned()).collect();
-        let zones_now = now.by_zone();
-        let mut in_zones = Vec::new();
-        for (zone, then) in then.by_zone() {
-            if zones_now.len() > 1
-                && let Some(now) = zones_now.get(zone)
-            {
-                for change in compare(&then, now) {
-                    in_zones.push((
-                        format!("{} with the leader in {zone}", change.figure.name),
-                        change,
-                    ));
-                }
-            }
-        }
         Comparison {
             titles,
-            changes: compare(then, now),
+            changes: compare(baseline, current),
             tolerance: Some(tolerance),
             missing,
-            in_zones,
+            in_zones: changes_in_zones(baseline, current),
         }
     }
 
@@ -107,13 +93,15 @@ impl Comparison {
         }
     }
 
+    /// Whether no figure has enough runs for a test. This also holds if A and B share no figure.
     fn has_too_few_runs(&self) -> bool {
         self.changes.iter().all(|change| change.difference == Difference::TooFewSamples)
     }
 
     /// The verdict of a comparison with a baseline, or `None` if there is no objection. If the runs
     /// are too few to reveal any regression, the verdict is undecided, so that the benchmark does
-    /// not pass by default.
+    /// not pass by default. It is also undecided if B lacks a figure of the baseline, or if a
+    /// regression in one zone is possible but not proven.
     pub fn verdict(&self) -> Option<Verdict> {
         let cannot_compare = self.tolerance.is_some() && self.has_too_few_runs();
         if !self.regressions().is_empty() {
@@ -134,19 +122,20 @@ impl Comparison {
             return "There are too few runs to show any difference: use 10 seeds on each side."
                 .to_owned();
         }
-        let mut sentences = Vec::new();
-        let mut say = |begins: &str, names: Vec<String>| {
-            if !names.is_empty() {
-                sentences.push(format!("{begins} {}.", and(names)));
-            }
-        };
-        say("B lacks the baseline's figures for", self.missing.clone());
-        say("More seeds are needed to decide whether B is worse in", self.possible_regressions());
-        say("B is better in", self.names(Change::is_better));
-        say("B is worse in", self.names(Change::is_worse));
+        let listings = [
+            listing("B lacks the baseline's figures for", self.missing.clone()),
+            listing(
+                "More seeds are needed to decide whether B is worse in",
+                self.possible_regressions(),
+            ),
+            listing("B is better in", self.names(Change::is_better)),
+            listing("B is worse in", self.names(Change::is_worse)),
+        ];
+        let mut sentences = Vec::from_iter(listings.into_iter().flatten());
         if let Some(tolerance) = self.tolerance {
             let tolerance = show(Unit::Share, 100.0 * tolerance);
-            say(&format!("This is a regression of more than {tolerance} in"), self.regressions());
+            let beginning = format!("This is a regression of more than {tolerance} in");
+            sentences.extend(listing(&beginning, self.regressions()));
         }
         if sentences.is_empty() {
             return "A and B show no significant difference.".to_owned();
@@ -169,7 +158,7 @@ impl Comparison {
             } else {
                 String::new()
             };
-            let result = Cell::from(result(change)).class(if change.is_worse() {
+            let result = Cell::from(describe_difference(change)).class(if change.is_worse() {
                 "unmet"
             } else if change.is_better() {
                 "passed"
@@ -192,7 +181,7 @@ impl Comparison {
             let [a, b] = change.estimates;
             json!({
                 "figure": change.figure.key, "a": a, "b": b,
-                "ratio": change.ratio(), "result": result(change),
+                "ratio": change.ratio(), "result": describe_difference(change),
             })
         }));
         let [a, b] = &self.titles;
@@ -200,7 +189,29 @@ impl Comparison {
     }
 }
 
-fn result(change: &Change) -> &'static str {
+/// Compares the runs that had the leader in the same zone, and names each change. The result is
+/// empty if `current` has only one zone, because the overall comparison covers that case.
+fn changes_in_zones(baseline: &Subject, current: &Subject) -> Vec<(String, Change)> {
+    let current_zones = current.by_zone();
+    let mut changes = Vec::new();
+    for (zone, before) in baseline.by_zone() {
+        if current_zones.len() > 1
+            && let Some(after) = current_zones.get(zone)
+        {
+            for change in compare(&before, after) {
+                changes.push((format!("{} with the leader in {zone}", change.figure.name), change));
+            }
+        }
+    }
+    changes
+}
+
+/// Completes a sentence with the names of some figures. Returns `None` if there are no names.
+fn listing(beginning: &str, names: Vec<String>) -> Option<String> {
+    (!names.is_empty()).then(|| format!("{beginning} {}.", and(names)))
+}
+
+fn describe_difference(change: &Change) -> &'static str {
     match change.difference {
         Difference::TooFewSamples => "too few runs",
         Difference::NotShown => "no difference shown",

@@ -11,12 +11,12 @@ use detsim_record::{
 
 /// A request is stalled when it has waited this many times the p95 latency of writes. The factor is
 /// a chosen margin: a lower one would count ordinary slow requests as outages.
-const STALLED: u64 = 3;
+const STALL_FACTOR: u64 = 3;
 /// The 95th percentile, as [`Latencies::at`] takes it.
 const P95: u32 = 9_500;
 
 /// How a cluster recovered from a fault. Times are in nanoseconds.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, PartialEq)]
 pub struct Recovery {
     /// The longest outage of puts between the fault and the first success of a put invoked after
     /// it. It is `None` if no such put succeeded, and 0 if no request to a surviving member stalled
@@ -49,13 +49,13 @@ impl Recovery {
 /// Measures [`Recovery::outage`].
 fn write_outage(run: &RunRecord, fault: &Fault) -> Option<u64> {
     // Only puts count, because a database that has exceeded its quota still accepts deletes.
-    let writes = run.history.operations.iter().filter(|request| request.call.may_put());
-    let recovered = first_success(writes.clone(), fault.at)?;
+    let puts = run.history.operations.iter().filter(|request| request.call.may_put());
+    let recovered = first_success(puts.clone(), fault.at)?;
     if !is_interrupted(run, fault, recovered) {
         return Some(0);
     }
-    let all = outages(writes, &(fault.at..recovered));
-    let longest = all.iter().take_while(|outage| outage.from < recovered).max();
+    let put_outages = outages(puts, &(fault.at..recovered));
+    let longest = put_outages.iter().take_while(|outage| outage.from < recovered).max();
     Some(longest.map_or(0, |outage| outage.lasts.as_nanos() as u64))
 }
 
@@ -63,9 +63,9 @@ fn write_outage(run: &RunRecord, fault: &Fault) -> Option<u64> {
 fn catch_up_time(run: &RunRecord, fault: &Fault) -> Option<u64> {
     let restart = run.history.facts().processes.uptimes.iter().find(|up| fault.at < up.from)?;
     let requests = run.history.operations.iter();
-    let own =
+    let at_restarted =
         requests.filter(|request| request.member == restart.host && request.call.is_linearizable());
-    Some(first_success(own, restart.from)?.0 - restart.from.0)
+    Some(first_success(at_restarted, restart.from)?.0 - restart.from.0)
 }
 
 /// The time of the first success among the requests that were invoked at or after `since`.
@@ -97,6 +97,7 @@ fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
     let from = fault.at;
     let operations = &run.history.operations;
     // A period without a successful write has no usual latency, so only the other period counts.
+    // If neither has one, every request that waited at all counts as stalled.
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
         let writes = operations.iter().filter(|request| request.call.is_write());
         let writes = writes.filter(|write| succeeded(write) && is_within(write));
@@ -109,32 +110,35 @@ fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
     let pending =
         operations.iter().filter(|request| request.invoked < to && request.completed > from);
     pending.filter(|request| request.call.is_linearizable()).any(|request| {
-        let counts = hits_all || !fault.members.contains(&request.member);
+        let is_relevant = hits_all || !fault.members.contains(&request.member);
         let waited = request.completed.min(to).0 - request.invoked.max(from).0;
         let has_failed = request.completed <= to && !succeeded(request);
-        counts && (waited > STALLED * usual || has_failed)
+        is_relevant && (waited > STALL_FACTOR * usual || has_failed)
     })
 }
 
-/// The cost of one request: the growth of the counter `counted`, summed over all members, divided
+/// The cost of one request: the growth of the `counter`, summed over all members, divided
 /// by the number of successful requests that `is_counted` selects. The growth is extrapolated from
-/// samples to the whole measured period. Returns `None` if there are no samples or no requests.
+/// samples to the whole measured period. Returns `None` if there are no such requests, or if
+/// the samples show no growth.
 pub fn cost(
     run: &RunRecord,
-    counted: fn(&ResourceSample) -> u64,
+    counter: fn(&ResourceSample) -> u64,
     is_counted: fn(&Call) -> bool,
 ) -> Option<f64> {
     let period = warm_up_end(run)..run.history.load.ends.unwrap_or(run.history.ended);
     // The first and the last sample of each member.
-    let mut ends: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
+    let mut by_member: BTreeMap<MemberIndex, (&ResourceSample, &ResourceSample)> = BTreeMap::new();
     for sample in run.internals.measured.iter().filter(|sample| period.contains(&sample.at)) {
-        let (_, last) = ends.entry(sample.member).or_insert((sample, sample));
+        let (_, last) = by_member.entry(sample.member).or_insert((sample, sample));
         *last = sample;
     }
-    let rates = ends.values().filter(|(first, last)| first.at < last.at).map(|(first, last)| {
-        counted(last).saturating_sub(counted(first)) as f64 / last.at.since(first.at).as_secs_f64()
-    });
-    let all = rates.sum::<f64>() * period.end.since(period.start).as_secs_f64();
+    let rates =
+        by_member.values().filter(|(first, last)| first.at < last.at).map(|(first, last)| {
+            counter(last).saturating_sub(counter(first)) as f64
+                / last.at.since(first.at).as_secs_f64()
+        });
+    let growth = rates.sum::<f64>() * period.end.since(period.start).as_secs_f64();
     let requests = run
         .history
         .operations
@@ -143,7 +147,7 @@ pub fn cost(
             succeeded(request) && is_counted(&request.call) && period.contains(&request.completed)
         })
         .count();
-    (requests > 0 && all > 0.0).then(|| all / requests as f64)
+    (requests > 0 && growth > 0.0).then(|| growth / requests as f64)
 }
 
 fn succeeded(operation: &Operation) -> bool {

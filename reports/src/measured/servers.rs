@@ -2,6 +2,7 @@
 //! as text, HTML, CSV and JSON. Each figure is the median over the rounds. Ratios are relative to
 //! the first server.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use detsim_measure::statistics::{self, Difference, Estimate};
@@ -80,6 +81,7 @@ struct Metric {
     key: &'static str,
     /// The number of decimal places shown.
     digits: usize,
+    /// Computes the metric's value in one round.
     of: fn(&Round) -> f64,
 }
 
@@ -92,20 +94,22 @@ const fn metric(
     Metric { heading, key, digits, of }
 }
 
+const THROUGHPUT: Metric =
+    metric("calls/s", "calls_per_s", 0, |round| round.calls() / round.took.as_secs_f64());
+const CPU: Metric =
+    metric("CPU µs/call", "cpu_us", 1, |round| round.cpu.as_secs_f64() * 1e6 / round.calls());
+const P99: Metric =
+    metric("p99 ms", "p99_ms", 3, |round| round.latencies.p99().unwrap_or(0) as f64 / 1e6);
+
 /// The metrics compared between servers. A round without calls has latencies of zero.
 const COMPARED: [Metric; 6] = [
-    metric("calls/s", "calls_per_s", 0, |round| round.calls() / round.took.as_secs_f64()),
-    metric("CPU µs/call", "cpu_us", 1, |round| round.cpu.as_secs_f64() * 1e6 / round.calls()),
+    THROUGHPUT,
+    CPU,
     metric("median ms", "median_ms", 3, |round| round.latencies.median().unwrap_or(0) as f64 / 1e6),
-    metric("p99 ms", "p99_ms", 3, |round| round.latencies.p99().unwrap_or(0) as f64 / 1e6),
+    P99,
     metric("memory MB", "resident_mb", 1, |round| round.resident as f64 / 1e6),
     metric("anonymous MB", "anonymous_mb", 1, |round| round.anonymous as f64 / 1e6),
 ];
-
-/// The indices in `COMPARED` of the metrics that the summary shows.
-const THROUGHPUT: usize = 0;
-const CPU: usize = 1;
-const P99: usize = 3;
 
 /// Load generator metrics. At 100% CPU, the generator is the bottleneck.
 const GENERATOR: [Metric; 2] = [
@@ -120,7 +124,7 @@ fn metrics() -> impl Iterator<Item = &'static Metric> {
 }
 
 /// An empty table with a column for each metric, which `Report::add_rows` fills.
-fn detailed() -> Table {
+fn detailed_table() -> Table {
     Table::new([""]).numbers(metrics().map(|metric| metric.heading))
 }
 
@@ -150,18 +154,17 @@ impl Load {
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }
 
-    /// Divides a server's medians by those of the first server, where they differ significantly.
-    /// `differences` has an entry for each metric of `COMPARED`. [`LEGEND`] explains the symbols.
-    fn ratios(&self, server: usize, differences: &[Difference]) -> Vec<String> {
-        let ratio = |(metric, difference): (&Metric, &Difference)| match difference {
+    /// Divides a server's median by that of the first server, if they differ significantly.
+    /// [`LEGEND`] explains the symbols for the other cases.
+    fn ratio(&self, server: usize, metric: &Metric, difference: Difference) -> String {
+        match difference {
             Difference::TooFewSamples => "?".to_owned(),
             Difference::NotShown => "~".to_owned(),
             _ => format!(
                 "× {:.2}",
                 self.estimate(server, metric).median / self.estimate(0, metric).median
             ),
-        };
-        COMPARED.iter().zip(differences).map(ratio).collect()
+        }
     }
 
     /// Percentile curves of the servers, each over all of its rounds.
@@ -176,57 +179,61 @@ impl Load {
     }
 }
 
-/// The formatted ratios to the first server, indexed by server, by load and by metric of
-/// `COMPARED`.
-type Ratios = Vec<Vec<Vec<String>>>;
+/// A load with its formatted ratios to the first server.
+struct ComparedLoad<'a> {
+    load: &'a Load,
+    /// The ratios by server index and [`Metric::key`]. The first server has none, and neither have
+    /// the metrics of the load generator.
+    ratios: BTreeMap<(usize, &'static str), String>,
+}
 
 impl Report {
-    /// Compares a server with the first one, and formats the ratios by load and by metric.
-    fn ratios_of(&self, server: usize) -> Vec<Vec<String>> {
-        let mut samples = Vec::new();
-        for load in &self.loads {
-            for metric in &COMPARED {
-                samples.push([load.samples(0, metric), load.samples(server, metric)]);
+    /// Compares each server with the first one, under every load.
+    fn compare(&self) -> Vec<ComparedLoad<'_>> {
+        let mut all = Vec::from_iter(
+            self.loads.iter().map(|load| ComparedLoad { load, ratios: BTreeMap::new() }),
+        );
+        for server in 1..self.servers.len() {
+            let samples = self.loads.iter().flat_map(|load| {
+                COMPARED.map(|metric| [load.samples(0, &metric), load.samples(server, &metric)])
+            });
+            // One call tests all loads and metrics, so that it can correct for their number.
+            let differences = statistics::compare(&Vec::from_iter(samples));
+            for (compared, differences) in all.iter_mut().zip(differences.chunks(COMPARED.len())) {
+                for (metric, difference) in COMPARED.iter().zip(differences) {
+                    let ratio = compared.load.ratio(server, metric, *difference);
+                    compared.ratios.insert((server, metric.key), ratio);
+                }
             }
         }
-        // One call tests all loads and metrics, so that it can correct for their number.
-        let differences = statistics::compare(&samples);
-        let by_load = self.loads.iter().zip(differences.chunks(COMPARED.len()));
-        by_load.map(|(load, differences)| load.ratios(server, differences)).collect()
+        all
     }
 
-    fn ratios(&self) -> Ratios {
-        (0..self.servers.len()).map(|server| self.ratios_of(server)).collect()
-    }
-
-    /// Adds one row per server for the load at `index`. Each server but the first also gets a row
-    /// of ratios.
-    fn add_rows(&self, table: &mut Table, index: usize, ratios: &Ratios) {
-        let load = &self.loads[index];
+    /// Adds one row per server for a load. Each server but the first also gets a row of ratios.
+    fn add_rows(&self, table: &mut Table, ComparedLoad { load, ratios }: &ComparedLoad<'_>) {
         for (server, name) in self.servers.iter().enumerate() {
             table.labelled_row(
                 format!("  {name}"),
                 metrics().map(|metric| load.figure(server, metric)),
             );
-            let achieved = load.estimate(server, &COMPARED[THROUGHPUT]).median;
+            let achieved = load.estimate(server, &THROUGHPUT).median;
             let share = SERVED_PERCENT_MIN as f64 / 100.0;
             if load.offered.is_some_and(|offered| achieved < share * offered as f64) {
                 table.note("This server did not keep up with the offered rate.");
             }
             if server > 0 {
-                let ratios = ratios[server][index].iter().cloned();
-                table.labelled_row("  ratio", ratios.chain(GENERATOR.map(|_| String::new())));
+                let ratios = metrics().map(|metric| ratios.get(&(server, metric.key)).cloned());
+                table.labelled_row("  ratio", ratios.map(Option::unwrap_or_default));
             }
         }
     }
 
     /// Renders the report for a terminal.
     pub fn text(&self) -> String {
-        let mut table = detailed();
-        let ratios = self.ratios();
-        for (index, load) in self.loads.iter().enumerate() {
-            table.heading(load.title());
-            self.add_rows(&mut table, index, &ratios);
+        let mut table = detailed_table();
+        for compared in self.compare() {
+            table.heading(compared.load.title());
+            self.add_rows(&mut table, &compared);
         }
         format!("{}\n{}\n", table.text(), LEGEND.join("\n"))
     }
@@ -262,10 +269,10 @@ impl Report {
         for Load { members, name, clients, rounds, .. } in &self.loads {
             for (server, rounds) in self.servers.iter().zip(rounds) {
                 for (number, round) in (1_u64..).zip(rounds) {
-                    let which = cells![u64::from(*members), name, *clients as u64, server, number];
+                    let labels = cells![u64::from(*members), name, *clients as u64, server, number];
                     let figure =
                         |Metric { digits, of, .. }: &Metric| format!("{:.digits$}", of(round));
-                    table.row(which.into_iter().chain(metrics().map(figure).map(Cell::from)));
+                    table.row(labels.into_iter().chain(metrics().map(figure).map(Cell::from)));
                 }
             }
         }
@@ -273,22 +280,24 @@ impl Report {
     }
 
     /// A row for each load, with the servers side by side.
-    fn summary(&self, ratios: &Ratios) -> Table {
+    fn summary(&self, loads: &[ComparedLoad<'_>]) -> Table {
         let servers = |metric| (0..self.servers.len()).map(move |server| (server, metric));
-        let compared = || [THROUGHPUT, P99, CPU].into_iter().flat_map(servers);
-        let headings = compared().map(|(server, metric)| {
-            format!("{} {}", self.servers[server], COMPARED[metric].heading)
-        });
+        let columns = [&THROUGHPUT, &P99, &CPU].into_iter().flat_map(servers);
+        let headings = columns
+            .clone()
+            .map(|(server, metric)| format!("{} {}", self.servers[server], metric.heading));
         let mut table = Table::new(["load"]).numbers(["members", "clients"]).numbers(headings);
-        for (index, load) in self.loads.iter().enumerate() {
-            let figures = compared().map(|(server, metric)| {
-                let figure = load.figure(server, &COMPARED[metric]);
-                let ratio = &ratios[server][index][metric];
-                Cell::from(if server == 0 { figure } else { format!("{figure} ({ratio})") })
+        for ComparedLoad { load, ratios } in loads {
+            let figures = columns.clone().map(|(server, metric)| {
+                let figure = load.figure(server, metric);
+                Cell::from(match ratios.get(&(server, metric.key)) {
+                    Some(ratio) => format!("{figure} ({ratio})"),
+                    None => figure,
+                })
             });
             let name = Cell::from(&load.name).class("name");
-            let which = cells![name, u64::from(load.members), load.clients as u64];
-            table.row(which.into_iter().chain(figures));
+            let labels = cells![name, u64::from(load.members), load.clients as u64];
+            table.row(labels.into_iter().chain(figures));
         }
         table
     }
@@ -296,10 +305,11 @@ impl Report {
     /// Renders the HTML report: a summary, and then the figures and percentile curves of each load.
     pub fn html(&self, command: &str) -> String {
         let title = "detsim bench process";
-        let ratios = self.ratios();
-        let section = |(index, load): (usize, &Load)| {
-            let mut rows = detailed();
-            self.add_rows(&mut rows, index, &ratios);
+        let loads = self.compare();
+        let section = |compared: &ComparedLoad<'_>| {
+            let load = compared.load;
+            let mut rows = detailed_table();
+            self.add_rows(&mut rows, compared);
             html! { details { summary { (load.title()) } (rows) (load.curves(&self.servers)) } }
         };
         let body = html! {
@@ -307,7 +317,7 @@ impl Report {
             main {
                 section.summary {
                     h2 { "Summary" }
-                    (self.summary(&ratios))
+                    (self.summary(&loads))
                     p.rest {
                         "Figures are medians over the rounds. Ratios compare with the first \
                          server. "
@@ -321,7 +331,7 @@ impl Report {
                         "part. The last two columns are the load generator's: at 100 % CPU it is "
                         "the bottleneck."
                     }
-                    @for load in self.loads.iter().enumerate() { (section(load)) }
+                    @for load in &loads { (section(load)) }
                 }
             }
         };

@@ -22,7 +22,9 @@ use crate::render::table::Table;
 /// The keys of the figures that a run without faults yields.
 const ELECTIONS: &str = "spurious_elections";
 const OBSERVED: &str = "observed_s";
-const COSTS: [&str; 2] = ["peer messages per request", "disk syncs per write, all members"];
+const MESSAGE_COST: &str = "peer messages per request";
+const SYNC_COST: &str = "disk syncs per write, all members";
+const COSTS: [&str; 2] = [MESSAGE_COST, SYNC_COST];
 
 /// Explains the words that a table shows in place of a number.
 const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and \
@@ -58,8 +60,8 @@ pub enum FaultKind {
 }
 
 impl Fault {
-    /// The names of the figures that this fault can yield. Each run yields exactly one of them: the
-    /// first, unless a zone failed that did not hold the leader.
+    /// The names of the figures that this fault can yield. The first is for runs in which the fault
+    /// hit the leader, and the last is for the others. Only a zone has two different ones.
     fn names(&self) -> Vec<String> {
         let description = &self.description;
         match self.kind {
@@ -75,12 +77,11 @@ impl Fault {
     /// `None` if service never resumed.
     pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
         let Some(recovery) = Recovery::of(run) else { return BTreeMap::new() };
-        let (index, time) = match self.kind {
-            FaultKind::Zone if !recovery.hits_leader => (1, recovery.outage),
-            FaultKind::Zone | FaultKind::Member => (0, recovery.outage),
-            FaultKind::Absence => (0, recovery.catch_up),
-        };
-        [(self.names().swap_remove(index), time.map(|nanos| nanos as f64))].into()
+        let mut names = self.names();
+        let name = names.remove(if recovery.hits_leader { 0 } else { names.len() - 1 });
+        let time =
+            if self.kind == FaultKind::Absence { recovery.catch_up } else { recovery.outage };
+        [(name, time.map(|nanos| nanos as f64))].into()
     }
 }
 
@@ -93,8 +94,8 @@ pub fn fault_free_figures(
     let figures = [
         (ELECTIONS, Some(elections(run) as f64)),
         (OBSERVED, Some(lasts.as_secs_f64())),
-        (COSTS[0], cost(run, |sample| sample.sent, Call::is_linearizable)),
-        (COSTS[1], cost(run, |sample| sample.syncs, Call::is_write)),
+        (MESSAGE_COST, cost(run, |sample| sample.sent, Call::is_linearizable)),
+        (SYNC_COST, cost(run, |sample| sample.syncs, Call::is_write)),
     ];
     figures
         .into_iter()
@@ -107,7 +108,8 @@ pub fn fault_free_figures(
 pub struct Report {
     /// The settings compared.
     pub settings: Vec<Setting>,
-    /// The measurements of each setting. Their `requests` come only from the runs without faults.
+    /// The measurements of each setting, at the same index as in `settings`. Their `requests` come
+    /// only from the runs without faults.
     pub subjects: Vec<Subject>,
     /// The faults injected. Settings are ranked by the first.
     pub faults: Vec<Fault>,
@@ -119,7 +121,7 @@ pub struct Report {
 }
 
 /// Formats a time in the largest unit that divides it, as a flag would be written: `90s` or `2h`.
-fn show_time(time: Duration) -> String {
+fn show_as_flag(time: Duration) -> String {
     let units = [(3_600_000, "h"), (60_000, "m"), (1_000, "s")];
     let (unit, name) = units
         .into_iter()
@@ -128,6 +130,7 @@ fn show_time(time: Duration) -> String {
     format!("{}{name}", time.as_millis() / unit)
 }
 
+/// Formats the length of an outage, with the words that [`LEGEND`] explains.
 fn show_outage(nanos: f64) -> String {
     match nanos {
         0.0 => "none".to_owned(),
@@ -139,8 +142,8 @@ fn show_outage(nanos: f64) -> String {
 impl Setting {
     /// A description for display.
     pub fn describe(self) -> String {
-        let election = show_time(self.election);
-        let heartbeat = show_time(self.heartbeat);
+        let election = show_as_flag(self.election);
+        let heartbeat = show_as_flag(self.heartbeat);
         format!("election timeout {election}, heartbeats every {heartbeat}")
     }
 }
@@ -157,12 +160,13 @@ fn describe_elections(subject: &Subject) -> String {
     format!(
         "{} in {} without faults",
         counted(elections as usize, "spurious elections"),
-        show_time(time)
+        show_as_flag(time)
     )
 }
 
 impl Report {
-    /// The write outage by which a setting is ranked.
+    /// The write outage by which the setting with this index is ranked. It is `None` if there is no
+    /// fault, or if no run measured the first one.
     fn outage(&self, setting: usize) -> Option<Estimate> {
         self.subjects[setting].estimate(&self.faults.first()?.names()[0])
     }
@@ -179,7 +183,7 @@ impl Report {
         ranked.into_iter().map(|(_, setting)| setting).collect()
     }
 
-    /// Whether a setting's rate of spurious elections is below the tolerated rate, with 95%
+    /// Whether the setting with this index has fewer spurious elections than tolerated, with 95%
     /// confidence. Returns `None` if the observation was too short to decide, or if no rate is
     /// given as tolerated.
     pub fn is_stable(&self, setting: usize) -> Option<bool> {
@@ -189,7 +193,7 @@ impl Report {
 
     /// Sentences that recommend a setting, or say why none is recommended.
     pub fn advice(&self) -> Vec<String> {
-        let Some(limit) = self.tolerated.map(show_time) else { return Vec::new() };
+        let Some(limit) = self.tolerated.map(show_as_flag) else { return Vec::new() };
         let mut advice = Vec::new();
         for setting in self.candidates() {
             let name = self.settings[setting].describe();
@@ -234,9 +238,12 @@ impl Report {
             let samples = subject.samples(&name);
             let Some(estimate) = Estimate::of(&samples) else { continue };
             let max = largest(&samples);
-            let reach = interval(&estimate, &show);
-            let reach = if estimate.is_confident { reach } else { "needs 6 runs".to_owned() };
-            table.row(cells![&name, samples.len() as u64, show(estimate.median), reach, show(max)]);
+            let range = if estimate.is_confident {
+                interval(&estimate, &show)
+            } else {
+                "needs 6 runs".to_owned()
+            };
+            table.row(cells![&name, samples.len() as u64, show(estimate.median), range, show(max)]);
         }
         table.note(describe_elections(subject));
         table.note(LEGEND);
@@ -244,8 +251,8 @@ impl Report {
     }
 
     fn layout(&self) -> Layout<'_> {
-        let heading = "Advice".to_owned();
-        let mut parts = vec![Part { heading, answer: self.advice(), tables: Vec::new() }];
+        let mut parts =
+            vec![Part { heading: "Advice".to_owned(), answer: self.advice(), tables: Vec::new() }];
         for (setting, subject) in self.subjects.iter().enumerate() {
             let outage = self.outage(setting).map(|outage| {
                 let fault = &self.faults[0].description;

@@ -15,16 +15,16 @@ use crate::render::html::{
 };
 use crate::render::plot::{Line, Plot, Point};
 use crate::render::table::Table;
-use crate::summary::tally_section;
+use crate::render::tally::tally_section;
 
 impl Report<'_> {
-    /// Renders the self-contained HTML report. `runs` is the relative path of the report that lists
-    /// the individual runs.
-    pub fn html(&self, runs: &str) -> String {
+    /// Renders the self-contained HTML report. `runs_path` is the relative path of the report that
+    /// lists the individual runs.
+    pub fn html(&self, runs_path: &str) -> String {
         let night = self.tonight();
         let (red, muted): (Vec<_>, Vec<_>) =
             self.failures().into_iter().partition(|history| history.is_red);
-        let mut figures = self.extent();
+        let mut figures = self.run_figures();
         figures.extend(night.tally.servers.iter().map(|server| ("server", server.clone())));
         let colour = Colour::of(self.nights);
         let body = html! {
@@ -35,8 +35,11 @@ impl Report<'_> {
             }
             main {
                 @for history in &red { (self.failure(history)) }
-                @if let Some((how, lines)) = self.remedy() {
-                    section { p { (how) } @for line in lines { (command(&line)) } }
+                @if let Some(remedy) = self.remedy() {
+                    section {
+                        p { (remedy.instructions) }
+                        @for line in remedy.lines { (command(&line)) }
+                    }
                 }
                 @for history in &muted { (self.failure(history)) }
                 (titled_list("What else has changed", &self.other_news()))
@@ -49,7 +52,7 @@ impl Report<'_> {
                     p.explanation { (self.coverage()) }
                     @if let Some(code) = self.code { (crate::sweep::code::section(code)) }
                 }
-                p.explanation { a href=(address(runs)) { "All of tonight's runs" } }
+                p.explanation { a href=(address(runs_path)) { "All of tonight's runs" } }
             }
             (script(&[COPY]))
         };
@@ -74,6 +77,7 @@ impl Report<'_> {
         } }
     }
 
+    /// Renders the trends: the colour of each night, its number of failures, and its measurements.
     fn plots(&self) -> Markup {
         let nights = self.recent();
         let failed = self.failure_counts();
@@ -88,14 +92,15 @@ impl Report<'_> {
             @for test in self.tonight().measured.keys() {
                 h3 { "Performance of " (test_title(test)) ": the median of each nightly run" }
                 div.figures { @for series in self.series(test) {
-                    @let show = |value| show(series.figure.unit, value);
-                    (self.plot(&full_name(series.figure), &series.medians, &show))
+                    @let with_unit = |value| show(series.figure.unit, value);
+                    (self.plot(&full_name(series.figure), &series.medians, &with_unit))
                 } }
             }
         } }
     }
 
-    /// Plots one value for each recent nightly run, on an axis that begins at zero.
+    /// Plots one value for each recent nightly run, on an axis that begins at zero. An infinite
+    /// value stands for requests without an answer, and is counted in a note instead.
     fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
         let nights = self.recent();
         let most = largest(values, 0.0);
@@ -128,10 +133,10 @@ impl Report<'_> {
         } }
     }
 
+    /// Renders the collapsed tables of tonight's scenarios, the recent nights, and all failures.
     fn tables(&self) -> Markup {
-        let night = self.tonight();
         let mut tests = Table::new(["scenario"]).numbers(["runs"]);
-        for (test, runs) in &night.tests {
+        for (test, runs) in &self.tonight().tests {
             tests.row(cells![test_title(test), *runs]);
         }
         let mut nights = Table::default()
@@ -140,20 +145,19 @@ impl Report<'_> {
             .numbers(["runs", "failures", "CPU s"])
             .texts(["commit"]);
         for (night, colour) in self.recent().iter().zip(self.colours()).rev() {
-            let cpu = seconds(night.cpu_ns, 0);
             nights.row(cells![
                 night.number,
                 colour.name(),
                 night.runs(),
                 night.failures.len() as u64,
-                cpu,
+                seconds(night.cpu_ns, 0),
                 &night.commit
             ]);
         }
         let mut failures = Table::new(["failure", "status"]).numbers(["nights", "runs"]);
         for history in failure_histories(self.nights) {
-            let nights = format!("{}..{}", history.first, history.last);
-            failures.row(cells![title(&history), history.status.describe(), nights, history.runs]);
+            let seen = format!("{}..{}", history.first, history.last);
+            failures.row(cells![title(&history), history.status.describe(), seen, history.runs]);
         }
         let tables = [("Scenarios", tests), ("Nights", nights), ("All failures so far", failures)];
         html! { @for (name, table) in tables {

@@ -12,6 +12,14 @@ use super::trends::Colour;
 /// The maximum number of scenarios that one sentence names.
 const NAMED_MAX: usize = 5;
 
+/// What the user can do about tonight's unmuted failures.
+pub(super) struct Remedy {
+    /// Sentences that end with a colon, and introduce `lines`.
+    pub instructions: String,
+    /// The lines that would mute the failures.
+    pub lines: Vec<String>,
+}
+
 /// The title of a failure: its signature and the scenario in which it occurred.
 pub(super) fn title(history: &FailureHistory<'_>) -> String {
     let test = &history.failure.test;
@@ -97,7 +105,7 @@ impl<'a> Report<'a> {
     }
 
     /// The number of runs, the seeds, the CPU time and the commit, each with its label.
-    pub(super) fn extent(&self) -> Vec<(&'static str, String)> {
+    pub(super) fn run_figures(&self) -> Vec<(&'static str, String)> {
         let night = self.tonight();
         let mut figures = vec![("runs", night.runs().to_string())];
         if night.seeds > 0 {
@@ -120,6 +128,7 @@ impl<'a> Report<'a> {
             _ => format!("This failure was first seen in nightly run {}.", history.first),
         };
         text += &match history.failure.runs {
+            // Without a count or a report, nothing is known about the runs that failed.
             0 if history.failure.html_report.is_none() => String::new(),
             0 => " Tonight it occurred only in a retry or a measurement.".to_owned(),
             failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
@@ -136,21 +145,18 @@ impl<'a> Report<'a> {
         text
     }
 
-    /// Returns instructions for making the next nightly run green, and the lines that would mute
-    /// tonight's failures. Returns `None` if there is no unmuted failure.
-    pub(super) fn remedy(&self) -> Option<(String, Vec<String>)> {
+    /// Says how to make the next nightly run green. Returns `None` if there is no unmuted failure.
+    pub(super) fn remedy(&self) -> Option<Remedy> {
         let red = self.failures().into_iter().filter(|history| history.is_red);
         let lines = Vec::from_iter(red.map(|history| history.mute_line()));
-        let (failures, these) = match lines.len() {
+        let (condition, action) = match lines.len() {
             0 => return None,
-            1 => ("this failure no longer occurs", "it until then, add this line"),
-            _ => ("these failures no longer occur", "them until then, add these lines"),
+            1 => ("this failure no longer occurs", "mute it until then, add this line"),
+            _ => ("these failures no longer occur", "mute them until then, add these lines"),
         };
-        let file = self.file;
-        Some((
-            format!("The nightly run turns green when {failures}. To mute {these} to {file}:"),
-            lines,
-        ))
+        let instructions =
+            format!("The nightly run turns green when {condition}. To {action} to {}:", self.file);
+        Some(Remedy { instructions, lines })
     }
 
     /// Describes the earlier failures that did not occur tonight, and the tests that were added or
@@ -160,36 +166,40 @@ impl<'a> Report<'a> {
             self.nights.split_last().expect("a report has at least one nightly run");
         let before = failure_histories(earlier);
         let mut news = Vec::new();
-        for now in failure_histories(self.nights) {
-            let is_news =
-                before.iter().any(|then| then.name == now.name && then.status != now.status);
-            let baseline =
-                tonight.measured.get(&now.failure.test).map(|measured| measured.baseline);
-            // A regression also ends when a run that had it becomes the baseline.
-            let is_accepted = now.name.starts_with(REGRESSION)
-                && earlier.iter().any(|night| {
-                    Some(night.number) == baseline && night.failures.contains_key(now.name)
-                });
-            let title = title(&now);
-            news.push(match now.status {
-                FailureStatus::Resolved if is_news && is_accepted => {
+        for history in failure_histories(self.nights) {
+            let has_changed =
+                before.iter().any(|old| old.name == history.name && old.status != history.status);
+            let title = title(&history);
+            news.push(match history.status {
+                FailureStatus::Resolved if has_changed && self.is_in_baseline(&history) => {
                     format!("Accepted as the new baseline: {title}")
                 }
-                FailureStatus::Resolved if is_news => format!("Resolved: {title}"),
-                FailureStatus::Untested if is_news => format!("Not run: {title}"),
+                FailureStatus::Resolved if has_changed => format!("Resolved: {title}"),
+                FailureStatus::Untested if has_changed => format!("Not run: {title}"),
                 FailureStatus::Silent(runs) => format!(
                     "Not seen since nightly run {}: {title}. It counts as resolved after {}",
-                    now.last,
+                    history.last,
                     counted(runs, "more runs")
                 ),
                 _ => continue,
             });
         }
         if let Some(last) = earlier.last().filter(|night| !night.tests.is_empty()) {
-            news.extend(only_tests("Newly run", tonight, last));
-            news.extend(only_tests("No longer run", last, tonight));
+            news.extend(tests_only_in("Newly run", tonight, last));
+            news.extend(tests_only_in("No longer run", last, tonight));
         }
         news
+    }
+
+    /// Whether a resolved failure is a regression that ended only because a nightly run that had it
+    /// became the baseline.
+    fn is_in_baseline(&self, history: &FailureHistory<'_>) -> bool {
+        let measured = self.tonight().measured.get(&history.failure.test);
+        let baseline = measured.map(|measured| measured.baseline);
+        history.name.starts_with(REGRESSION)
+            && self.nights.iter().any(|night| {
+                Some(night.number) == baseline && night.failures.contains_key(history.name)
+            })
     }
 
     /// Summarizes the coverage of tonight's runs.
@@ -211,7 +221,7 @@ impl<'a> Report<'a> {
 
 /// Lists, after the prefix `what`, the tests that ran in `night` but not in `other`. Returns `None`
 /// if there are none.
-fn only_tests(what: &str, night: &Night, other: &Night) -> Option<String> {
+fn tests_only_in(what: &str, night: &Night, other: &Night) -> Option<String> {
     let tests =
         night.tests.keys().filter(|test| night.runs_of(test) > 0 && other.runs_of(test) == 0);
     let mut names = Vec::from_iter(tests.map(|test| test_title(test)));

@@ -11,11 +11,11 @@ use super::trends::{Colour, largest};
 use crate::cells;
 use crate::measured::show;
 use crate::render::table::{Table, markdown_text};
-use crate::summary::{LIMITS, tally_lines};
+use crate::render::tally::{LIMITS, TallyLines};
 use crate::sweep::code;
 
 /// The maximum number of nightly runs in a sparkline.
-const WIDTH: usize = 30;
+const SPARKLINE_NIGHTS_MAX: usize = 30;
 
 /// The output format of a textual report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,20 +62,26 @@ impl Format {
 }
 
 impl Report<'_> {
-    /// Renders the report. The plain format omits the coverage and the notes that need no action.
+    /// Renders the report. The plain format omits the notes that need no action, and all coverage
+    /// except that of a patch.
     pub fn text(&self, format: Format) -> String {
         let night = self.tonight();
         let mut text = format.heading(1, &self.heading()).trim_start().to_owned();
         let (red, muted): (Vec<_>, Vec<_>) =
             self.failures().into_iter().partition(|history| history.is_red);
         for history in &red {
-            let heading = format!("{} failure: {}", label(history), title(history));
-            let heading = heading[..1].to_uppercase() + &heading[1..];
+            let mut heading = format!("{} failure: {}", label(history), title(history));
+            // Every label is a word in lowercase ASCII.
+            heading[..1].make_ascii_uppercase();
             text += &format.list(&heading, &[explanation(history), self.status(history)]);
             text += &format.code(std::slice::from_ref(&history.failure.command));
         }
-        if let Some((how, lines)) = self.remedy() {
-            text += &format!("\n{}\n{}", format.prose(&how), format.code(&lines));
+        if let Some(remedy) = self.remedy() {
+            text += &format!(
+                "\n{}\n{}",
+                format.prose(&remedy.instructions),
+                format.code(&remedy.lines)
+            );
         }
         let muted = muted.iter().map(|history| {
             format!("{}: {} {}", title(history), explanation(history), self.status(history))
@@ -94,9 +100,10 @@ impl Report<'_> {
     /// Says what was tested and what was covered.
     fn appendix(&self, format: Format) -> String {
         let night = self.tonight();
-        let [mut tested, limits] = tally_lines(&night.tally, &night.limits);
-        let extent = self.extent().into_iter().map(|(name, value)| format!("{name}: {value}"));
-        tested.insert(0, Vec::from_iter(extent).join(", "));
+        let TallyLines { mut tested, limits } = TallyLines::of(&night.tally, &night.limits);
+        let figures =
+            self.run_figures().into_iter().map(|(name, value)| format!("{name}: {value}"));
+        tested.insert(0, Vec::from_iter(figures).join(", "));
         if format == Format::Plain && !limits.is_empty() {
             let notes = counted(limits.len(), "notes");
             tested.push(format!("the report has {notes} under \"{LIMITS}\""));
@@ -105,9 +112,9 @@ impl Report<'_> {
         // A user who passes a patch wants to know which of its lines ran, so both formats show
         // that.
         let mut coverage = vec![self.coverage()];
-        if let Some(lines) = self.code {
-            let summary = code::summary(lines);
-            if lines.changed.is_some() {
+        if let Some(line_coverage) = self.code {
+            let summary = code::summary(line_coverage);
+            if line_coverage.changed.is_some() {
                 text += &format.code(&Vec::from_iter(summary.lines().map(str::to_owned)));
             } else {
                 coverage.push(summary);
@@ -124,7 +131,7 @@ impl Report<'_> {
 
     /// A table of sparklines for the verdicts, the number of failures, and each measured latency.
     fn trends(&self, format: Format) -> Table {
-        let skipped = self.recent().len().saturating_sub(WIDTH);
+        let skipped = self.recent().len().saturating_sub(SPARKLINE_NIGHTS_MAX);
         let nights = &self.recent()[skipped..];
         let tonight = self.tonight();
         let range = format!("nights {}..{}", nights[0].number, tonight.number);
@@ -159,6 +166,7 @@ impl Report<'_> {
 fn sparkline(values: &[Option<f64>]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
     let most = largest(values, 1.0);
+    // `most` maps to the last bar, at index 7. So does an infinite value, through `min`.
     let bar = |value: f64| BARS[(7.0 * value / most).ceil().min(7.0) as usize];
     values.iter().map(|value| value.map_or(' ', bar)).collect()
 }

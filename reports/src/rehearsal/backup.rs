@@ -18,7 +18,8 @@ const PREFIXES_MAX: usize = 20;
 /// The reason why a backup is unusable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flaw {
-    /// The kind of flaw: `truncated`, `compressed`, `encrypted`, `foreign` or `damaged`.
+    /// The kind of flaw: `truncated`, `compressed`, `encrypted`, `foreign` or `damaged`. The
+    /// word is only shown to the user.
     pub kind: &'static str,
     /// What was observed in the file.
     pub what: String,
@@ -125,7 +126,8 @@ impl fmt::Display for Content {
     }
 }
 
-/// The first two path components of a key, such as `/registry/pods/`.
+/// The first two path components of a key, such as `/registry/pods/`. A component counts only if a
+/// slash follows it, so the last one, which names the object, is never shown.
 fn prefix(key: &[u8]) -> &[u8] {
     let ends = (1..key.len()).filter(|at| key[*at] == b'/');
     ends.take(2).last().map_or(&[], |end| &key[..=end])

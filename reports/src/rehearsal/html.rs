@@ -28,7 +28,11 @@ fn class(outcome: Outcome) -> &'static str {
     }
 }
 
-fn decision(decision: &Decision) -> Markup {
+fn numbered_list(lines: &[String]) -> Markup {
+    html! { ol { @for line in lines { li { (prose(line)) } } } }
+}
+
+fn decision_item(decision: &Decision) -> Markup {
     html! { li {
         h3 {
             span.(class(decision.outcome)) { (decision.label()) }
@@ -56,10 +60,11 @@ fn bar(row: &Row, limit: Duration) -> Markup {
     let width = format!("width: {:.1}%", share.min(BAR_MAX) / BAR_MAX * 100.0);
     html! {
         td.track { div.(class) style=(width) {} }
-        td.safety[is_over] { (outage.words()) }
+        td.safety[is_over] { (outage.describe()) }
     }
 }
 
+/// A table cell with a step's outcome, the links to its run, and what clients saw.
 fn result(row: &Row) -> Markup {
     html! { td {
         p {
@@ -73,12 +78,39 @@ fn result(row: &Row) -> Markup {
     } }
 }
 
+/// The results of one step before and after the recommended changes.
+struct Pair<'a> {
+    before: Row,
+    /// This is `None` if the changes were not rehearsed.
+    after: Option<&'a Row>,
+}
+
+impl Pair<'_> {
+    fn rows(&self) -> impl Iterator<Item = &Row> {
+        [&self.before].into_iter().chain(self.after)
+    }
+}
+
 impl Report {
+    /// Pairs each step's results. If the changes were rehearsed, the steps are those of the second
+    /// rehearsal, and one that the first did not have counts as skipped there.
+    fn pairs(&self) -> Vec<Pair<'_>> {
+        if self.after.is_empty() {
+            return self.rows.iter().map(|row| Pair { before: row.clone(), after: None }).collect();
+        }
+        let before = |after: &Row| {
+            let skipped = Row { name: after.name, story: after.story.clone(), ..Row::default() };
+            self.rows.iter().find(|row| row.name == after.name).cloned().unwrap_or(skipped)
+        };
+        self.after.iter().map(|after| Pair { before: before(after), after: Some(after) }).collect()
+    }
+
+    /// Draws the longest outage of each step against the limit. The section is empty if no step has
+    /// a limit.
     fn outages(&self) -> Markup {
         let Some(limit) = self.rows.iter().find_map(|row| row.limit) else { return html! {} };
-        let has_outage = |(row, after): &&(Row, Option<&Row>)| {
-            row.outage.or(after.and_then(|after| after.outage)).is_some()
-        };
+        let mut pairs = self.pairs();
+        pairs.retain(|pair| pair.rows().any(|row| row.outage.is_some()));
         html! { section.scrolls {
             h2 { "Longest outages" }
             p.rest {
@@ -90,49 +122,46 @@ impl Report {
                     th { "step" } th colspan="2" { "as it is" }
                     @if !self.after.is_empty() { th colspan="2" { "with the changes" } }
                 }
-                @for (row, after) in self.pairs().iter().filter(has_outage) { tr {
-                    td { (row.name) }
-                    (bar(row, limit))
-                    @if let Some(after) = after { (bar(after, limit)) }
+                @for pair in pairs { tr {
+                    td { (pair.before.name) }
+                    @for row in pair.rows() { (bar(row, limit)) }
                 } }
             }
         } }
     }
 
     /// Renders a table of some of the [`Report::pairs`].
-    fn steps(&self, pairs: &[(Row, Option<&Row>)]) -> Markup {
+    fn steps(&self, pairs: &[Pair<'_>]) -> Markup {
         html! { @if !pairs.is_empty() { table.steps {
             tr {
                 th { "step" } th { "as it is" }
                 @if !self.after.is_empty() { th { "with the changes" } }
             }
-            @for (row, after) in pairs { tr {
-                td { p { strong { (row.name) } } p.rest { (row.story) } }
-                (result(row))
-                @if let Some(after) = after { (result(after)) }
+            @for pair in pairs { tr {
+                td { p { strong { (pair.before.name) } } p.rest { (pair.before.story) } }
+                @for row in pair.rows() { (result(row)) }
             } }
         } } }
     }
 
+    /// Renders the sections that tell the operator what to do, and what to check by hand.
     fn advice(&self) -> Markup {
-        let list = |lines: &[String]| html! { ol { @for line in lines { li { (prose(line)) } } } };
         let rollout = self.rollout.as_ref().filter(|rollout| !rollout.steps.is_empty());
         let notes = self.rows.iter().filter_map(|row| Some((row.name, row.note.as_ref()?)));
         html! {
             @if let Some(rollout) = rollout {
-                section { h2 { "How to make the change" } (list(&rollout.steps)) }
+                section { h2 { "How to make the change" } (numbered_list(&rollout.steps)) }
             }
             @if !self.decisions.is_empty() { section {
                 h2 { "Advice" }
-                ol.decisions { @for one in &self.decisions { (decision(one)) } }
+                ol.decisions { @for decision in &self.decisions { (decision_item(decision)) } }
                 @if let Some(caution) = self.caution() { p { (prose(caution)) } }
                 @if let Some(patch) = &self.patch {
-                    @let sentences = patch.sentences();
                     p {
-                        (prose(&sentences[0]))
+                        (prose(&patch.verdict()))
                         @if patch.command.is_some() { " " a href=(patch.file) { (patch.file) } }
                     }
-                    (list(&sentences[1..]))
+                    (numbered_list(&patch.instructions()))
                 }
             } }
             @if !self.unseen.is_empty() { section {
@@ -156,10 +185,10 @@ impl Report {
     /// Renders the self-contained HTML report.
     pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
-        let (notable, quiet): (Vec<_>, Vec<_>) =
-            self.pairs().into_iter().partition(|(row, after)| {
-                row.outcome.max(after.unwrap_or(row).outcome) > Outcome::Passed
-            });
+        let (notable, quiet): (Vec<_>, Vec<_>) = self
+            .pairs()
+            .into_iter()
+            .partition(|pair| pair.rows().any(|row| row.outcome > Outcome::Passed));
         let body = html! {
             header {
                 h1 { (title) }
@@ -183,7 +212,7 @@ impl Report {
                 (self.cluster.section())
                 (folded_list("How the simulated cluster differs from yours", &self.changes))
                 (folded_list("Files that were read", &self.read))
-                (crate::summary::tally_section(&self.tally, &[]))
+                (crate::render::tally::tally_section(&self.tally, &[]))
                 @if let Some(backup) = &self.backup { (backup.section()) }
             }
         };

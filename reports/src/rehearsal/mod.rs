@@ -6,6 +6,7 @@
 
 mod backup;
 mod cluster;
+mod exports;
 mod html;
 mod text;
 
@@ -15,11 +16,9 @@ use detsim_record::words::{counted, seconds};
 use detsim_record::{Located, Outage, OutageSummary};
 use detsim_results::tally::Tally;
 use serde::Serialize;
-use serde_json::{Map, json};
 
 pub use self::backup::{Content, Flaw};
 pub use self::cluster::{Cluster, KnownSetting, MemberSettings};
-use crate::junit::{self, Case, CaseResult};
 
 /// The results of a rehearsal.
 #[derive(Clone, Debug, Default)]
@@ -128,10 +127,12 @@ impl Decision {
 
     /// The title, followed by whether the action fixed the problem when it was rehearsed.
     fn heading(&self) -> String {
-        let result = match (self.is_fixed, self.patched.is_empty()) {
-            (true, _) => " Rehearsed: that fixes it.",
-            (false, false) => " Rehearsed: that alone does not fix it.",
-            (false, true) => "",
+        let result = if self.is_fixed {
+            " Rehearsed: that fixes it."
+        } else if self.patched.is_empty() {
+            ""
+        } else {
+            " Rehearsed: that alone does not fix it."
         };
         format!("{}{result}", self.title)
     }
@@ -174,27 +175,32 @@ pub struct Patch {
 }
 
 impl Patch {
-    /// Says whether the patch is safe to roll out, followed by the instructions for doing so.
-    fn sentences(&self) -> Vec<String> {
-        let (verdict, steps) = match &self.rollout {
-            Some(rollout) => (&*rollout.verdict, &rollout.steps[..]),
-            None => ("was not rehearsed, because no cluster starts from your files.", &[][..]),
+    /// Says whether the patch is safe to roll out.
+    fn verdict(&self) -> String {
+        let verdict = match &self.rollout {
+            Some(rollout) => &rollout.verdict,
+            None => "was not rehearsed, because no cluster starts from your files.",
         };
-        let mut all = vec![format!("Making these changes on a running cluster {verdict}")];
-        // A rollout that failed has no steps, and the patch must then not be recommended.
-        if self.rollout.is_some() && steps.is_empty() {
-            return all;
-        }
+        format!("Making these changes on a running cluster {verdict}")
+    }
+
+    /// The instructions for applying the patch and rolling it out.
+    fn instructions(&self) -> Vec<String> {
+        let mut instructions = match &self.rollout {
+            // A rollout that failed has no steps, and the patch must then not be recommended.
+            Some(rollout) if rollout.steps.is_empty() => return Vec::new(),
+            Some(rollout) => rollout.steps.clone(),
+            None => Vec::new(),
+        };
         let others = if self.is_partial {
             " Make the same changes in the other members' files."
         } else {
             ""
         };
         if let Some(command) = &self.command {
-            all.push(format!("Apply the patch with `{command}`.{others}"));
+            instructions.insert(0, format!("Apply the patch with `{command}`.{others}"));
         }
-        all.extend(steps.iter().cloned());
-        all
+        instructions
     }
 }
 
@@ -214,7 +220,7 @@ impl Downtime {
     }
 
     /// Formats the length, or returns `never ended`.
-    pub fn words(self) -> String {
+    pub fn describe(self) -> String {
         match self.lasts.as_nanos() as u64 {
             _ if !self.has_ended => "never ended".to_owned(),
             nanos @ ..1_000_000_000 => format!("{} ms", nanos / 1_000_000),
@@ -308,7 +314,7 @@ pub enum Lost {
 }
 
 impl Lost {
-    fn words(self) -> String {
+    fn describe(self) -> String {
         match self {
             Lost::Nothing => "nothing".to_owned(),
             Lost::SinceBackup(0) => "all writes since the backup".to_owned(),
@@ -337,15 +343,15 @@ impl Row {
     /// request.
     fn sentences(&self) -> Vec<String> {
         let mut sentences = self.seen.clone();
-        if self.outages.iter().any(|(_, summary)| summary.lasts >= Outage::NOTABLE) {
+        if self.outages.iter().any(|(_, outage)| outage.lasts >= Outage::NOTABLE) {
             let shown =
-                self.outages.iter().map(|(class, outage)| format!("{class} {}", outage.words()));
+                self.outages.iter().map(|(class, outage)| format!("{class} {}", outage.describe()));
             sentences.push(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
         }
         if let Some(lost) = self.lost
             && lost != Lost::Nothing
         {
-            sentences.push(format!("Lost: {}.", lost.words()));
+            sentences.push(format!("Lost: {}.", lost.describe()));
         }
         sentences.extend(self.note.clone());
         sentences
@@ -355,7 +361,7 @@ impl Row {
 impl Report {
     /// The number of steps with each outcome: `steps: 1 failed, 9 passed`.
     pub fn verdict(&self) -> String {
-        format!("steps: {}", count(&self.rows))
+        format!("steps: {}", count_outcomes(&self.rows))
     }
 
     /// The worst outcome among the steps.
@@ -396,94 +402,13 @@ impl Report {
     /// The number of steps with each outcome after the recommended changes, if those were
     /// rehearsed.
     fn verdict_after(&self) -> Option<String> {
-        (!self.after.is_empty()).then(|| format!("with the changes: {}", count(&self.after)))
-    }
-
-    /// Pairs each step's result with its result after the recommended changes, if those were
-    /// rehearsed. The steps are then those of the second rehearsal, and one that the first did not
-    /// have counts as skipped there.
-    fn pairs(&self) -> Vec<(Row, Option<&Row>)> {
-        if self.after.is_empty() {
-            return self.rows.iter().map(|row| (row.clone(), None)).collect();
-        }
-        let before = |after: &Row| {
-            let skipped = Row { name: after.name, story: after.story.clone(), ..Row::default() };
-            self.rows.iter().find(|row| row.name == after.name).cloned().unwrap_or(skipped)
-        };
-        self.after.iter().map(|after| (before(after), Some(after))).collect()
-    }
-
-    /// The recommendations that a step led to, followed by what clients saw in it.
-    fn findings(&self, row: &Row) -> Vec<String> {
-        let own = self
-            .decisions
-            .iter()
-            .filter(|decision| decision.steps.contains(&row.name) && !decision.follows_patch);
-        own.map(|decision| decision.title.clone()).chain(row.sentences()).collect()
-    }
-
-    /// Renders the report as one JSON object. Paths are relative to the report's directory.
-    pub fn json(&self) -> String {
-        let outage = |Downtime { lasts, has_ended }| {
-            let nanos = lasts.as_nanos() as u64;
-            json!({"ns": nanos, "has_ended": has_ended})
-        };
-        let step = |row: &Row| {
-            let outages = row.outages.iter().map(|(class, summary)| (*class, outage(*summary)));
-            json!({
-                "step": row.name,
-                "outcome": row.outcome,
-                "seen": row.seen,
-                "note": row.note,
-                "outage": row.outage.map(outage),
-                "outages": serde_json::Value::from_iter(outages),
-                "lost": row.lost.map(Lost::words),
-                "run": row.run,
-            })
-        };
-        let facts = self.facts.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
-        let all = json!({
-            "subject": self.subject,
-            "answer": self.answer(),
-            "rollout": self.rollout,
-            "unseen": self.unseen,
-            "facts": Map::from_iter(facts),
-            "steps": Vec::from_iter(self.rows.iter().map(step)),
-            "cluster": self.cluster,
-            "decisions": self.decisions,
-            "notes": self.notes,
-            "patch": self.patch,
-            "steps_after_changes": Vec::from_iter(self.after.iter().map(step)),
-            "changes": self.changes,
-            "read": self.read,
-            "tally": self.tally,
-        });
-        format!("{all:#}\n")
-    }
-
-    /// Renders JUnit XML with a test case for each step. A warning is a failure only if
-    /// `is_strict`.
-    pub fn junit(&self, is_strict: bool) -> String {
-        let case = |row: &Row| {
-            let mut lines = self.findings(row);
-            lines.extend(row.run.iter().map(|run| run.command.clone()));
-            let message = lines.first().cloned().unwrap_or_default();
-            let details = lines.join("\n");
-            let result = match row.outcome {
-                Outcome::Passed => CaseResult::Passed,
-                Outcome::Warning if !is_strict => CaseResult::Passed,
-                Outcome::Skipped => CaseResult::Skipped(message),
-                Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
-                _ => CaseResult::Failed { message, details },
-            };
-            Case { class: "rehearsal", name: row.name.to_owned(), result }
-        };
-        junit::suite(&self.subject, &self.rows.iter().map(case).collect::<Vec<_>>(), &self.tally)
+        (!self.after.is_empty())
+            .then(|| format!("with the changes: {}", count_outcomes(&self.after)))
     }
 }
 
 /// Counts the steps by outcome, the worst first: `1 failed, 9 passed`.
-fn count(rows: &[Row]) -> String {
+fn count_outcomes(rows: &[Row]) -> String {
     let counts = Outcome::ALL.iter().filter_map(|outcome| {
         let count = rows.iter().filter(|row| row.outcome == *outcome).count();
         let word = if *outcome == Outcome::Warning { "with a warning" } else { outcome.name() };

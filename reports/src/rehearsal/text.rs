@@ -9,7 +9,7 @@ use super::{Decision, LineKind, Outcome, Report};
 const LINES_MAX: usize = 23;
 
 /// The importance of a line, from highest to lowest.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
     Answer,
     Action,
@@ -28,32 +28,20 @@ impl Report {
         for (number, decision) in (1..).zip(&self.decisions) {
             let heading = format!("{number}. [{}] {}", decision.label(), decision.heading());
             lines.push((Rank::Action, heading));
-            let mut previous = None;
-            for (kind, line) in merged_lines(decision) {
-                // The first line of each kind outranks its repetitions. The patch file has the
-                // edits.
-                let is_repeated = previous == Some(kind);
-                previous = Some(kind);
-                let rank = match kind {
-                    LineKind::Why if is_repeated => Rank::Aside,
-                    LineKind::Patch => Rank::Detail,
-                    _ if is_repeated => Rank::Detail,
-                    _ => Rank::Reason,
-                };
-                lines.push((rank, format!("     {}: {line}", kind.label())));
-            }
+            lines.extend(decision_lines(decision));
         }
         lines.extend(self.caution().map(|caution| (Rank::Reason, caution.to_owned())));
-        for (index, sentence) in self.patch.iter().flat_map(|patch| patch.sentences()).enumerate() {
-            lines
-                .push((Rank::Answer, if index > 0 { format!("  - {sentence}") } else { sentence }));
+        if let Some(patch) = &self.patch {
+            lines.push((Rank::Answer, patch.verdict()));
+            for instruction in patch.instructions() {
+                lines.push((Rank::Answer, format!("  - {instruction}")));
+            }
         }
         let unseen =
             self.unseen.iter().map(|risk| format!("not seen: {} {}", risk.what, risk.check));
-        lines.extend(unseen.map(|line| (Rank::Unseen, line)));
         let defects = self.tally.defects.iter().map(ToString::to_string);
         let remarks = self.tally.remarks.iter().map(|remark| format!("remark: {remark}"));
-        lines.extend(defects.chain(remarks).map(|line| (Rank::Unseen, line)));
+        lines.extend(unseen.chain(defects).chain(remarks).map(|line| (Rank::Unseen, line)));
         let notes = self
             .rows
             .iter()
@@ -86,7 +74,7 @@ impl Report {
         let outages = limited.filter_map(|row| Some((row.outage?, row.name)));
         let mut verdict = self.verdict();
         if let Some((outage, name)) = outages.max_by_key(|(outage, _)| outage.lasts) {
-            verdict += &format!("; longest outage {} in {name}", outage.words());
+            verdict += &format!("; longest outage {} in {name}", outage.describe());
         }
         verdict.extend(self.facts.iter().map(|(_, fact)| format!("; {fact}")));
         lines.push((Rank::Answer, verdict));
@@ -95,7 +83,26 @@ impl Report {
     }
 }
 
-/// A decision's lines with their labels. The files of several members usually need the same
+/// Ranks the lines below a decision's title. The first line of each kind outranks its repetitions.
+fn decision_lines(decision: &Decision) -> Vec<(Rank, String)> {
+    let mut lines = Vec::new();
+    let mut previous = None;
+    for (kind, line) in merged_lines(decision) {
+        let is_repeated = previous == Some(kind);
+        previous = Some(kind);
+        let rank = match kind {
+            LineKind::Why if is_repeated => Rank::Aside,
+            // The patch file has the edits.
+            LineKind::Patch => Rank::Detail,
+            _ if is_repeated => Rank::Detail,
+            _ => Rank::Reason,
+        };
+        lines.push((rank, format!("     {}: {line}", kind.label())));
+    }
+    lines
+}
+
+/// A decision's lines with their kinds. The files of several members usually need the same
 /// change, so lines that differ only in their place become one: `a.service:3 and 2 more: ...`.
 fn merged_lines(decision: &Decision) -> Vec<(LineKind, String)> {
     let mut all = decision.lines();
@@ -103,6 +110,7 @@ fn merged_lines(decision: &Decision) -> Vec<(LineKind, String)> {
     while !all.is_empty() {
         let (kind, first) = all.remove(0);
         let Located { file, line, text } = &first;
+        // Line 0 means that a text has no position in a file.
         let alike = all.extract_if(.., |(other_kind, other)| {
             *other_kind == kind && other.text == *text && *line > 0 && other.line > 0
         });
@@ -114,14 +122,16 @@ fn merged_lines(decision: &Decision) -> Vec<(LineKind, String)> {
     merged
 }
 
-/// Drops the least important lines until the rest fit on one screen, and keeps their order.
+/// Drops the least important lines until the rest fit on one screen, and keeps their order. Among
+/// lines of equal rank, the last goes first.
 fn fitted(mut lines: Vec<(Rank, String)>) -> Vec<String> {
     if lines.len() > LINES_MAX {
         // One more line must go, to make room for the note.
         let more = lines.len() - LINES_MAX + 1;
         for _ in 0..more {
-            let least = (0..lines.len()).max_by_key(|at| lines[*at].0).expect("there are lines");
-            lines.remove(least);
+            let least_important =
+                (0..lines.len()).max_by_key(|at| lines[*at].0).expect("there are lines");
+            lines.remove(least_important);
         }
         // The command prints the path of the report after the colon.
         lines.push((Rank::Answer, format!("The report has {more} more lines:")));

@@ -51,7 +51,7 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
         } else {
             " only with the steps below"
         };
-        let outage = row.outage.map(|outage| outage.words()).unwrap_or_default();
+        let outage = row.outage.map(|outage| outage.describe()).unwrap_or_default();
         format!("is safe{condition}. The longest outage took {outage}. {seen}")
     } else if has_passed {
         "is not shown to be safe: the restarts went well, but other steps are undecided.".to_owned()

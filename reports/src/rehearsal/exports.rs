@@ -1,0 +1,75 @@
+//! Renders a rehearsal in machine-readable formats: JSON and JUnit XML.
+
+use serde_json::{Map, json};
+
+use super::{Downtime, Lost, Outcome, Report, Row};
+use crate::junit::{self, Case, CaseResult};
+
+impl Report {
+    /// The recommendations that a step led to, followed by what clients saw in it.
+    fn findings(&self, row: &Row) -> Vec<String> {
+        let decisions = self
+            .decisions
+            .iter()
+            .filter(|decision| decision.steps.contains(&row.name) && !decision.follows_patch);
+        decisions.map(|decision| decision.title.clone()).chain(row.sentences()).collect()
+    }
+
+    /// Renders the report as one JSON object. Paths are relative to the report's directory.
+    pub fn json(&self) -> String {
+        let outage = |Downtime { lasts, has_ended }| {
+            let nanos = lasts.as_nanos() as u64;
+            json!({"ns": nanos, "has_ended": has_ended})
+        };
+        let step = |row: &Row| {
+            let outages = row.outages.iter().map(|(class, downtime)| (*class, outage(*downtime)));
+            json!({
+                "step": row.name,
+                "outcome": row.outcome,
+                "seen": row.seen,
+                "note": row.note,
+                "outage": row.outage.map(outage),
+                "outages": serde_json::Value::from_iter(outages),
+                "lost": row.lost.map(Lost::describe),
+                "run": row.run,
+            })
+        };
+        let facts = self.facts.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
+        let all = json!({
+            "subject": self.subject,
+            "answer": self.answer(),
+            "rollout": self.rollout,
+            "unseen": self.unseen,
+            "facts": Map::from_iter(facts),
+            "steps": Vec::from_iter(self.rows.iter().map(step)),
+            "cluster": self.cluster,
+            "decisions": self.decisions,
+            "notes": self.notes,
+            "patch": self.patch,
+            "steps_after_changes": Vec::from_iter(self.after.iter().map(step)),
+            "changes": self.changes,
+            "read": self.read,
+            "tally": self.tally,
+        });
+        format!("{all:#}\n")
+    }
+
+    /// Renders JUnit XML with a test case for each step. A warning is a failure only if
+    /// `fails_on_warnings`.
+    pub fn junit(&self, fails_on_warnings: bool) -> String {
+        let case = |row: &Row| {
+            let mut lines = self.findings(row);
+            lines.extend(row.run.iter().map(|run| run.command.clone()));
+            let message = lines.first().cloned().unwrap_or_default();
+            let result = match row.outcome {
+                Outcome::Passed => CaseResult::Passed,
+                Outcome::Warning if !fails_on_warnings => CaseResult::Passed,
+                Outcome::Skipped => CaseResult::Skipped(message),
+                Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
+                _ => CaseResult::Failed { message, details: lines.join("\n") },
+            };
+            Case { class: "rehearsal", name: row.name.to_owned(), result }
+        };
+        junit::suite(&self.subject, &Vec::from_iter(self.rows.iter().map(case)), &self.tally)
+    }
+}

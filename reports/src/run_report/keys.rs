@@ -18,7 +18,7 @@ use detsim_record::{
 const READERS_MAX: usize = 12;
 
 /// A put or deletion of one key.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub struct Write {
     /// The cluster ID; 0 if unknown.
     pub cluster: u64,
@@ -41,7 +41,7 @@ pub struct Write {
     pub seen: usize,
 }
 
-/// Writes by key, each in the order of revisions.
+/// Writes by key, ordered by cluster ID and revision. Puts that were never observed come last.
 pub type Keys = BTreeMap<Blob, Vec<Write>>;
 
 /// The log entry that produced a revision.
@@ -56,8 +56,12 @@ struct Entry {
 /// Log entries by cluster ID and revision.
 type Entries = BTreeMap<(u64, i64), Entry>;
 
-/// The writes of each key, indexed by cluster ID, revision and value.
-type Rows = BTreeMap<Blob, BTreeMap<(u64, i64, Option<Blob>), Write>>;
+/// The cluster ID, revision and value of a write. Two sources that disagree on any of them yield
+/// two writes.
+type Version = (u64, i64, Option<Blob>);
+
+/// What is known so far about the writes of each key.
+type Rows = BTreeMap<Blob, BTreeMap<Version, Write>>;
 
 /// Keys with the values that a request gave them. A deleted key has no value.
 type Changes = Vec<(Blob, Option<Blob>)>;
@@ -72,7 +76,7 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     }
     for seen in observed::observations(&run.history) {
         let row =
-            row(&mut rows, seen.key.clone(), seen.cluster, seen.revision, seen.value.cloned());
+            row(&mut rows, seen.key.clone(), (seen.cluster, seen.revision, seen.value.cloned()));
         row.seen += 1;
         if row.readers.len() < READERS_MAX || cited_ids.contains(&seen.by) {
             row.readers.push(seen.by);
@@ -80,24 +84,7 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     }
     add_logged(&mut rows, run, &entries);
     add_range_deletes(&mut rows, run, &entries);
-    let mut keys = Keys::new();
-    let mut doubtful = doubtful(run);
-    for (key, rows) in rows {
-        let mut writes = Vec::with_capacity(rows.len());
-        for ((cluster, revision, value), row) in rows {
-            let mut write = Write { cluster, revision, value, ..row };
-            write.readers.dedup();
-            if let Some(entry) = entries.get(&(cluster, revision)) {
-                write.entry = Some((entry.index, entry.term));
-                write.op = write.op.or(entry.op);
-                write.cause.clone_from(&entry.cause);
-            }
-            attribute(&mut write, &key, &mut doubtful);
-            writes.push(write);
-        }
-        keys.insert(key, writes);
-    }
-    add_never_seen(&mut keys, doubtful);
+    let mut keys = complete(rows, &entries, unknown_puts(run));
     // List the keys that a finding involves even if they were never written.
     for key in cited(run, cited_ids).flat_map(|operation| observed::touched(operation, usize::MAX))
     {
@@ -106,9 +93,32 @@ pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
     keys
 }
 
+/// Gives each write its log entry and its writer, as far as they are known, and appends the puts of
+/// unknown outcome that nobody observed.
+fn complete(rows: Rows, entries: &Entries, mut unknown: UnknownPuts) -> Keys {
+    let mut keys = Keys::new();
+    for (key, versions) in rows {
+        let mut writes = Vec::new();
+        for ((cluster, revision, value), row) in versions {
+            let mut write = Write { cluster, revision, value, ..row };
+            write.readers.dedup();
+            if let Some(entry) = entries.get(&(cluster, revision)) {
+                write.entry = Some((entry.index, entry.term));
+                write.op = write.op.or(entry.op);
+                write.cause.clone_from(&entry.cause);
+            }
+            attribute(&mut write, &key, &mut unknown);
+            writes.push(write);
+        }
+        keys.insert(key, writes);
+    }
+    add_never_seen(&mut keys, unknown);
+    keys
+}
+
 /// Returns the row of a write, and creates it if no source has shown that write yet.
-fn row(rows: &mut Rows, key: Blob, cluster: u64, revision: i64, value: Option<Blob>) -> &mut Write {
-    rows.entry(key).or_default().entry((cluster, revision, value)).or_default()
+fn row(rows: &mut Rows, key: Blob, version: Version) -> &mut Write {
+    rows.entry(key).or_default().entry(version).or_default()
 }
 
 /// Maps each cluster ID and revision to the log entry that created that revision.
@@ -184,7 +194,7 @@ fn add_acknowledged(rows: &mut Rows, operation: &Operation) {
         _ => {}
     }
     for (key, value) in writes {
-        let row = row(rows, key, reply.header.cluster_id, reply.header.revision, value);
+        let row = row(rows, key, (reply.header.cluster_id, reply.header.revision, value));
         row.op = Some(operation.id);
         row.is_acknowledged = true;
     }
@@ -200,11 +210,14 @@ fn add_logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             Call::DeleteRange(delete) if delete.range_end.is_empty() => (delete.key.clone(), None),
             _ => continue,
         };
-        row(rows, key, *cluster, *revision, value);
+        // The row only has to exist. `complete` takes its writer from the log entry.
+        row(rows, key, (*cluster, *revision, value));
     }
 }
 
-/// Adds a deletion for each key that existed when a range delete covered it.
+/// Adds a deletion for each key that existed when a range delete covered it. This must run after
+/// all puts were added. A range delete inside a transaction is not followed, so its deletions
+/// appear only if a reply or a watch showed them.
 fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     let replied = run.history.operations.iter().filter_map(|operation| {
         let reply = operation.reply()?;
@@ -223,10 +236,10 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
         let is_inside = |key: &Blob| {
             *key >= delete.key && (delete.range_end.0.as_ref() == [0] || *key < delete.range_end)
         };
-        for (_, rows) in rows.iter_mut().filter(|(key, _)| is_inside(key)) {
-            let before = rows.range((cluster, 0, None)..(cluster, revision, None)).next_back();
+        for (_, versions) in rows.iter_mut().filter(|(key, _)| is_inside(key)) {
+            let before = versions.range((cluster, 0, None)..(cluster, revision, None)).next_back();
             if before.is_some_and(|((_, _, value), _)| value.is_some()) {
-                let row = rows.entry((cluster, revision, None)).or_default();
+                let row = versions.entry((cluster, revision, None)).or_default();
                 row.op = Some(operation.id);
                 row.is_acknowledged |= operation.reply().is_some();
             }
@@ -239,10 +252,10 @@ fn operation(run: &RunRecord, op: Option<OpId>) -> Option<&Operation> {
 }
 
 /// The puts whose outcome is unknown, by key and value.
-type Doubtful = BTreeMap<(Blob, Blob), Vec<OpId>>;
+type UnknownPuts = BTreeMap<(Blob, Blob), Vec<OpId>>;
 
-fn doubtful(run: &RunRecord) -> Doubtful {
-    let mut doubtful = Doubtful::new();
+fn unknown_puts(run: &RunRecord) -> UnknownPuts {
+    let mut unknown = UnknownPuts::new();
     for operation in &run.history.operations {
         if !matches!(operation.outcome, Some(Outcome::Unknown(_)) | None) {
             continue;
@@ -255,17 +268,17 @@ fn doubtful(run: &RunRecord) -> Doubtful {
         }
         for put in puts.into_iter().filter(|put| !put.ignore_value) {
             let at = (put.key.clone(), put.value.clone());
-            doubtful.entry(at).or_default().push(operation.id);
+            unknown.entry(at).or_default().push(operation.id);
         }
     }
-    doubtful
+    unknown
 }
 
 /// If a write has no known writer, attributes it to the only matching put of unknown outcome. The
-/// writer, whether known or attributed, is removed from the candidates in `doubtful`.
-fn attribute(write: &mut Write, key: &Blob, doubtful: &mut Doubtful) {
+/// writer, whether known or attributed, is removed from the candidates in `unknown`.
+fn attribute(write: &mut Write, key: &Blob, unknown: &mut UnknownPuts) {
     let Some(value) = &write.value else { return };
-    let Some(ops) = doubtful.get_mut(&(key.clone(), value.clone())) else { return };
+    let Some(ops) = unknown.get_mut(&(key.clone(), value.clone())) else { return };
     match (write.op, ops.as_slice()) {
         (Some(writer), _) => ops.retain(|op| *op != writer),
         (None, [_]) => write.op = ops.pop(),
@@ -274,9 +287,9 @@ fn attribute(write: &mut Write, key: &Blob, doubtful: &mut Doubtful) {
 }
 
 /// Appends the writes of unknown outcome that were never observed.
-fn add_never_seen(keys: &mut Keys, doubtful: Doubtful) {
+fn add_never_seen(keys: &mut Keys, unknown: UnknownPuts) {
     let known: BTreeSet<OpId> = keys.values().flatten().filter_map(|write| write.op).collect();
-    for ((key, value), ops) in doubtful {
+    for ((key, value), ops) in unknown {
         let writes = keys.entry(key).or_default();
         writes.extend(ops.into_iter().filter(|op| !known.contains(op)).map(|op| Write {
             value: Some(value.clone()),

@@ -34,10 +34,11 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
     }
     let focus =
         run.primary().or(run.expected.first()).map_or(run.history.ended, |finding| finding.at);
-    let of_member = |(member, log)| rows(member, log, names, focus, BYTES_MAX / logs.len());
+    let of_member = |(member, log)| select_rows(member, log, names, focus, BYTES_MAX / logs.len());
     let mut rows: Vec<Row> = logs.indexed().flat_map(of_member).collect();
     rows.sort_by_key(|(at, ..)| *at);
-    let held = logs.iter().map(|log| log.lines.len() as u64).sum::<u64>();
+    let recorded = logs.iter().map(|log| log.lines.len() as u64).sum::<u64>();
+    let shown = rows.len() as u64;
     let dropped = logs.iter().map(|log| log.dropped).sum::<u64>();
     html! {
         section id="logs" {
@@ -56,11 +57,11 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
             }
             div.list id="logs-list" {}
             p.v id="logs-line" hidden {}
-            @if (rows.len() as u64) < held + dropped {
+            @if shown < recorded + dropped {
                 p.cut {
-                    "The logs are truncated: this report has " (grouped(rows.len() as u64)) " of "
-                    (grouped(held + dropped)) " lines. "
-                    @if (rows.len() as u64) < held {
+                    "The logs are truncated: this report has " (grouped(shown)) " of "
+                    (grouped(recorded + dropped)) " lines. "
+                    @if shown < recorded {
                         "For a repeated message, the report keeps the first line and those \
                          nearest to the finding. "
                     }
@@ -96,7 +97,7 @@ fn files(run: &RunRecord, directory: &str) -> Markup {
 /// Selects the lines of a member's log that fit into `capacity` bytes, and returns them in their
 /// original order. Messages that differ only in digits count as repetitions. Of those, the first is
 /// preferred, and then those closest to the time `focus`.
-fn rows(
+fn select_rows(
     member: MemberIndex,
     log: &MemberLog,
     names: &Names,
@@ -109,7 +110,9 @@ fn rows(
         let kind = line.message.replace(|character: char| character.is_ascii_digit(), "");
         kinds.entry(kind).or_default().push(index);
     }
-    let mut ranked = Vec::with_capacity(log.lines.len());
+    // Each line is ranked within its kind, so that the kinds take turns and a flood of one message
+    // cannot displace a rare one.
+    let mut ranked = Vec::new();
     for mut indices in kinds.into_values() {
         indices[1..].sort_by_key(|index| distance(*index));
         ranked.extend(indices.into_iter().enumerate());

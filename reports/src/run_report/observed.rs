@@ -8,7 +8,6 @@ use detsim_record::{
 };
 
 /// One version of a key, as an operation observed it.
-#[derive(Clone, Copy, Debug)]
 pub struct Seen<'a> {
     /// The cluster ID, or 0 if it is not known.
     pub cluster: u64,

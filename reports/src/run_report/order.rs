@@ -22,14 +22,17 @@ const LISTED_MAX: usize = 200;
 /// The maximum length of the text in a box.
 const CHARS_MAX: usize = 44;
 
-/// Sizes in pixels: the maximum width of the figure, the width of the column of client names, the
-/// width of a character, the gap between events, the height of a box, and the height of a row.
-const WIDTH: usize = 1_340;
-const NAMES: usize = 84;
-const CHARACTER: usize = 8;
+// The following sizes are in pixels.
+const WIDTH_MAX: usize = 1_340;
+/// The width of the column of client names.
+const NAMES_WIDTH: usize = 84;
+const CHARACTER_WIDTH: usize = 8;
+/// The minimum distance between two events on the horizontal axis.
 const GAP: usize = 11;
-const BOX: usize = 36;
-const ROW: usize = 52;
+const BOX_HEIGHT: usize = 36;
+const ROW_HEIGHT: usize = 52;
+/// The margin above the first row.
+const MARGIN: usize = 4;
 
 /// Renders the section. It is empty unless the linearizability search recorded a partial order.
 pub fn section(run: &RunRecord, names: &Names) -> Markup {
@@ -39,7 +42,7 @@ pub fn section(run: &RunRecord, names: &Names) -> Markup {
     let count = order.placed.len();
     let mut figure = Figure::of(run, order, DRAWN_MAX);
     for drawn in (DRAWN_MIN..DRAWN_MAX).rev() {
-        if figure.width <= WIDTH {
+        if figure.width <= WIDTH_MAX {
             break;
         }
         figure = Figure::of(run, order, drawn);
@@ -90,7 +93,7 @@ fn describe(operation: &Operation) -> String {
 
 /// An event on the horizontal axis. At equal times, invocations sort before returns, so that
 /// operations which touch are drawn as overlapping.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Invocation,
     /// The linearization point of the drawn operation with this rank.
@@ -99,11 +102,12 @@ enum Event {
 }
 
 /// An operation's box, in pixels.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Default)]
 struct Bar {
     left: usize,
     right: usize,
     row: usize,
+    /// The position of the linearization point. A pending operation has none.
     point: Option<usize>,
 }
 
@@ -126,24 +130,9 @@ impl Figure {
         let before = order.placed.len().saturating_sub(drawn);
         let path: Vec<OpId> =
             order.placed[before..].iter().copied().chain([order.blocked]).collect();
-        let mut events = Vec::new();
-        let earlier = order.placed[..before].iter().map(|op| run.history.operation(*op).invoked);
-        // A linearization point is drawn as early as possible: after the invocations of all
-        // operations up to its own.
-        let mut at = earlier.max().unwrap_or_default();
-        for (rank, op) in path.iter().enumerate() {
-            let operation = run.history.operation(*op);
-            at = at.max(operation.invoked);
-            events.push((at.min(returned(operation)), Event::Point(rank), *op));
-        }
-        for op in path.iter().copied().chain(pending(run, order)) {
-            events.push((run.history.operation(op).invoked, Event::Invocation, op));
-            events.push((returned(run.history.operation(op)), Event::Return, op));
-        }
-        events.sort_unstable();
         let mut bars = BTreeMap::<OpId, Bar>::new();
-        let mut x = NAMES;
-        for (_, event, op) in events {
+        let mut x = NAMES_WIDTH;
+        for (_, event, op) in events(run, order, before, &path) {
             let bar = bars.entry(op).or_default();
             x += GAP;
             match event {
@@ -153,7 +142,7 @@ impl Figure {
                     let texts = [describe(run.history.operation(op)), run.operation_name(op)];
                     let chars = texts.iter().map(|text| text.chars().count()).max().unwrap_or(0);
                     // The text has a margin of one character on each side.
-                    x = x.max(bar.left + (chars + 2) * CHARACTER);
+                    x = x.max(bar.left + (chars + 2) * CHARACTER_WIDTH);
                     bar.right = x;
                 }
             }
@@ -166,7 +155,7 @@ impl Figure {
     /// lower edge of the operation's box.
     fn point(&self, op: OpId) -> (usize, usize) {
         let bar = self.bars[&op];
-        (bar.point.expect("each operation on the path has a point"), top(bar.row) + BOX)
+        (bar.point.expect("each operation on the path has a point"), top(bar.row) + BOX_HEIGHT)
     }
 
     fn svg(&self, run: &RunRecord) -> Markup {
@@ -177,16 +166,17 @@ impl Figure {
             None => "pending",
         };
         html! {
-            svg width=(self.width) height=(self.rows.len() * ROW + 4) role="img"
+            svg width=(self.width) height=(top(self.rows.len())) role="img"
                 aria-label="the end of the longest legal order of operations" {
                 @for (row, client) in self.rows.iter().enumerate() {
-                    text.client x="0" y=(top(row) + BOX / 2 + 4) {
+                    // The offset puts the baseline below the middle of the box.
+                    text.client x="0" y=(top(row) + BOX_HEIGHT / 2 + 4) {
                         "client " (run.history.client_name(*client))
                     }
                 }
                 @for (op, bar) in &self.bars {
                     rect class=(class(*op, bar)) x=(bar.left) y=(top(bar.row)) rx="4"
-                        width=(bar.right - bar.left) height=(BOX) {}
+                        width=(bar.right - bar.left) height=(BOX_HEIGHT) {}
                 }
                 @for pair in self.path.windows(2) {
                     @let (x1, y1) = self.point(pair[0]);
@@ -195,7 +185,7 @@ impl Figure {
                         x1=(x1) y1=(y1) x2=(x2) y2=(y2) {}
                 }
                 @for (op, bar) in &self.bars {
-                    @let x = bar.left + CHARACTER;
+                    @let x = bar.left + CHARACTER_WIDTH;
                     @let y = top(bar.row);
                     a class=(class(*op, bar)) href={ "#op-" (op.0) } data-op=(op.0) {
                         title { (words::call(&run.history.operation(*op).call)) }
@@ -215,9 +205,36 @@ impl Figure {
     }
 }
 
-/// The upper edge of the boxes in a row, below a margin of 4 pixels.
+/// The events of the operations in `path` and of the pending ones, in the order of the horizontal
+/// axis. The first `before` operations of the order precede `path`.
+fn events(
+    run: &RunRecord,
+    order: &LongestOrder,
+    before: usize,
+    path: &[OpId],
+) -> Vec<(Time, Event, OpId)> {
+    let mut events = Vec::new();
+    let earlier = order.placed[..before].iter().map(|op| run.history.operation(*op).invoked);
+    // A linearization point is drawn as early as possible: after the invocations of all operations
+    // up to its own. It stays inside its box, even if that puts it before its predecessor.
+    let mut at = earlier.max().unwrap_or_default();
+    for (rank, op) in path.iter().enumerate() {
+        let operation = run.history.operation(*op);
+        at = at.max(operation.invoked);
+        events.push((at.min(returned(operation)), Event::Point(rank), *op));
+    }
+    for op in path.iter().copied().chain(pending(run, order)) {
+        let operation = run.history.operation(op);
+        events.push((operation.invoked, Event::Invocation, op));
+        events.push((returned(operation), Event::Return, op));
+    }
+    events.sort_unstable();
+    events
+}
+
+/// The upper edge of the boxes in a row.
 fn top(row: usize) -> usize {
-    4 + row * ROW
+    MARGIN + row * ROW_HEIGHT
 }
 
 /// The latest time at which an operation can take effect. There is no such limit if its outcome is
@@ -229,8 +246,8 @@ fn returned(operation: &Operation) -> Time {
     }
 }
 
-/// The successful operations that are concurrent with the blocked one, and are not in the order
-/// either.
+/// Up to [`PENDING_MAX`] successful operations that are concurrent with the blocked one, and are
+/// not in the order either.
 fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
     let blocked = run.history.operation(order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
@@ -256,10 +273,10 @@ fn assign_rows(run: &RunRecord, bars: &mut BTreeMap<OpId, Bar>) -> Vec<ClientId>
     for (client, bar) in sorted {
         let free = rows.iter().position(|(owner, end)| *owner == client && *end < bar.left);
         bar.row = free.unwrap_or(rows.len());
-        if free.is_none() {
-            rows.push((client, 0));
+        match free {
+            Some(row) => rows[row] = (client, bar.right),
+            None => rows.push((client, bar.right)),
         }
-        rows[bar.row] = (client, bar.right);
     }
     rows.into_iter().map(|(client, _)| client).collect()
 }

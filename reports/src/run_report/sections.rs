@@ -12,22 +12,37 @@ use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
 use detsim_record::{
-    Call, Clock, FaultKind, Finding, MemberIndex, OpId, Operation, Outcome, PerMember, RunRecord,
-    Severity, Time,
+    Call, Clock, FaultKind, Finding, OpId, Operation, Outcome, PerMember, RunRecord, Severity, Time,
 };
 use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
 use detsim_results::tally::precautions;
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;
-/// Maximum number of findings listed per rule after the first.
-const AGAIN_MAX: usize = 50;
+/// The maximum number of findings listed per rule after the first, and of accepted findings.
+const LISTED_MAX: usize = 50;
 /// The maximum number of a finding's operations that get a table row. The others are only links.
 const PROOF_ROWS: usize = 30;
 
 /// Renders the scenario, seed, verdict and statistics of the run, and the command that replays it.
 pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
+    html! {
+        header {
+            p class={ "verdict " (verdict) } { (verdict) }
+            h1 { (run.scenario) }
+            (html::measurements(&measurements(run)))
+            p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
+            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
+            @for remark in &run.remarks { p.reason { (remark_prefix(run)) " " (remark) } }
+            @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
+            @if !run.reason.is_empty() { p.reason { (run.reason) } }
+        }
+    }
+}
+
+/// The labelled figures of the header. An imported history has no seed and no duration.
+fn measurements(run: &RunRecord) -> Vec<(&'static str, String)> {
     let is_imported = run.source.is_some();
     let mut measurements = if is_imported {
         vec![("format", run.world.clone())]
@@ -58,18 +73,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
     if !run.binary.is_empty() {
         measurements.push(("binary", run.binary.clone()));
     }
-    html! {
-        header {
-            p class={ "verdict " (verdict) } { (verdict) }
-            h1 { (run.scenario) }
-            (html::measurements(&measurements))
-            p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
-            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
-            @for remark in &run.remarks { p.reason { (remark_prefix(run)) " " (remark) } }
-            @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
-            @if !run.reason.is_empty() { p.reason { (run.reason) } }
-        }
-    }
+    measurements
 }
 
 /// Operation counts by outcome.
@@ -118,8 +122,8 @@ pub fn event(event: &Event) -> Markup {
     }
 }
 
-/// Renders the failure in one sentence, and a box for each violated rule. Only the box of the
-/// primary finding is expanded.
+/// Renders the failure in one sentence, and a box for each violated rule. Only the first box
+/// is expanded: that of the primary finding, or else of the first expected one.
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
     html! {
         section.findings {
@@ -130,7 +134,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                 p.sentence { (diagnosis.sentence) }
             }
             @for line in defect_lines(run) { p.sentence { (line) } }
-            @for label in run.labels.iter().filter(|label| label.is_accepted).take(AGAIN_MAX) {
+            @for label in run.labels.iter().filter(|label| label.is_accepted).take(LISTED_MAX) {
                 p.rest {
                     "Accepted as " (label.defect) " at " (words::moment(run, label.finding.at)) ": "
                     (story.names.replace_ids(&label.finding.explanation))
@@ -176,12 +180,12 @@ fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
         return Markup::default();
     }
     let more = rule.count - 1;
-    let unlisted = more - found.len().min(AGAIN_MAX) as u64;
+    let unlisted = more - found.len().min(LISTED_MAX) as u64;
     html! {
         details.again {
             summary { (more) " more" }
             ul {
-                @for (index, finding) in found.iter().take(AGAIN_MAX) {
+                @for (index, finding) in found.iter().take(LISTED_MAX) {
                     li {
                         (moment_link(run, finding, *index)) " "
                         (story.names.replace_ids(&finding.explanation))
@@ -198,21 +202,22 @@ fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 
 /// A finding's severity, time and members.
 fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
+    let concerns_app = finding.checker == "app";
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
-        Severity::Liveness if finding.checker == "app" => "an application did not recover",
-        Severity::Crash if finding.checker == "app" => "an application exited unexpectedly",
+        Severity::Liveness if concerns_app => "an application did not recover",
+        Severity::Crash if concerns_app => "an application exited unexpectedly",
         Severity::Liveness => "the cluster did not recover though it could have",
         Severity::Crash => "a member crashed unexpectedly",
         Severity::Unmet => "an expectation of the scenario failed",
         Severity::Harness => "the harness failed, or the run was not deterministic",
     };
-    let members: BTreeSet<MemberIndex> = finding.members.iter().copied().collect();
-    let mut members = Vec::from_iter(members.into_iter().map(|index| member_name(run, index)));
-    members.retain(|name| !name.is_empty());
+    let members = BTreeSet::from_iter(&finding.members);
+    let mut names = Vec::from_iter(members.into_iter().map(|member| member_name(run, *member)));
+    names.retain(|name| !name.is_empty());
     html! {
         span.severity { (severity) " · " } (moment_link(run, finding, index))
-        @if !members.is_empty() { " · " (members.join(", ")) }
+        @if !names.is_empty() { " · " (names.join(", ")) }
     }
 }
 
@@ -280,30 +285,31 @@ fn row(run: &RunRecord, operation: &Operation, names: &Names) -> [Cell; 6] {
 
 /// Describes the members' roles and the active faults at time `at`.
 fn describe_moment(run: &RunRecord, at: Time, story: &Story) -> String {
-    let Story { timelines, bands, .. } = story;
     let at = at.0.min(run.history.ended.0);
+    let active = story.bands.iter().filter(|band| band.lasts_at(at));
     let mut states = Vec::new();
     for member in run.history.members.indices() {
-        let Some(segment) = timelines.at(member, at) else { continue };
-        let is_paused = bands.iter().any(|band| {
-            band.kind == FaultKind::Pause.group()
-                && band.lasts_at(at)
-                && band.members.contains(&member)
-        });
+        let Some(segment) = story.timelines.at(member, at) else { continue };
+        let is_paused = active
+            .clone()
+            .any(|band| band.kind == FaultKind::Pause.group() && band.members.contains(&member));
         let mut state = segment.describe(member_name(run, member));
         if is_paused {
             state.push_str(" and is paused");
         }
         states.push(state);
     }
-    let faults = bands.iter().filter(|band| band.lasts_at(at) && band.kind != Band::DOWN);
-    let faults: Vec<String> =
-        faults.map(|band| format!("{} since {} s", band.what, seconds(band.from, 3))).collect();
-    let faults =
-        if faults.is_empty() { "no other fault is active".to_owned() } else { faults.join(", ") };
-    let members =
-        if states.is_empty() { String::new() } else { format!("{}; ", states.join(", ")) };
-    format!("At that moment: {members}{faults}.")
+    // The states already say which members are down.
+    let faults = active.filter(|band| band.kind != Band::DOWN);
+    let faults = Vec::from_iter(
+        faults.map(|band| format!("{} since {} s", band.what, seconds(band.from, 3))),
+    );
+    let separator = if states.is_empty() { "" } else { "; " };
+    format!(
+        "At that moment: {}{separator}{}.",
+        states.join(", "),
+        if faults.is_empty() { "no other fault is active".to_owned() } else { faults.join(", ") }
+    )
 }
 
 /// Lists what the checkers did and did not check.
@@ -343,7 +349,8 @@ pub fn plan(run: &RunRecord) -> Markup {
     html! { section.plan { h2 { "Plan" } pre { (run.plan) } } }
 }
 
-/// Extracts the plan from the HTML report of a run. Returns `None` if the document has no plan.
+/// Extracts the plan from the HTML report of a run. Returns `None` if the document has no plan. The
+/// markers must match what [`plan`] writes.
 pub fn plan_of(html: &str) -> Option<String> {
     let (_, section) = html.split_once("<section class=\"plan\">")?;
     let (_, rest) = section.split_once("<pre>")?;

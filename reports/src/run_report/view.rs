@@ -34,8 +34,11 @@ const BEFORE_NS: u64 = 15_000_000_000;
 /// if unknown).
 type Phase = (u64, u64, u8, u64, i64);
 
+/// The position of each key in [`View::keys`].
+type KeyIndices<'a> = BTreeMap<&'a Blob, usize>;
+
 /// All data of a run that the scripts need.
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 pub struct View<'a> {
     ended: u64,
     healed: Option<u64>,
@@ -75,7 +78,7 @@ pub struct View<'a> {
     findings: Vec<FindingView>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 struct BandView<'a> {
     from: u64,
     to: Option<u64>,
@@ -88,7 +91,7 @@ struct BandView<'a> {
 }
 
 /// The operations in columnar form: each field has one element per operation.
-#[derive(Debug, Default, Serialize)]
+#[derive(Default, Serialize)]
 struct Operations {
     client: Vec<u32>,
     member: Vec<MemberIndex>,
@@ -108,18 +111,27 @@ struct Operations {
     keys: Vec<Vec<usize>>,
 }
 
-/// A row of a key's history. The elements are: revision, value, writing operation (or -1), 1 if
-/// acknowledged, log index (or 0), log term (or 0), cause, readers, number of observations, and
-/// cluster number.
-type Row = (i64, Option<String>, i64, u8, u64, u64, String, Vec<u32>, usize, usize);
+/// A row of a key's history.
+type Row = (
+    i64,            // the revision
+    Option<String>, // the value
+    i64,            // the writing operation, or -1
+    u8,             // 1 if the write was acknowledged
+    u64,            // the index of its log entry, or 0
+    u64,            // the term of its log entry, or 0
+    String,         // the cause
+    Vec<u32>,       // the readers
+    usize,          // the number of observations
+    usize,          // the cluster's number
+);
 
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 struct KeyView {
     name: String,
     rows: Vec<Row>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Serialize)]
 struct FindingView {
     name: String,
     is_expected: bool,
@@ -139,25 +151,15 @@ impl<'a> View<'a> {
         cited_ids: &BTreeSet<OpId>,
     ) -> View<'a> {
         let history = &run.history;
-        let indices: BTreeMap<&Blob, usize> = keys.keys().zip(0..).collect();
-        let key_indices = |keys: Vec<&Blob>| -> Vec<usize> {
-            keys.into_iter().filter_map(|key| indices.get(key).copied()).collect()
-        };
+        let key_indices: KeyIndices<'_> = keys.keys().zip(0..).collect();
         let lanes = lanes::lanes(&history.operations, history.ended, cited_ids);
         let watched = history.watched.iter().map(|watched| {
             let keys = watched.message.events.iter().map(|event| &event.kv.key);
-            let keys = key_indices(keys.take(KEYS_PER_OPERATION_MAX).collect());
+            let keys = indices_of(keys.take(KEYS_PER_OPERATION_MAX), &key_indices);
             (watched.at.0, watched.op.0, words::message(&watched.message), keys)
         });
-        let segments = story.timelines.0.iter().map(|timeline| {
-            let segment = |segment: &Segment| {
-                let leader = segment.leader.map_or(-1, |member| member.0 as i64);
-                (segment.from, segment.to, segment.state as u8, segment.term, leader)
-            };
-            timeline.iter().map(segment).collect()
-        });
-        let expected = run.expected.iter().map(|finding| (finding, true));
-        let findings = run.findings.iter().map(|finding| (finding, false)).chain(expected);
+        let timelines =
+            story.timelines.0.iter().map(|timeline| timeline.iter().map(phase).collect());
         let tenures = history.apps.iter().flat_map(|app| app.tenures(history.ended));
         let versions = versions(run)
             .into_iter()
@@ -169,7 +171,7 @@ impl<'a> View<'a> {
             let text = story.names.replace_ids(&words::nemesis_event(event)).into_owned();
             (event.at.0, text, event.members.as_slice())
         });
-        let of_apps = history.apps.iter().flat_map(|app| &app.clients);
+        let app_clients = history.apps.iter().flat_map(|app| &app.clients);
         View {
             ended: history.ended.0,
             healed: history.healed.map(|at| at.0),
@@ -182,7 +184,7 @@ impl<'a> View<'a> {
                 .any(|operation| matches!(operation.call, Call::Foreign { .. })),
             locations: run.source.as_ref().map_or(&[], |source| &source.locations),
             order: run.source.as_ref().and_then(|source| source.order.as_ref()),
-            timelines: if run.has_cluster() { segments.collect() } else { Vec::new() },
+            timelines: if run.has_cluster() { timelines.collect() } else { Vec::new() },
             services: services.collect(),
             disks: disks(run),
             versions: versions.collect(),
@@ -191,16 +193,16 @@ impl<'a> View<'a> {
                     (tenure.from.0, tenure.until.0, tenure.app.host, &*tenure.holding.name)
                 })
                 .collect(),
-            client_names: of_apps.map(|client| (client.0, history.client_name(*client))).collect(),
+            client_names: app_clients
+                .map(|client| (client.0, history.client_name(*client)))
+                .collect(),
             bands: story.bands.iter().map(|band| BandView::of(band, &story.names)).collect(),
             nemesis_events: nemesis_events.collect(),
             lanes: lanes.count,
             ops: operations(run, &lanes, &story.names, cited_ids, &key_indices),
             watched: watched.collect(),
             keys: key_views(keys),
-            findings: findings
-                .map(|(found, is_expected)| finding(run, found, is_expected))
-                .collect(),
+            findings: finding_views(run),
         }
     }
 }
@@ -217,6 +219,16 @@ impl<'a> BandView<'a> {
             effect: words::effect(&band.effect),
         }
     }
+}
+
+fn phase(segment: &Segment) -> Phase {
+    let leader = segment.leader.map_or(-1, |member| member.0 as i64);
+    (segment.from, segment.to, segment.state as u8, segment.term, leader)
+}
+
+/// Looks up keys for the scripts' filter. A key without a history has no index, and is left out.
+fn indices_of<'a>(keys: impl IntoIterator<Item = &'a Blob>, all: &KeyIndices<'_>) -> Vec<usize> {
+    keys.into_iter().filter_map(|key| all.get(key).copied()).collect()
 }
 
 /// Disks that were wiped, restored from a snapshot, or copied.
@@ -238,7 +250,7 @@ fn operations(
     lanes: &Lanes,
     names: &Names,
     cited_ids: &BTreeSet<OpId>,
-    key_indices: &dyn Fn(Vec<&Blob>) -> Vec<usize>,
+    key_indices: &KeyIndices<'_>,
 ) -> Operations {
     let mut columns = Operations { lane: lanes.by_operation.clone(), ..Operations::default() };
     // Each operation has two descriptions.
@@ -266,7 +278,9 @@ fn operations(
         columns.call.push(words::cut(&names.replace_ids(&words::call(&operation.call)), capacity));
         columns.result.push(words::cut(&names.replace_ids(&words::outcome(operation)), capacity));
         columns.term.push(term);
-        columns.keys.push(key_indices(observed::touched(operation, KEYS_PER_OPERATION_MAX)));
+        columns
+            .keys
+            .push(indices_of(observed::touched(operation, KEYS_PER_OPERATION_MAX), key_indices));
     }
     columns
 }
@@ -316,21 +330,25 @@ fn key_views(keys: &Keys) -> Vec<KeyView> {
     keys.iter().map(view).collect()
 }
 
-fn finding(run: &RunRecord, finding: &Finding, is_expected: bool) -> FindingView {
-    let (from, to) = span(run, finding);
-    FindingView {
-        name: finding.signature(),
-        is_expected,
-        at: finding.at.0.min(run.history.ended.0),
-        from: from.0,
-        to: to.0,
-        ops: finding.operations.iter().map(|op| op.0).collect(),
-        members: finding.members.clone(),
-    }
+/// The unexpected findings, followed by the expected ones. Links refer to them by this position.
+fn finding_views(run: &RunRecord) -> Vec<FindingView> {
+    let view = |(index, finding): (usize, &Finding)| {
+        let (from, to) = span(run, finding);
+        FindingView {
+            name: finding.signature(),
+            is_expected: index >= run.findings.len(),
+            at: finding.at.0.min(run.history.ended.0),
+            from: from.0,
+            to: to.0,
+            ops: finding.operations.iter().map(|op| op.0).collect(),
+            members: finding.members.clone(),
+        }
+    };
+    run.findings.iter().chain(&run.expected).enumerate().map(view).collect()
 }
 
-/// The time span of a finding's evidence, from the first invocation to the last completion. If the
-/// finding cites no operations, this is the time just before it.
+/// The time span of a finding's evidence, from the first invocation to the last completion, and
+/// including the finding itself. If it cites no operations, this is the time just before it.
 fn span(run: &RunRecord, finding: &Finding) -> (Time, Time) {
     let at = finding.at.min(run.history.ended);
     if finding.operations.is_empty() {

@@ -12,13 +12,13 @@ use detsim_record::{
 };
 
 /// A fault from its beginning to its end.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Band {
     /// The start time, in nanoseconds.
     pub from: u64,
     /// The end time, or `None` if the fault lasts to the end of the run.
     pub to: Option<u64>,
-    /// The fault's `FaultKind::group`, or [`Band::DOWN`].
+    /// The fault's `FaultKind::group`, or [`Band::DOWN`]. The report's scripts get this word as it
+    /// is, so a new group of faults needs no change here.
     pub kind: &'static str,
     /// The index, in the history, of the nemesis event that began the fault.
     pub event: usize,
@@ -34,40 +34,40 @@ pub struct Band {
 
 /// A run's faults, ordered by start time.
 pub fn bands(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Band> {
-    let mut all = Bands { run, bands: Vec::new(), open: BTreeMap::new() };
+    let mut builder = BandsBuilder { run, bands: Vec::new(), active: BTreeMap::new() };
     for (position, event) in run.history.nemesis_events.iter().enumerate() {
-        let before = all.bands.len();
+        let count_before = builder.bands.len();
         for fault_event in &event.fault_events {
-            all.follow(position, fault_event);
+            builder.follow(position, fault_event);
         }
-        all.add_downtime(position, timelines);
+        builder.add_downtime(position, timelines);
         // An event that changed a disk without beginning a band is drawn as an instant.
         let members: Vec<_> = event.fault_events.iter().filter_map(disturbed_disk).collect();
-        if all.bands.len() == before && !members.is_empty() {
-            all.bands.push(Band {
+        if builder.bands.len() == count_before && !members.is_empty() {
+            builder.bands.push(Band {
                 to: Some(event.at.0),
-                ..all.band(position, FaultKind::Disk.group(), members)
+                ..builder.band(position, FaultKind::Disk.group(), members)
             });
         }
     }
     for (fault, effect) in &run.history.unended {
-        if let Some((index, _)) = all.open.get(fault) {
-            all.bands[*index].effect.clone_from(effect);
+        if let Some((index, _)) = builder.active.get(fault) {
+            builder.bands[*index].effect.clone_from(effect);
         }
     }
-    all.bands
+    builder.bands
 }
 
 /// Collects bands while the nemesis events are read in order. In the methods, `position` is the
 /// index of a nemesis event in the history.
-struct Bands<'a> {
+struct BandsBuilder<'a> {
     run: &'a RunRecord,
     bands: Vec<Band>,
     /// For the ID of each active fault: the index of its latest band, and its first band's label.
-    open: BTreeMap<u32, (usize, &'a str)>,
+    active: BTreeMap<u32, (usize, &'a str)>,
 }
 
-impl Bands<'_> {
+impl BandsBuilder<'_> {
     /// A band that begins with a nemesis event, and has not ended yet.
     fn band(&self, position: usize, kind: &'static str, members: Vec<MemberIndex>) -> Band {
         let event = &self.run.history.nemesis_events[position];
@@ -97,12 +97,12 @@ impl Bands<'_> {
         let event = &self.run.history.nemesis_events[position];
         match fault_event {
             FaultEvent::Begins(fault) => {
-                self.open.insert(fault.id, (self.bands.len(), &event.what));
+                self.active.insert(fault.id, (self.bands.len(), &event.what));
                 self.bands.push(self.band_of(position, fault));
             }
             FaultEvent::Narrows(rest) => self.narrow(position, rest),
             FaultEvent::Ends { fault, effect, .. } => {
-                let Some((index, _)) = self.open.remove(fault) else { return };
+                let Some((index, _)) = self.active.remove(fault) else { return };
                 self.bands[index].end(event);
                 self.bands[index].effect.clone_from(effect);
             }
@@ -135,16 +135,17 @@ impl Bands<'_> {
     fn narrow(&mut self, position: usize, rest: &Fault) {
         let events = &self.run.history.nemesis_events[position..];
         // `heal` ends a fault one member at a time. Only the last change of an instant is drawn.
-        let now = events.iter().take_while(|event| event.at == events[0].at);
-        let changes = now.flat_map(|event| &event.fault_events).filter(|change| match change {
-            FaultEvent::Narrows(fault) => fault.id == rest.id,
-            FaultEvent::Ends { fault, .. } => *fault == rest.id,
-            _ => false,
-        });
+        let simultaneous = events.iter().take_while(|event| event.at == events[0].at);
+        let changes =
+            simultaneous.flat_map(|event| &event.fault_events).filter(|change| match change {
+                FaultEvent::Narrows(fault) => fault.id == rest.id,
+                FaultEvent::Ends { fault, .. } => *fault == rest.id,
+                _ => false,
+            });
         if !matches!(changes.last(), Some(FaultEvent::Narrows(last)) if last == rest) {
             return;
         }
-        let Some((index, label)) = self.open.get_mut(&rest.id) else { return };
+        let Some((index, label)) = self.active.get_mut(&rest.id) else { return };
         self.bands[*index].end(&events[0]);
         *index = self.bands.len();
         let what = format!("{} remains of {label}", targets(self.run, rest));
@@ -152,7 +153,8 @@ impl Bands<'_> {
     }
 
     /// Handles the processes that exited in a nemesis event. It ends their shutdown bands, and adds
-    /// a `down` band that lasts until all of them run again.
+    /// a `down` band that lasts until all of them run again. An application that has finished its
+    /// work is not down, so its exit is drawn as an instant.
     fn add_downtime(&mut self, position: usize, timelines: &MemberTimelines) {
         let event = &self.run.history.nemesis_events[position];
         let ended = |fault_event: &FaultEvent| match fault_event {
@@ -166,6 +168,7 @@ impl Bands<'_> {
         // The processes that exited without having been asked to stop.
         let mut unasked = members.clone();
         for band in &mut self.bands {
+            // `follow` gives each member that is asked to stop a band of its own.
             let is_shutting_down = band.kind == FaultKind::Stop.group() && band.to.is_none();
             if is_shutting_down && members.contains(&band.members[0]) {
                 band.end(event);
@@ -173,9 +176,10 @@ impl Bands<'_> {
             }
         }
         let mut down = self.band(position, Band::DOWN, members);
-        let ups: Option<Vec<u64>> =
+        // This is `None` if any of the members never runs again.
+        let restarts: Option<Vec<u64>> =
             down.members.iter().map(|member| timelines.up_after(*member, down.from)).collect();
-        down.to = ups.and_then(|ups| ups.into_iter().max());
+        down.to = restarts.and_then(|times| times.into_iter().max());
         if down.to.is_some() {
             down.ended_by = "started again".to_owned();
         }
@@ -233,11 +237,6 @@ fn targets(run: &RunRecord, fault: &Fault) -> String {
             Some(format!("{} -> {}", name(from), name(to)))
         }
     });
-    fault
-        .members
-        .iter()
-        .map(|member| name(Some(*member)))
-        .chain(links)
-        .collect::<Vec<_>>()
-        .join(", ")
+    let members = fault.members.iter().map(|member| name(Some(*member)));
+    Vec::from_iter(members.chain(links)).join(", ")
 }

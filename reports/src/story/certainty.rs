@@ -8,7 +8,7 @@ use detsim_record::words::seconds;
 use detsim_record::{BranchOutcomes, Certainty, RunRecord};
 
 /// What each source of randomness controls.
-const KINDS: [(&str, &str); 5] = [
+const SOURCES: [(&str, &str); 5] = [
     ("network", "message latency and loss"),
     ("disk", "disk latency, and what survives a power loss"),
     ("clocks", "election timeouts and processing times"),
@@ -35,28 +35,33 @@ const BAR_PER_MILLE: usize = 50;
 
 /// What a source of randomness controls. A source that only another version of detsim knows gets no
 /// explanation.
-pub fn meaning(kind: &str) -> &'static str {
-    KINDS.iter().find(|(name, _)| *name == kind).map_or("", |(_, meaning)| meaning)
+pub fn meaning(source: &str) -> &'static str {
+    SOURCES.iter().find(|(name, _)| *name == source).map_or("", |(_, meaning)| meaning)
 }
 
 /// Formats how many branches failed, as in `3 of 8`.
-pub fn share(odds: BranchOutcomes) -> String {
-    format!("{} of {}", odds.failed, odds.runs)
+pub fn share(outcomes: BranchOutcomes) -> String {
+    format!("{} of {}", outcomes.failed, outcomes.runs)
 }
 
 /// Formats the time at which the branches began.
-fn start_time(odds: BranchOutcomes) -> String {
-    format!("{} s", seconds(odds.at, 3))
+fn start_time(outcomes: BranchOutcomes) -> String {
+    format!("{} s", seconds(outcomes.at, 3))
 }
 
 /// The outcomes of the branches that began at this time, in nanoseconds.
-fn odds_at(certainty: &Certainty, time: u64) -> Option<BranchOutcomes> {
-    certainty.moments.iter().find(|odds| odds.at == time).copied()
+fn outcomes_at(certainty: &Certainty, time: u64) -> Option<BranchOutcomes> {
+    certainty.moments.iter().find(|outcomes| outcomes.at == time).copied()
+}
+
+/// The outcomes of the last moment from which some branch passed.
+fn last_avoidable(certainty: &Certainty) -> Option<BranchOutcomes> {
+    certainty.moments.iter().rfind(|outcomes| outcomes.failed < outcomes.runs).copied()
 }
 
 /// Sentences on when the failure became certain and what decided it.
 pub fn verdict(certainty: &Certainty) -> Vec<String> {
-    let Some(from) = certainty.certain_from().and_then(|time| odds_at(certainty, time)) else {
+    let Some(from) = certainty.certain_from().and_then(|time| outcomes_at(certainty, time)) else {
         return vec![
             "The failure was never certain: it depended on the last events of the run.".into(),
         ];
@@ -69,7 +74,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
             start_time(from)
         )];
     }
-    let Some(&earlier) = certainty.moments.iter().rfind(|odds| odds.at < from.at) else {
+    let Some(&earlier) = certainty.moments.iter().rfind(|outcomes| outcomes.at < from.at) else {
         return vec![format!(
             "The failure was certain from the beginning: {} branches from {} fail the same way, \
              whatever the random choices.",
@@ -87,7 +92,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         share(earlier),
         start_time(earlier)
     )];
-    sentences.extend(decisive(certainty, earlier));
+    sentences.extend(deciding_source(certainty, earlier));
     sentences
 }
 
@@ -100,7 +105,7 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
     );
     let decided = certainty
         .decided
-        .and_then(|(from, to)| odds_at(certainty, from).zip(odds_at(certainty, to)));
+        .and_then(|(from, to)| outcomes_at(certainty, from).zip(outcomes_at(certainty, to)));
     let Some((before, after)) = decided else {
         return vec![certain, "The risk of failure rose gradually, at no decisive moment.".into()];
     };
@@ -113,18 +118,18 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
     );
     let mut sentences = Vec::new();
     // If a later branch still passes, the steepest rise in risk did not decide the outcome.
-    match certainty.moments.iter().rfind(|odds| odds.failed < odds.runs && odds.at >= after.at) {
+    match last_avoidable(certainty).filter(|avoidable| avoidable.at >= after.at) {
         None => {
             sentences.extend([certain, format!("The outcome was decided {rise}")]);
-            sentences.extend(decisive(certainty, before));
+            sentences.extend(deciding_source(certainty, before));
         }
-        Some(&open) => {
+        Some(avoidable) => {
             sentences.push(format!("The risk of failure rose most {rise}"));
-            sentences.extend(decisive(certainty, before));
+            sentences.extend(deciding_source(certainty, before));
             sentences.push(format!(
                 "The failure was avoidable at {}: {} branches fail.",
-                start_time(open),
-                share(open)
+                start_time(avoidable),
+                share(avoidable)
             ));
             sentences.push(certain);
         }
@@ -133,16 +138,20 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
 }
 
 /// Names the source of randomness that averts the failure most often when only it is reseeded, or
-/// says that no source stands out.
-fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
-    let (kind, odds) = certainty.kinds.iter().min_by_key(|(_, odds)| odds.per_mille())?;
-    let most = certainty.kinds.iter().map(|(_, odds)| odds.per_mille()).max()?;
-    if most - odds.per_mille() < NOTABLE_PER_MILLE {
+/// says that no source stands out. `before` has the branches from the same time that reseeded all
+/// sources. Returns `None` if no source was reseeded alone.
+fn deciding_source(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
+    let (source, outcomes) =
+        certainty.kinds.iter().min_by_key(|(_, outcomes)| outcomes.per_mille())?;
+    let highest = certainty.kinds.iter().map(|(_, outcomes)| outcomes.per_mille()).max()?;
+    if highest - outcomes.per_mille() < NOTABLE_PER_MILLE {
         if !certainty.untried.is_empty() {
             let untried = certainty.untried.join(" and ");
             return Some(format!("There was no time to reseed {untried} separately."));
         }
-        let sentence = if odds.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
+        // All sources have about the same effect. If each alone averts the failure much less often
+        // than all together, it takes several of them.
+        let sentence = if outcomes.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
             "No single source of randomness decided the outcome."
         } else {
             "Reseeding any one source of randomness could have averted the failure."
@@ -150,23 +159,22 @@ fn decisive(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
         return Some(sentence.to_owned());
     }
     Some(format!(
-        "The deciding source of randomness was the {kind}: {}. With only this source reseeded at \
+        "The deciding source of randomness was the {source}: {}. With only this source reseeded at \
          {}, {} fail.",
-        meaning(kind),
-        start_time(*odds),
-        share(*odds)
+        meaning(source),
+        start_time(*outcomes),
+        share(*outcomes)
     ))
 }
 
-/// What happened around the moment at which the failure was decided, or became certain.
+/// The first [`AROUND_MAX`] events that began or ended around the moment at which the failure was
+/// decided, or became certain.
 pub fn around<'a>(story: &'a Story, certainty: &Certainty) -> Vec<&'a Event> {
     let certain = certainty.certain_from().map(|at| (at, at));
     let Some((from, to)) = certainty.decided.or(certain) else { return Vec::new() };
-    let from = from.saturating_sub(BEFORE_NS);
-    let to = to.saturating_add(AFTER_NS);
+    let window = from.saturating_sub(BEFORE_NS)..=to.saturating_add(AFTER_NS);
     let is_near = |event: &&Event| {
-        let ends = event.to.is_some_and(|end| (from..=to).contains(&end));
-        (from..=to).contains(&event.from) || ends
+        window.contains(&event.from) || event.to.is_some_and(|end| window.contains(&end))
     };
     story.events.iter().filter(is_near).take(AROUND_MAX).collect()
 }
@@ -180,21 +188,21 @@ pub fn render(run: &RunRecord) -> String {
         text += &format!("  {line}\n");
     }
     text.push_str("\n  branches from  same failure\n");
-    for odds in &certainty.moments {
-        let bar = "#".repeat(odds.per_mille() as usize / BAR_PER_MILLE);
-        text += &format!("  {:>11} s  {:>11}  {bar}\n", seconds(odds.at, 3), share(*odds));
+    for outcomes in &certainty.moments {
+        let bar = "#".repeat(outcomes.per_mille() as usize / BAR_PER_MILLE);
+        text += &format!("  {:>11} s  {:>11}  {bar}\n", seconds(outcomes.at, 3), share(*outcomes));
     }
     if !certainty.kinds.is_empty() {
         text.push_str("\n  reseeded source     same failure\n");
-        for (kind, odds) in &certainty.kinds {
-            text += &format!("  {kind:<20}  {:>10}  {}\n", share(*odds), meaning(kind));
+        for (source, outcomes) in &certainty.kinds {
+            text += &format!("  {source:<20}  {:>10}  {}\n", share(*outcomes), meaning(source));
         }
     }
-    if let Some(odds) = certainty.moments.iter().rfind(|odds| odds.failed < odds.runs) {
-        let at = format!("{}ms", odds.at / 1_000_000);
+    if let Some(outcomes) = last_avoidable(certainty) {
+        let millis = outcomes.at / 1_000_000;
         text += &format!(
             "\n  a branch repeats the run up to a time, and then makes new random choices\n  to \
-             run one, add `from {at} draw 1` (or `draw 2`, …) above the line `cluster`\n"
+             run one, add `from {millis}ms draw 1` (or `draw 2`, …) above the line `cluster`\n"
         );
     }
     let around = around(&story, certainty);
@@ -212,7 +220,7 @@ mod tests {
     use super::*;
     use detsim_record::samples::stale_read;
 
-    fn odds(at_ms: u64, failed: u32, runs: u32) -> BranchOutcomes {
+    fn outcomes(at_ms: u64, failed: u32, runs: u32) -> BranchOutcomes {
         BranchOutcomes { at: at_ms * 1_000_000, failed, runs }
     }
 
@@ -225,15 +233,23 @@ mod tests {
             at: 6_000_000_000,
             moments: moments.to_vec(),
             decided: decided.map(|pair| (pair[0].at, pair[1].at)),
-            kinds: kinds.iter().map(|(kind, odds)| ((*kind).to_owned(), *odds)).collect(),
+            kinds: kinds
+                .iter()
+                .map(|(source, outcomes)| ((*source).to_owned(), *outcomes))
+                .collect(),
             untried: Vec::new(),
         }
     }
 
     #[test]
     fn the_deciding_source_of_randomness_is_named() {
-        let moments = [odds(0, 1, 8), odds(4_000, 2, 8), odds(5_000, 8, 8), odds(6_000, 8, 8)];
-        let kinds = [("network", odds(4_000, 1, 12)), ("disk", odds(4_000, 12, 12))];
+        let moments = [
+            outcomes(0, 1, 8),
+            outcomes(4_000, 2, 8),
+            outcomes(5_000, 8, 8),
+            outcomes(6_000, 8, 8),
+        ];
+        let kinds = [("network", outcomes(4_000, 1, 12)), ("disk", outcomes(4_000, 12, 12))];
         let rendered = verdict(&of(&moments, &kinds)).join("\n");
         assert_eq!(
             rendered,
@@ -248,7 +264,8 @@ mod tests {
 
     #[test]
     fn a_rise_that_leaves_the_failure_avoidable_is_not_said_to_decide_it() {
-        let moments = [odds(7, 1, 8), odds(10, 8, 8), odds(300, 6, 8), odds(664, 8, 8)];
+        let moments =
+            [outcomes(7, 1, 8), outcomes(10, 8, 8), outcomes(300, 6, 8), outcomes(664, 8, 8)];
         assert_eq!(
             verdict(&of(&moments, &[])),
             [
@@ -263,8 +280,8 @@ mod tests {
 
     #[test]
     fn certainty_only_at_the_failure_is_reported_as_not_certain_before() {
-        let moments = [odds(0, 1, 8), odds(5_990, 3, 8), odds(6_000, 8, 8)];
-        let rendered = verdict(&of(&moments, &[("workload", odds(5_990, 2, 12))]));
+        let moments = [outcomes(0, 1, 8), outcomes(5_990, 3, 8), outcomes(6_000, 8, 8)];
+        let rendered = verdict(&of(&moments, &[("workload", outcomes(5_990, 2, 12))]));
         assert_eq!(
             rendered[0],
             "The failure was not certain before it happened, at 6.000 s: 3 of 8 branches from \
@@ -275,7 +292,7 @@ mod tests {
 
     #[test]
     fn a_failure_that_nothing_averts_was_certain_from_the_beginning() {
-        let rendered = verdict(&of(&[odds(0, 8, 8), odds(4_000, 8, 8)], &[]));
+        let rendered = verdict(&of(&[outcomes(0, 8, 8), outcomes(4_000, 8, 8)], &[]));
         assert_eq!(rendered.len(), 1);
         assert!(
             rendered[0].starts_with("The failure was certain from the beginning: 8 of 8"),
@@ -285,21 +302,21 @@ mod tests {
 
     #[test]
     fn two_branches_prove_no_certainty() {
-        let rendered = verdict(&of(&[odds(0, 0, 2), odds(4_000, 2, 2)], &[]));
+        let rendered = verdict(&of(&[outcomes(0, 0, 2), outcomes(4_000, 2, 2)], &[]));
         assert!(rendered[0].starts_with("The analysis ran out of time"), "{rendered:?}");
     }
 
     #[test]
     fn a_failure_that_stays_avoidable_was_never_certain() {
-        let rendered = verdict(&of(&[odds(0, 1, 8), odds(4_000, 7, 8)], &[]));
+        let rendered = verdict(&of(&[outcomes(0, 1, 8), outcomes(4_000, 7, 8)], &[]));
         assert!(rendered[0].starts_with("The failure was never certain"), "{rendered:?}");
     }
 
     #[test]
     fn terminal_output_lists_events_around_the_decisive_moment() {
         let mut run = stale_read();
-        let moments = [odds(0, 0, 8), odds(4_000, 0, 8), odds(5_000, 8, 8)];
-        run.certainty = Some(of(&moments, &[("disk", odds(4_000, 6, 8))]));
+        let moments = [outcomes(0, 0, 8), outcomes(4_000, 0, 8), outcomes(5_000, 8, 8)];
+        run.certainty = Some(of(&moments, &[("disk", outcomes(4_000, 6, 8))]));
         let text = render(&run);
         let position =
             |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what} in {text}"));

@@ -16,69 +16,65 @@ const WIDTH: usize = 58;
 const SAME_NS: u64 = 1_000_000;
 
 /// Renders two runs side by side under the given headings.
-pub fn render([one, other]: [&RunRecord; 2], [first, second]: [&str; 2]) -> String {
-    let left = moments(one);
-    let right = moments(other);
+pub fn render(runs: [&RunRecord; 2], headings: [&str; 2]) -> String {
+    let [left, right] = runs.map(moments);
     let longest = left.len().max(right.len());
-    let mut text = String::new();
-    row(&mut text, "", first, second);
-    row(&mut text, "", &verdict(one), &verdict(other));
-    let Some(at) = (0..longest).find(|&at| left.get(at) != right.get(at)) else {
+    let mut text = row("", headings.map(str::to_owned)) + &row("", runs.map(verdict));
+    let both = |index| [left.get(index), right.get(index)];
+    let Some(identical) = (0..longest).find(|&index| left.get(index) != right.get(index)) else {
         let count = grouped(longest as u64);
-        text += &format!("\nall {count} client, fault and member events are identical\n");
-        return text;
+        return text + &format!("\nall {count} client, fault and member events are identical\n");
     };
-    let times = [left.get(at), right.get(at)].into_iter().flatten().map(|(time, _)| *time);
+    let times = both(identical).into_iter().flatten().map(|(time, _)| *time);
     let parted = times.min().expect("one of the runs has the event that differs");
-    let count = grouped(at as u64);
+    let count = grouped(identical as u64);
     let when = seconds(parted, 6);
     text += &format!("\nidentical until {when} s: {count} client, fault and member events\n");
-    for at in at..(at + ROWS_MAX).min(longest) {
-        let rendered = |moments: &[(u64, String)]| {
-            let moment = moments.get(at);
-            moment.map_or_else(String::new, |(at, what)| format!("{} {what}", seconds(*at, 6)))
-        };
-        row(&mut text, "", &rendered(&left), &rendered(&right));
+    for index in (identical..longest).take(ROWS_MAX) {
+        let cells = both(index).map(|moment| {
+            moment.map_or_else(String::new, |(time, what)| format!("{} {what}", seconds(*time, 6)))
+        });
+        text += &row("", cells);
     }
-    let stories = [Story::of(one), Story::of(other)];
-    later(&mut text, stories.each_ref().map(|story| &story.events[..]), parted);
-    text
+    text + &later_events(runs, parted)
 }
 
-/// Lists both runs' events since `from`, in chronological order.
-fn later(text: &mut String, [one, other]: [&[Event]; 2], from: u64) {
-    let is_later = |event: &&Event| event.to.unwrap_or(u64::MAX) >= from;
-    let mut left = one.iter().filter(is_later).peekable();
-    let mut right = other.iter().filter(is_later).peekable();
-    text.push_str("\nwhat happened then\n");
+/// Merges the events of both runs that had not ended before the time `from`, in chronological
+/// order.
+fn later_events(runs: [&RunRecord; 2], from: u64) -> String {
+    let [mut left, mut right] = runs.map(|run| {
+        let events = Story::of(run).events.into_iter();
+        events.filter(move |event| event.to.is_none_or(|to| to >= from)).peekable()
+    });
+    let mut text = "\nwhat happened then\n".to_owned();
     for _ in 0..EVENTS_MAX {
-        if left.peek().is_none() && right.peek().is_none() {
-            return;
-        }
-        let [left_at, right_at] =
-            [left.peek(), right.peek()].map(|next| next.map_or(u64::MAX, |event| event.from));
-        let is_same = left_at.abs_diff(right_at) < SAME_NS
-            && left.peek().map(|event| event.describe())
-                == right.peek().map(|event| event.describe());
-        let one = if is_same || left_at <= right_at { left.next() } else { None };
-        let other = if is_same || one.is_none() { right.next() } else { None };
-        let rendered = |event: Option<&Event>| event.map_or_else(String::new, Event::describe);
-        row(
-            text,
-            &format!("{} s", seconds(left_at.min(right_at), 3)),
-            &rendered(one),
-            &rendered(other),
-        );
+        let events = match (left.peek(), right.peek()) {
+            (Some(one), Some(other)) if is_same(one, other) => [left.next(), right.next()],
+            (Some(one), Some(other)) if one.from > other.from => [None, right.next()],
+            (Some(_), _) => [left.next(), None],
+            (None, _) => [None, right.next()],
+        };
+        let Some(time) = events.iter().flatten().map(|event| event.from).min() else { break };
+        let cells = events.map(|event| event.as_ref().map_or_else(String::new, Event::describe));
+        text += &row(&format!("{} s", seconds(time, 3)), cells);
     }
     let more = left.count() + right.count();
     if more > 0 {
-        *text += &format!("and {more} more\n");
+        text += &format!("and {more} more\n");
     }
+    text
 }
 
-fn row(text: &mut String, head: &str, one: &str, other: &str) {
-    let cut = |text: &str| words::cut(text.lines().next().unwrap_or_default(), WIDTH - 1);
-    *text += &format!("{head:>11} {:<WIDTH$} | {}\n", cut(one), cut(other));
+/// Whether two events of different runs share a row.
+fn is_same(one: &Event, other: &Event) -> bool {
+    one.from.abs_diff(other.from) < SAME_NS && one.describe() == other.describe()
+}
+
+/// Formats a line with a cell for each run. A cell shows as much of its first line as fits.
+fn row(label: &str, cells: [String; 2]) -> String {
+    let [left, right] =
+        cells.map(|cell| words::cut(cell.lines().next().unwrap_or_default(), WIDTH - 1));
+    format!("{label:>11} {left:<WIDTH$} | {right}\n")
 }
 
 fn verdict(run: &RunRecord) -> String {

@@ -65,7 +65,7 @@ impl Topic {
 }
 
 /// An event that a story can mention.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct Event {
     /// The start time, in nanoseconds.
     pub from: u64,
@@ -86,13 +86,18 @@ impl Event {
     }
 }
 
-/// In nanoseconds. Members that begin serving within this time of each other share one event, and
-/// outages shorter than this are omitted.
-const TOGETHER_NS: u64 = 1_000_000_000;
+/// A story ignores differences in time below this many nanoseconds. Members that restart or begin
+/// serving within it count as simultaneous, and a shorter outage is omitted.
+const RESOLUTION_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
 pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
     Vec::from_iter(members.iter().map(|member| member_name(run, *member))).join(" ")
+}
+
+/// The names of some members, followed by the form of a verb that agrees with their number.
+fn with_verb(run: &RunRecord, members: &[MemberIndex], singular: &str, plural: &str) -> String {
+    format!("{} {}", names(run, members), if members.len() == 1 { singular } else { plural })
 }
 
 /// Events for faults and for the downtime of processes. A fault that killed processes appears only
@@ -116,9 +121,10 @@ pub fn faults(run: &RunRecord, bands: &[Band], timelines: &MemberTimelines) -> V
 /// Describes a band of downtime. It lasts until the last member is up again, so the text names that
 /// member if others returned sooner.
 fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) -> String {
+    // Keep the members that were down for about as long as the band lasts.
     let mut last = band.members.clone();
     last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
-        (Some(up), Some(to)) => to < up + TOGETHER_NS,
+        (Some(up), Some(to)) => to < up + RESOLUTION_NS,
         (up, _) => up.is_none(),
     });
     if last.is_empty() || last == band.members {
@@ -130,16 +136,16 @@ fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) 
 
 /// Events for first starts, and for wiped, restored or copied disks.
 pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
-    let mut events: Vec<Event> = Vec::new();
-    let mut seen = vec![false; run.history.members.len()];
+    let mut events = Vec::new();
+    let mut has_started = vec![false; run.history.members.len()];
     for event in run.history.nemesis_events.iter() {
         let mut first = Vec::new();
         let mut wiped = Vec::new();
         let mut restored = Vec::new();
         for fault_event in &event.fault_events {
             match fault_event {
-                FaultEvent::Started(member) if seen.at(*member) == Some(&false) => {
-                    seen[*member] = true;
+                FaultEvent::Started(member) if has_started.at(*member) == Some(&false) => {
+                    has_started[*member] = true;
                     first.push(*member);
                 }
                 FaultEvent::Wiped(member) => wiped.push(*member),
@@ -152,21 +158,18 @@ pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
                 _ => {}
             }
         }
-        let shown = [
-            (Topic::Disk, "is wiped", "are wiped", wiped),
-            (Topic::Disk, "is restored from a snapshot", "are restored from a snapshot", restored),
-            (Topic::Beginning, "starts", "start", first),
-        ];
-        for (topic, singular, plural, members) in shown {
+        for (change, members) in [("wiped", wiped), ("restored from a snapshot", restored)] {
             let who = names(run, &members);
-            let text = match (topic, members.len()) {
-                (_, 0) => continue,
-                (Topic::Disk, 1) => format!("the disk of {who} {singular}"),
-                (Topic::Disk, _) => format!("the disks of {who} {plural}"),
-                (_, 1) => format!("{who} {singular}"),
-                _ => format!("{who} {plural}"),
+            let text = match members.len() {
+                0 => continue,
+                1 => format!("the disk of {who} is {change}"),
+                _ => format!("the disks of {who} are {change}"),
             };
-            events.push(Event::instant(event.at.0, topic, text, members));
+            events.push(Event::instant(event.at.0, Topic::Disk, text, members));
+        }
+        if !first.is_empty() {
+            let text = with_verb(run, &first, "starts", "start");
+            events.push(Event::instant(event.at.0, Topic::Beginning, text, first));
         }
     }
     events
@@ -212,9 +215,8 @@ pub fn elections(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Event> {
             let stale_leaders = stale_leaders(run, timelines, member, segment);
             let mut text = segment.describe(member_name(run, member));
             if !stale_leaders.is_empty() {
-                let verb = if stale_leaders.len() == 1 { "does" } else { "do" };
-                text +=
-                    &format!("; {} still {verb} in an earlier term", names(run, &stale_leaders));
+                let still_lead = with_verb(run, &stale_leaders, "still does", "still do");
+                text += &format!("; {still_lead} in an earlier term");
             }
             let members = [vec![member], stale_leaders].concat();
             events.push(Event::instant(segment.from, Topic::Election, text, members));
@@ -246,47 +248,48 @@ fn stale_leaders(
     timelines.0.indices().filter(is_stale).collect()
 }
 
-/// Events for members that start serving clients, and for their outages.
-pub fn services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
-    let mut begun = Vec::new();
+/// Events for the long outages of members. The wait for a member's first answer counts only if it
+/// lasts to the end of the run.
+pub fn outages(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
     let mut events = Vec::new();
-    for (member, of_member) in services.indexed() {
+    for (member, intervals) in services.indexed() {
+        let name = member_name(run, member);
         let mut has_served = false;
-        for service in of_member {
-            if service.is_served {
-                if !has_served {
-                    begun.push((service.from, member));
-                }
-                has_served = true;
+        for &Service { from, to, is_served } in intervals {
+            has_served |= is_served;
+            if is_served || to - from < RESOLUTION_NS {
                 continue;
             }
-            let to = (service.to < run.history.ended.0).then_some(service.to);
-            let is_long = service.to - service.from >= TOGETHER_NS;
-            if is_long && (has_served || to.is_none()) {
-                // Blame the symptom and not the member: it may be healthy again while its clients
-                // still wait for lost requests.
-                let name = member_name(run, member);
-                let members = vec![member];
-                let text = if has_served {
-                    format!("clients of {name} get no answers")
-                } else {
-                    format!("{name} answers no client")
-                };
-                events.push(Event { from: service.from, to, topic: Topic::Service, text, members });
-            }
+            let to = (to < run.history.ended.0).then_some(to);
+            // Blame the symptom and not the member: it may be healthy again while its clients still
+            // wait for lost requests.
+            let text = if has_served {
+                format!("clients of {name} get no answers")
+            } else if to.is_none() {
+                format!("{name} answers no client")
+            } else {
+                continue;
+            };
+            events.push(Event { from, to, topic: Topic::Service, text, members: vec![member] });
         }
     }
-    begun.sort_unstable();
-    let together = begun.chunk_by(|(one, _), (next, _)| next - one < TOGETHER_NS);
-    events.extend(together.map(|together| {
-        let mut members: Vec<MemberIndex> = together.iter().map(|(_, member)| *member).collect();
-        members.sort_unstable();
-        let verb = if members.len() == 1 { "serves" } else { "serve" };
-        let text = format!("{} {verb} clients", names(run, &members));
-        let (last, _) = together[together.len() - 1];
-        Event::instant(last, Topic::Service, text, members)
-    }));
     events
+}
+
+/// Events for members that serve clients for the first time. Those that begin together share one.
+pub fn first_services(run: &RunRecord, services: &[Vec<Service>]) -> Vec<Event> {
+    let mut beginnings = Vec::from_iter(services.indexed().filter_map(|(member, intervals)| {
+        Some((intervals.iter().find(|interval| interval.is_served)?.from, member))
+    }));
+    beginnings.sort_unstable();
+    let groups = beginnings.chunk_by(|(one, _), (next, _)| next - one < RESOLUTION_NS);
+    Vec::from_iter(groups.map(|group| {
+        let mut members = Vec::from_iter(group.iter().map(|(_, member)| *member));
+        members.sort_unstable();
+        let text = with_verb(run, &members, "serves clients", "serve clients");
+        let (last, _) = group[group.len() - 1];
+        Event::instant(last, Topic::Service, text, members)
+    }))
 }
 
 /// Events for acknowledged membership changes.
@@ -328,8 +331,8 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
 }
 
 /// Events that are not faults, but that a finding may depend on: the saving of each snapshot that
-/// was later restored, the last compaction before the finding, and the last Raft snapshot that one
-/// of the finding's members installed.
+/// was later restored, the last compaction before the finding and before each of its
+/// operations, and the last Raft snapshot that one of the finding's members installed.
 pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
     let history = &run.history;
     let event = |at: Time, topic, member: MemberIndex, what: &str| {

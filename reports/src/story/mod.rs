@@ -49,7 +49,6 @@ pub(crate) fn cited<'a>(
 }
 
 /// A run's members and faults over time, derived once from its record for all renderers.
-#[derive(Clone, Debug)]
 pub struct Story {
     /// All candidate events, in chronological order.
     pub events: Vec<Event>,
@@ -63,7 +62,7 @@ pub struct Story {
     pub bands: Vec<Band>,
     /// Each member's availability over time.
     pub services: Vec<Vec<Service>>,
-    /// Members' names.
+    /// The members' names, which replace their IDs in texts.
     pub names: Names,
 }
 
@@ -78,14 +77,17 @@ impl Story {
         events.extend(events::first_starts_and_disks(run));
         events.extend(events::version_changes(run));
         events.extend(events::elections(run, &timelines));
-        events.extend(events::services(run, &services));
+        events.extend(events::outages(run, &services));
+        events.extend(events::first_services(run, &services));
         events.extend(events::membership_changes(run, &names));
         events.extend(events::maintenance(run));
         let finding = run.primary().or(run.expected.first());
         events.extend(finding.into_iter().flat_map(|finding| events::preconditions(run, finding)));
         // The finding always gets a line, so it does not compete with the other events.
         let capacity = LINES_MAX - usize::from(finding.is_some());
+        // Among simultaneous events, causes come first and the finding last.
         let order = |event: &Event| (event.from, event.topic.rank());
+        // `choose` prefers the earlier of two equally relevant events, so it needs this order too.
         events.sort_by_key(order);
         for event in &mut events {
             event.shorten(&names);
@@ -94,9 +96,8 @@ impl Story {
         let left_out = events.len() - lines.len();
         let found = finding.map(|finding| finding_event(run, finding));
         events.extend(found.clone());
-        events.sort_by_key(order);
         lines.extend(found);
-        // Among simultaneous events, causes come first and the finding last.
+        events.sort_by_key(order);
         lines.sort_by_key(order);
         Story { events, lines, left_out, timelines, bands, services, names }
     }
@@ -145,7 +146,8 @@ fn finding_event(run: &RunRecord, finding: &Finding) -> Event {
     }
 }
 
-/// The finding that events are ranked against.
+/// The finding that events are ranked against. For a run without one, only the topics count.
+#[derive(Default)]
 struct Focus<'a> {
     /// From the start of the finding's evidence to the finding's time.
     span: Option<(u64, u64)>,
@@ -155,9 +157,7 @@ struct Focus<'a> {
 
 impl<'a> Focus<'a> {
     fn of(run: &RunRecord, finding: Option<&'a Finding>) -> Focus<'a> {
-        let Some(finding) = finding else {
-            return Focus { span: None, members: &[], is_liveness: false };
-        };
+        let Some(finding) = finding else { return Focus::default() };
         let invoked = cited(run, &finding.operations).map(|operation| operation.invoked);
         let from = invoked.min().unwrap_or(finding.at);
         Focus {
@@ -169,12 +169,12 @@ impl<'a> Focus<'a> {
 
     /// The relevance of an event to the finding. Events with higher weights are chosen first.
     ///
-    /// The weights are a heuristic, and only their order matters. An event gets points for its
-    /// topic, for being near the evidence in time, and for involving the finding's members.
+    /// The weights are a heuristic, which decides only what a story omits. An event gets points for
+    /// its topic, for being near the evidence in time, and for involving the finding's members.
     fn weight(&self, event: &Event) -> i64 {
         let topic = match event.topic {
-            Topic::Finding => 100,
-            Topic::Disk => 60,
+            // The finding's own line is never weighed.
+            Topic::Finding | Topic::Disk => 60,
             Topic::Process | Topic::Membership | Topic::Maintenance => 40,
             Topic::Fault => 35,
             Topic::Election => 30,
@@ -183,7 +183,7 @@ impl<'a> Focus<'a> {
             Topic::Beginning => 15,
         };
         let Some((from, at)) = self.span else { return topic };
-        let concerns = event.members.iter().any(|member| self.members.contains(member));
+        let involves_members = event.members.iter().any(|member| self.members.contains(member));
         let end = event.to.unwrap_or(u64::MAX);
         let nearness = if event.from > at {
             // An event after the finding cannot explain it.
@@ -195,21 +195,21 @@ impl<'a> Focus<'a> {
             // One point less for each second between the event's end and the evidence, up to 40.
             20 - ((from - end) / 1_000_000_000).min(40) as i64
         };
-        topic + nearness + if concerns { 25 } else { 0 }
+        topic + nearness + if involves_members { 25 } else { 0 }
     }
 }
 
 /// Selects the `capacity` most relevant events, penalizing repeats of a topic.
 fn choose(mut events: Vec<Event>, focus: &Focus<'_>, capacity: usize) -> Vec<Event> {
     /// An event loses this many points for each more relevant event of its topic.
-    const AGAIN: i64 = 8;
+    const REPEAT_PENALTY: i64 = 8;
     events.sort_by_key(|event| (std::cmp::Reverse(focus.weight(event)), event.from));
     let mut counts: BTreeMap<Topic, i64> = BTreeMap::new();
-    let mut ranked: Vec<(i64, Event)> = Vec::with_capacity(events.len());
+    let mut ranked = Vec::new();
     for event in events {
-        let before = counts.entry(event.topic).or_default();
-        ranked.push((focus.weight(&event) - *before * AGAIN, event));
-        *before += 1;
+        let repeats = counts.entry(event.topic).or_default();
+        ranked.push((focus.weight(&event) - *repeats * REPEAT_PENALTY, event));
+        *repeats += 1;
     }
     ranked.sort_by_key(|(weight, event)| (std::cmp::Reverse(*weight), event.from));
     ranked.into_iter().take(capacity).map(|(_, event)| event).collect()

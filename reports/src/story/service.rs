@@ -8,10 +8,9 @@ use super::timelines::{MemberState, MemberTimelines};
 use detsim_record::{MemberIndex, Operation, PerMember, RunRecord, Time, outages};
 
 /// An outage is drawn only from the first request that waits at least this long.
-const HANGS: Duration = Duration::from_secs(1);
+const HANG_MIN: Duration = Duration::from_secs(1);
 
 /// An interval in which a member's availability is known.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Service {
     /// The start time, in nanoseconds.
     pub from: u64,
@@ -30,17 +29,18 @@ pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service
         );
         requests.sort_by_key(|request| request.invoked);
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
-        let ready: Vec<u64> = ready.map(|ready| ready.at.0).collect();
+        let ready_times: Vec<u64> = ready.map(|ready| ready.at.0).collect();
         let mut services = Vec::new();
         for lifetime in running(timelines, member) {
-            append_intervals(lifetime, &requests, &ready, &mut services);
+            append_intervals(lifetime, &requests, &ready_times, &mut services);
         }
         services
     };
     run.history.members.indices().map(of_member).collect()
 }
 
-/// The intervals in which a member's process runs.
+/// The intervals in which a member's process runs, each as its start and end. A restart without
+/// downtime does not begin a new interval.
 fn running(timelines: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> {
     let mut running: Vec<(u64, u64)> = Vec::new();
     for segment in timelines.0.at(member).into_iter().flatten() {
@@ -54,40 +54,46 @@ fn running(timelines: &MemberTimelines, member: MemberIndex) -> Vec<(u64, u64)> 
 }
 
 /// Appends the availability intervals of the process that ran between `from` and `to`. `requests`
-/// has the member's requests, sorted by invocation, and `ready` the times at which it became ready.
+/// has the member's requests, sorted by invocation, and `ready_times` the times at which any of its
+/// processes became ready.
 fn append_intervals(
     (from, to): (u64, u64),
     requests: &[&Operation],
-    ready: &[u64],
+    ready_times: &[u64],
     services: &mut Vec<Service>,
 ) {
     let is_within = |at: &u64| (from..to).contains(at);
-    let ready = ready.iter().copied().find(is_within);
-    // The time up to which the intervals are complete.
-    let mut at = ready.unwrap_or(from);
-    push(services, Service { from, to: at, is_served: false });
+    let ready = ready_times.iter().copied().find(is_within);
+    // The intervals are complete up to this time. A member that reports its readiness does not
+    // serve before that. Without such a report, nothing is known about its start.
+    let mut covered = ready.unwrap_or(from);
+    push(services, Service { from, to: covered, is_served: false });
     let answered = requests.iter().filter(|request| request.reply().is_some());
     let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
     // Nothing shows that the member serves before this time.
-    let begins = ready.or(first_answer).unwrap_or(to);
+    let serves_from = ready.or(first_answer).unwrap_or(to);
     let sent = requests.iter().copied().take_while(|request| request.invoked.0 < to);
-    let all = outages(sent.clone(), &(Time(from)..Time(to)));
-    for outage in all.iter().filter(|outage| outage.lasts >= HANGS) {
+    for outage in outages(sent.clone(), &(Time(from)..Time(to))) {
+        if outage.lasts < HANG_MIN {
+            continue;
+        }
         let until = if outage.has_ended { outage.until().min(Time(to)) } else { Time(to) };
         // A member that rejects a request promptly counts as serving, so look for a request that
         // hangs.
         let hangs = |request: &&Operation| {
-            at.max(outage.from.0) <= request.invoked.0
-                && request.completed.min(until).since(request.invoked) >= HANGS
+            covered.max(outage.from.0) <= request.invoked.0
+                && request.completed.min(until).since(request.invoked) >= HANG_MIN
         };
-        let Some(Time(invoked)) = sent.clone().find(hangs).map(|request| request.invoked) else {
-            continue;
-        };
-        push(services, Service { from: at.max(begins.min(invoked)), to: invoked, is_served: true });
+        let Some(first_hanging) = sent.clone().find(hangs) else { continue };
+        let invoked = first_hanging.invoked.0;
+        push(
+            services,
+            Service { from: covered.max(serves_from.min(invoked)), to: invoked, is_served: true },
+        );
         push(services, Service { from: invoked, to: until.0, is_served: false });
-        at = until.0;
+        covered = until.0;
     }
-    push(services, Service { from: at.max(begins), to, is_served: true });
+    push(services, Service { from: covered.max(serves_from), to, is_served: true });
 }
 
 /// Appends an interval, or extends the last one if it continues the same state. An empty interval

@@ -1,7 +1,7 @@
 //! Renders one run for a terminal: the failure in one sentence, its evidence, the story of events,
 //! and the checks.
 
-use super::{Story, cited, rules};
+use super::{Rule, Story, cited, rules};
 use crate::summary::CONSEQUENCES_MAX;
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
@@ -19,7 +19,15 @@ pub enum Detail {
     Verbose,
 }
 
-/// A brief report shows this many characters of a line of evidence, and this many operations.
+impl Detail {
+    /// The limit `brief` for a brief report, and no limit for a verbose one.
+    fn limit(self, brief: usize) -> usize {
+        if self == Detail::Brief { brief } else { usize::MAX }
+    }
+}
+
+// A brief report shows only this much of a finding's evidence.
+const EVIDENCE_LINES_MAX: usize = 1;
 const EVIDENCE_CHARS_MAX: usize = 200;
 const OPERATIONS_MAX: usize = 2;
 
@@ -33,11 +41,11 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     if !run.reason.is_empty() {
         text += &format!("{}\n", run.reason);
     }
-    text.push_str(&findings(run, detail));
+    text += &findings(run, detail);
     text.extend(defect_lines(run).into_iter().map(|line| line + "\n"));
     text += &format!("\nwhat happened\n{}", Story::of(run).text());
     text += &format!(" {:>9} s  the end\n\n", seconds(run.history.ended.0, 3));
-    checks(&mut text, run, detail);
+    text += &checks(run, detail);
     let hash = run.trace_hash.map_or_else(String::new, |hash| format!(", trace {hash:016x}"));
     text += &format!("{verdict} with {}{hash}\n", words::counted(run.operations, "operations"));
     text
@@ -51,36 +59,26 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
         return String::new();
     };
     let Diagnosis { finding, signature, sentence, evidence, consequences, also } = diagnosis;
-    let word = if run.findings.is_empty() { "expected" } else { "found" };
+    let label = if run.findings.is_empty() { "expected" } else { "found" };
     let why = why_not_failed(run).map_or_else(String::new, |why| format!("{why}\n"));
-    let mut text = format!("{why}{sentence}\n\n{word} {signature}{}\n", when(run, finding));
-    let limit = |brief| if detail == Detail::Brief { brief } else { usize::MAX };
-    let operations = limit(OPERATIONS_MAX);
+    let mut text = format!("{why}{sentence}\n\n{label} {signature}{}\n", when(run, finding));
     let names = Names::of(run);
-    let proof = cited(run, &finding.operations).take(operations);
-    let proof = proof.map(|operation| names.replace_ids(&line(run, operation)).into_owned());
-    let evidence = evidence.lines().take(limit(1));
-    for line in evidence.map(str::to_owned).chain(proof) {
-        text += &format!("  {}\n", words::cut(&line, limit(EVIDENCE_CHARS_MAX)));
+    let evidence = evidence.lines().take(detail.limit(EVIDENCE_LINES_MAX)).map(str::to_owned);
+    let shown = detail.limit(OPERATIONS_MAX);
+    let operations = cited(run, &finding.operations).take(shown);
+    let operations = operations
+        .map(|operation| names.replace_ids(&describe_operation(run, operation)).into_owned());
+    for line in evidence.chain(operations) {
+        text += &format!("  {}\n", words::cut(&line, detail.limit(EVIDENCE_CHARS_MAX)));
     }
-    if finding.operations.len() > operations {
-        let more = words::counted(finding.operations.len() - operations, "more operations");
+    if finding.operations.len() > shown {
+        let more = words::counted(finding.operations.len() - shown, "more operations");
         text += &format!("  and {more}\n");
     }
-    text.extend(also.iter().map(|other| format!("{word} {other}\n")));
+    text.extend(also.iter().map(|other| format!("{label} {other}\n")));
     if detail == Detail::Verbose {
-        for rule in &rules(run)[1..] {
-            let (_, first) = rule.found[0];
-            let word = if rule.is_expected {
-                "expected"
-            } else if first.is_assertion() {
-                "also"
-            } else {
-                "consequence"
-            };
-            let explanation = names.replace_ids(&first.explanation);
-            text += &format!("{word} {}{}\n  {explanation}\n", first.signature(), when(run, first));
-        }
+        // The first rule is that of the finding above.
+        text.extend(rules(run)[1..].iter().map(|rule| describe_rule(run, rule, &names)));
     } else if !consequences.is_empty() {
         text += &format!(
             "consequences: {}\n",
@@ -88,6 +86,20 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
         );
     }
     text
+}
+
+/// Explains the first violation of a rule that is not the primary one.
+fn describe_rule(run: &RunRecord, rule: &Rule<'_>, names: &Names) -> String {
+    let (_, first) = rule.found[0];
+    let label = if rule.is_expected {
+        "expected"
+    } else if first.is_assertion() {
+        "also"
+    } else {
+        "consequence"
+    };
+    let explanation = names.replace_ids(&first.explanation);
+    format!("{label} {}{}\n  {explanation}\n", first.signature(), when(run, first))
 }
 
 /// Says when and how often a rule was violated, as in ` 11 times, first at 10.460 s`.
@@ -99,8 +111,9 @@ fn when(run: &RunRecord, finding: &Finding) -> String {
     }
 }
 
-/// Appends what was checked, what was accepted or avoided, and the run's remarks.
-fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
+/// Says what was checked, what was accepted or avoided, and the run's remarks.
+fn checks(run: &RunRecord, detail: Detail) -> String {
+    let mut text = String::new();
     if detail == Detail::Verbose {
         let exempted =
             run.obligations().into_iter().filter(|(_, counts)| !counts.exempted.is_empty());
@@ -112,13 +125,13 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
             ("waived", &run.waivers()),
             ("not checked", &run.not_checked),
         ];
-        for (word, lines) in all {
+        for (label, lines) in all {
             for line in lines {
-                *text += &format!("{word:<12} {line}\n");
+                text += &format!("{label:<12} {line}\n");
             }
         }
     } else if !run.checks.is_empty() {
-        *text += &format!(
+        text += &format!(
             "{} made {} and skipped {}; --verbose lists them\n",
             words::counted(run.checks.len(), "checkers"),
             words::counted(run.checked.len(), "checks"),
@@ -129,12 +142,13 @@ fn checks(text: &mut String, run: &RunRecord, detail: Detail) {
         precautions(&run.policy.accepted, &run.avoided).into_iter().map(|line| line + "\n"),
     );
     for remark in &run.remarks {
-        *text += &format!("{} {remark}\n", remark_prefix(run));
+        text += &format!("{} {remark}\n", remark_prefix(run));
     }
+    text
 }
 
 /// Describes one operation of a finding's evidence.
-fn line(run: &RunRecord, operation: &Operation) -> String {
+fn describe_operation(run: &RunRecord, operation: &Operation) -> String {
     let member = run.target(operation).map_or_else(String::new, |name| format!(" at {name}"));
     let invoked = match run.clock() {
         Clock::Nanoseconds => format!("{} s", seconds(operation.invoked.0, 6)),

@@ -63,7 +63,6 @@ impl Segment {
 }
 
 /// Segments by member index, covering the whole run without gaps.
-#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberTimelines(pub Vec<Vec<Segment>>);
 
 impl MemberTimelines {
@@ -73,6 +72,7 @@ impl MemberTimelines {
         let mut members = vec![TimelineBuilder::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
         for (at, host, state) in starts_and_ends(&run.history) {
+            // Apply the Raft states that precede this start or exit.
             while let Some(seen) = raft.next_if(|seen| seen.at < at) {
                 apply_raft_state(&mut members, &indices, seen);
             }
@@ -85,10 +85,13 @@ impl MemberTimelines {
         for seen in raft {
             apply_raft_state(&mut members, &indices, seen);
         }
-        MemberTimelines(members.into_iter().map(|member| member.end(run.history.ended.0)).collect())
+        MemberTimelines(
+            members.into_iter().map(|member| member.finish(run.history.ended.0)).collect(),
+        )
     }
 
-    /// A member's segment at time `at`.
+    /// A member's segment at time `at`, or its last one if the run had ended by then. Returns
+    /// `None` for an unknown member, or if the run took no time.
     pub fn at(&self, member: MemberIndex, at: u64) -> Option<Segment> {
         let segments = self.0.at(member)?;
         let after = segments.partition_point(|segment| segment.to <= at);
@@ -102,7 +105,7 @@ impl MemberTimelines {
     }
 }
 
-/// Member indices by member ID.
+/// Member indices by member ID. The ID 0 stands for no member, as in a state without a leader.
 fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
     let known = run.internals.identities.indexed().map(|(member, identity)| (*identity, member));
     let seen = run.raft_states().iter().map(|state| (state.identity, state.member));
@@ -110,13 +113,13 @@ fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
 }
 
 /// The timeline of one member while it is being built.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 struct TimelineBuilder {
     segments: Vec<Segment>,
     /// The incarnation number of the latest process that was observed.
     incarnation: Option<u32>,
     /// The incarnation number of the latest process that is known to have exited.
-    ended: Option<u32>,
+    exited_incarnation: Option<u32>,
 }
 
 impl TimelineBuilder {
@@ -145,17 +148,19 @@ impl TimelineBuilder {
     }
 
     fn go_down(&mut self, at: u64) {
-        self.ended = self.incarnation;
+        self.exited_incarnation = self.incarnation;
         self.begin_segment(at, MemberState::Down, 0, None);
     }
 
+    /// Marks the member as running, unless a Raft state has already shown that it runs.
     fn come_up(&mut self, at: u64) {
         if self.segments.last().is_none_or(|last| last.state == MemberState::Down) {
             self.begin_segment(at, MemberState::Up, 0, None);
         }
     }
 
-    fn end(mut self, ended: u64) -> Vec<Segment> {
+    /// Extends the last segment to the end of the run, and drops the segments that took no time.
+    fn finish(mut self, ended: u64) -> Vec<Segment> {
         if self.segments.is_empty() {
             self.begin_segment(0, MemberState::Down, 0, None);
         }
@@ -193,7 +198,7 @@ fn apply_raft_state(
     let Some(member) = members.at_mut(seen.member) else { return };
     // A process's last state can be recorded after its exit, and must not overwrite its successor's
     // state.
-    if member.ended.is_some_and(|ended| seen.incarnation <= ended) {
+    if member.exited_incarnation.is_some_and(|exited| seen.incarnation <= exited) {
         return;
     }
     member.incarnation = Some(seen.incarnation);

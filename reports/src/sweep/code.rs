@@ -17,11 +17,13 @@ fn share(lines: &Lines<'_>, has_file: impl Fn(&str) -> bool) -> Share {
     lines.iter().filter(|((file, _), _)| has_file(file)).map(|(_, has_run)| *has_run).collect()
 }
 
-/// Formats a percentage. It is rounded down, so that 100% means that every line ran.
+/// Formats a percentage. It is rounded down, so that 100% means that every line ran. A share of no
+/// lines is 0%.
 fn percent(share: Share) -> String {
     format!("{}%", share.executed * 100 / share.lines.max(1))
 }
 
+/// The coverage of each Go package.
 fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
     let mut all: BTreeMap<&str, Vec<bool>> = BTreeMap::new();
     for ((file, _), has_run) in lines {
@@ -32,7 +34,7 @@ fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
 
 /// Returns the coverage of the lines that a patch changed, and for each file the changed lines that
 /// never ran, as in `lease/lessor.go:12-14,20`. Returns `None` if no patch was given.
-fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
+fn patch_coverage(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
     let mut all = Vec::new();
     let mut missed = Vec::new();
     for (file, changed) in code.changed.as_ref()? {
@@ -43,9 +45,8 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
             [first, .., last] => format!("{first}-{last}"),
             _ => span[0].to_string(),
         });
-        let spans = Vec::from_iter(spans).join(",");
         if !never.is_empty() {
-            missed.push(format!("{file}:{spans}"));
+            missed.push(format!("{file}:{}", Vec::from_iter(spans).join(",")));
         }
     }
     Some((all.into_iter().collect(), missed))
@@ -55,6 +56,7 @@ fn patch(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)>
 pub fn summary(code: &CodeCoverage) -> String {
     let lines = code.lines();
     let core = share(&lines, is_core);
+    // Raft is a Go module of its own, and each of its files has this component in its path.
     let raft = share(&lines, |file| file.contains("/raft/"));
     let mut text = format!(
         "line coverage: {} of etcdserver, storage and lease ({} of {}), {} of raft; see {PROFILE}\n",
@@ -63,7 +65,7 @@ pub fn summary(code: &CodeCoverage) -> String {
         core.lines,
         percent(raft)
     );
-    match patch(code, &lines) {
+    match patch_coverage(code, &lines) {
         Some((Share { lines: 0, .. }, _)) => {
             text += "no changed line was found in the server\n";
         }
@@ -84,7 +86,7 @@ pub fn summary(code: &CodeCoverage) -> String {
 /// The totals, as a part of a sweep's JSON.
 pub fn json(code: &CodeCoverage) -> serde_json::Value {
     let lines = code.lines();
-    let (changed, missed) = patch(code, &lines).unzip();
+    let (changed, missed) = patch_coverage(code, &lines).unzip();
     serde_json::json!({
         "core": share(&lines, is_core),
         "packages": packages(&lines),
@@ -107,17 +109,17 @@ pub fn profile(code: &CodeCoverage) -> String {
 
 /// Tabulates the functions of a package, those with the most unexecuted lines first.
 fn functions(code: &CodeCoverage, package: &str) -> Table {
-    let mut own = Vec::new();
+    let mut rows = Vec::new();
     for (name, function) in &code.functions {
         if function.package == package {
             let share: Share =
                 function.lines.values().flat_map(BTreeMap::values).copied().collect();
-            own.push((name, function.runs, share));
+            rows.push((name, function.runs, share));
         }
     }
-    own.sort_by_key(|(.., share)| std::cmp::Reverse(share.lines - share.executed));
+    rows.sort_by_key(|(.., share)| std::cmp::Reverse(share.lines - share.executed));
     let mut table = Table::new(["function"]).numbers(["runs at least", "lines", "never executed"]);
-    for (name, runs, Share { lines, executed }) in own {
+    for (name, runs, Share { lines, executed }) in rows {
         let name = name.trim_start_matches(package).trim_start_matches('.');
         table.row_with_class(
             (runs == 0).then_some("never"),

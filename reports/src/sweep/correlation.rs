@@ -1,5 +1,6 @@
 //! Finds what correlates with a failure in a sweep. Failing and passing runs are compared by their
-//! generated features, the coverage goals that they reached, and their requests' outcomes.
+//! features. Here, a feature is a choice of the generator, a coverage goal that a run reached, or
+//! an outcome of its requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,94 +14,95 @@ use detsim_record::words::counted;
 
 /// Maximum number of features reported per failure.
 const SHOWN_MAX: usize = 6;
-/// Sets the significance level: a spurious correlation is expected once in this many sweeps.
+/// Sets the significance level: a spurious correlation is expected for a failure at most once in
+/// this many sweeps.
 const SWEEPS_PER_FALSE_POSITIVE: f64 = 20.0;
 
 /// A feature that is more common in a failure's runs than in passing runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct CorrelatedFeature<'a> {
+#[derive(Debug, PartialEq)]
+struct CorrelatedFeature<'a> {
     /// The feature: `nemesis kill`, `split-vote`, `put: is lost`.
-    pub name: &'a str,
+    name: &'a str,
     /// Failing runs with the feature.
-    pub failed: u64,
+    failed: u64,
     /// Passing runs with the feature.
-    pub passed: u64,
+    passed: u64,
 }
 
 /// The features that distinguish the runs of one failure from passing runs.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Correlation<'a> {
+#[derive(Debug, PartialEq)]
+struct Correlation<'a> {
     /// The failure's signature.
-    pub signature: &'a str,
+    signature: &'a str,
     /// How many runs have this failure.
-    pub failed: u64,
+    failed: u64,
     /// How many runs of the sweep passed.
-    pub passed: u64,
+    passed: u64,
     /// The distinguishing features, most significant first. There is at least one.
-    pub common: Vec<CorrelatedFeature<'a>>,
+    features: Vec<CorrelatedFeature<'a>>,
 }
 
 /// A group of runs: either all passing runs, or all runs with one signature.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Sample {
+struct Group {
     runs: u64,
-    /// How many of the runs have each feature, coverage goal and request outcome.
-    traits: BTreeMap<String, u64>,
+    /// How many of the runs have each feature.
+    features: BTreeMap<String, u64>,
 }
 
-/// How often each trait (feature, coverage goal or request outcome) occurs in passing runs, and in
-/// the runs of each failure.
+/// How often each feature occurs in passing runs, and in the runs of each failure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Traits {
-    passed: Sample,
+pub struct FeatureCounts {
+    passed: Group,
     /// The failing runs, by signature.
-    failed: BTreeMap<String, Sample>,
+    failed: BTreeMap<String, Group>,
 }
 
-impl Traits {
+impl FeatureCounts {
     /// Adds a run. A skipped run neither passed nor failed, so it is ignored.
     pub fn add(&mut self, run: &SeedResult) {
         let summary = &run.summary;
-        let sample = if summary.has_failed() {
+        let group = if summary.has_failed() {
             self.failed.entry(summary.failure().to_owned()).or_default()
         } else if summary.was_skipped() {
             return;
         } else {
             &mut self.passed
         };
-        sample.runs += 1;
+        group.runs += 1;
         let names = run.features.iter().chain(&run.goals).chain(&run.requests);
         for name in BTreeSet::from_iter(names) {
-            *sample.traits.entry(name.clone()).or_default() += 1;
+            *group.features.entry(name.clone()).or_default() += 1;
         }
     }
 }
 
 /// The statistically significant features of each failure.
-pub fn correlations(Traits { passed, failed }: &Traits) -> Vec<Correlation<'_>> {
+fn correlations(FeatureCounts { passed, failed }: &FeatureCounts) -> Vec<Correlation<'_>> {
     let names: BTreeSet<&String> =
-        failed.values().flat_map(|sample| sample.traits.keys()).collect();
+        failed.values().flat_map(|group| group.features.keys()).collect();
     // Bonferroni correction for comparing many features.
-    let least = (SWEEPS_PER_FALSE_POSITIVE * names.len() as f64).ln();
+    let threshold = (SWEEPS_PER_FALSE_POSITIVE * names.len() as f64).ln();
     let mut all = Vec::new();
     // A failure with a single run proves nothing, because every run has some rare features.
-    for (signature, sample) in failed.iter().filter(|(_, sample)| sample.runs > 1) {
-        let mut common = Vec::new();
-        for (name, &failed) in &sample.traits {
+    for (signature, group) in failed.iter().filter(|(_, group)| group.runs > 1) {
+        let mut significant = Vec::new();
+        for (name, &count) in &group.features {
             let feature = CorrelatedFeature {
                 name,
-                failed,
-                passed: passed.traits.get(name).copied().unwrap_or(0),
+                failed: count,
+                passed: passed.features.get(name).copied().unwrap_or(0),
             };
-            let evidence = evidence(&feature, sample.runs, passed.runs);
-            if evidence > least {
-                common.push((evidence, feature));
+            let evidence = evidence(&feature, group.runs, passed.runs);
+            if evidence > threshold {
+                significant.push((evidence, feature));
             }
         }
-        if !common.is_empty() {
-            common.sort_by(|(one, _), (other, _)| other.total_cmp(one));
-            let common = common.into_iter().take(SHOWN_MAX).map(|(_, feature)| feature).collect();
-            all.push(Correlation { signature, failed: sample.runs, passed: passed.runs, common });
+        if !significant.is_empty() {
+            significant.sort_by(|(one, _), (other, _)| other.total_cmp(one));
+            let features =
+                significant.into_iter().take(SHOWN_MAX).map(|(_, feature)| feature).collect();
+            all.push(Correlation { signature, failed: group.runs, passed: passed.runs, features });
         }
     }
     all
@@ -121,10 +123,10 @@ fn evidence(feature: &CorrelatedFeature<'_>, failed_runs: u64, passed_runs: u64)
 }
 
 /// One terminal line for each failure with a correlated feature.
-pub fn summary(traits: &Traits) -> String {
+pub fn summary(counts: &FeatureCounts) -> String {
     let mut text = String::new();
-    for Correlation { signature, failed, passed, common } in correlations(traits) {
-        let first = &common[0];
+    for Correlation { signature, failed, passed, features } in correlations(counts) {
+        let first = &features[0];
         text += &format!(
             "{signature}: `{}` occurs in {} of {} with this failure, and in {} of {passed} that \
              passed\n",
@@ -138,11 +140,11 @@ pub fn summary(traits: &Traits) -> String {
 }
 
 /// The HTML section.
-pub fn section(traits: &Traits) -> Markup {
+pub fn section(counts: &FeatureCounts) -> Markup {
     let mut table = Table::new(["failure", "feature"]).numbers(["failing runs", "passing runs"]);
     let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
-    for Correlation { signature, failed, passed, common } in correlations(traits) {
-        for (number, feature) in common.iter().enumerate() {
+    for Correlation { signature, failed, passed, features } in correlations(counts) {
+        for (number, feature) in features.iter().enumerate() {
             let failure = Cell::from(if number == 0 { signature } else { "" }).class("name");
             table.row(cells![
                 failure,
@@ -178,8 +180,8 @@ mod tests {
         (0..100).map(run).collect()
     }
 
-    fn traits(runs: Vec<SeedResult>) -> Traits {
-        Results::from_iter(runs).traits
+    fn counts(runs: Vec<SeedResult>) -> FeatureCounts {
+        Results::from_iter(runs).feature_counts
     }
 
     #[test]
@@ -191,10 +193,10 @@ mod tests {
             features.extend((seed % 3 == 0).then_some("workload mixed"));
             features
         });
-        let runs = traits(runs);
+        let runs = counts(runs);
         let found = correlations(&runs);
         assert_eq!(found.len(), 1);
-        let names: Vec<&str> = found[0].common.iter().map(|feature| feature.name).collect();
+        let names: Vec<&str> = found[0].features.iter().map(|feature| feature.name).collect();
         assert_eq!(names, ["nemesis pause", "pre-vote false"]);
         assert_eq!(
             summary(&runs),
@@ -208,13 +210,13 @@ mod tests {
     fn a_skipped_run_does_not_count_as_passed() {
         let mut runs = runs(|_| Vec::new());
         runs[1].summary.verdict = detsim_record::Verdict::Skipped;
-        assert_eq!(traits(runs).passed.runs, 89);
+        assert_eq!(counts(runs).passed.runs, 89);
     }
 
     #[test]
     fn one_run_proves_nothing() {
         let mut runs = runs(|seed| if seed == 0 { vec!["nemesis pause"] } else { Vec::new() });
         runs.retain(|run| run.summary.seed % 10 != 0 || run.summary.seed == 0);
-        assert_eq!(correlations(&traits(runs)), []);
+        assert_eq!(correlations(&counts(runs)), []);
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::correlation::Traits;
+use super::correlation::FeatureCounts;
 use super::requests::Reached;
 use crate::obligations::{Counts, Totals};
 use detsim_results::code::CodeCoverage;
@@ -80,7 +80,7 @@ pub struct Results {
     pub(super) subjects: BTreeMap<String, (u64, u64)>,
     pub(super) features: BTreeMap<String, FeatureTally>,
     pub(super) obligations: Totals,
-    pub(super) traits: Traits,
+    pub(super) feature_counts: FeatureCounts,
     /// How many runs were repeated and compared.
     pub(super) repeated: u64,
 }
@@ -88,7 +88,7 @@ pub struct Results {
 impl Results {
     /// Adds a run. The caller must not add the same run twice.
     pub fn add(&mut self, run: SeedResult) {
-        self.traits.add(&run);
+        self.feature_counts.add(&run);
         self.repeated += u64::from(run.repeated);
         let SeedResult { summary, features, goals, subjects, requests, obligations, .. } = run;
         self.goals.add(&summary, &goals);

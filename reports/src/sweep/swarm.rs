@@ -72,7 +72,7 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     if last_new < seeds {
         text += &format!("no new coverage in the last {} of {seeds} seeds\n", seeds - last_new);
     }
-    text + &correlation::summary(&results.traits)
+    text + &correlation::summary(&results.feature_counts)
 }
 
 /// The lines of [`limits`], followed by those of [`weak_profiles`].
@@ -179,7 +179,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
             }
         }
         (super::situations::section(&results.runs))
-        (correlation::section(&results.traits))
+        (correlation::section(&results.feature_counts))
     };
     // A user who passes a patch wants to know which of its lines ran, so expand that section.
     let has_patch = results.code.as_ref().is_some_and(|lines| lines.changed.is_some());

@@ -1,6 +1,8 @@
 //! Renders results as JUnit XML for CI servers, with one suite per scenario and world, and one test
 //! case per seed. Violations, crashes, failed expectations and undecided runs are JUnit failures.
 //! Problems of the test harness itself are JUnit errors.
+//!
+//! Reports whose test cases are not single runs, such as the steps of a rehearsal, use [`suite`].
 
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
@@ -12,7 +14,7 @@ use crate::summary::by_scenario_and_world;
 
 const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The ending of the opening tag of a test case that passed. Such an element is empty.
-const PASSED: &str = "/>";
+const SELF_CLOSING: &str = "/>";
 
 /// The elements that mark a test case that did not pass.
 const FAILURE: &str = "failure";
@@ -31,7 +33,7 @@ pub fn xml(runs: &[RunSummary]) -> String {
         for run in runs {
             text += &case(run);
         }
-        text += &output(&tally);
+        text += &system_out(&tally);
         text += "  </testsuite>\n";
     }
     text + "</testsuites>\n"
@@ -51,7 +53,7 @@ fn properties(world: Option<&str>, tally: &Tally) -> String {
 }
 
 /// Renders the tally as readable text in the suite's `system-out` element.
-fn output(tally: &Tally) -> String {
+fn system_out(tally: &Tally) -> String {
     format!("    <system-out>{}</system-out>\n", content(&tally.lines().join("\n")))
 }
 
@@ -100,8 +102,8 @@ pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
         let class = attribute(class);
         let name = attribute(name);
         let ending = match result {
-            CaseResult::Passed => PASSED.to_owned(),
-            CaseResult::Skipped(why) => skipped(why),
+            CaseResult::Passed => SELF_CLOSING.to_owned(),
+            CaseResult::Skipped(why) => skipped_ending(why),
             CaseResult::Failed { message, details } => format!(
                 "><failure type=\"{name}\" message=\"{}\">{}</failure></testcase>",
                 attribute(message),
@@ -110,7 +112,7 @@ pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
         };
         text += &format!("    <testcase classname=\"{class}\" name=\"{name}\"{ending}\n");
     }
-    text + &output(tally) + "  </testsuite>\n</testsuites>\n"
+    text + &system_out(tally) + "  </testsuite>\n</testsuites>\n"
 }
 
 /// The attributes that count the test cases of a suite, or of all suites.
@@ -140,15 +142,15 @@ const fn element(verdict: Verdict) -> Option<&'static str> {
 }
 
 /// The ending of the opening tag of a test case that was skipped, with the rest of the element.
-fn skipped(why: &str) -> String {
+fn skipped_ending(why: &str) -> String {
     format!("><skipped message=\"{}\"/></testcase>", attribute(why))
 }
 
 /// Renders one run as a test case.
 fn case(run: &RunSummary) -> String {
     let ending = match element(run.verdict) {
-        None => PASSED.to_owned(),
-        Some(SKIPPED) => skipped(&run.explanation),
+        None => SELF_CLOSING.to_owned(),
+        Some(SKIPPED) => skipped_ending(&run.explanation),
         Some(element) => format!(
             ">\n      <{element} type=\"{}\" message=\"{}\">{}</{element}>\n    </testcase>",
             attribute(run.failure()),

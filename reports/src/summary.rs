@@ -1,17 +1,15 @@
 //! Summarizes many runs for a terminal: a table with one row per scenario and world, and the
-//! failures grouped by signature. The other reports of many runs use the same groups and totals,
-//! and the rendering of a tally at the end of this file.
+//! failures grouped by signature. The other reports of many runs use the same groups and totals.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cells;
-use crate::render::html::{folded_list, list};
 use crate::render::table::{Cell, Table};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::{counted, seconds};
 use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::{Counted, GENERATED, HEADING, Tally, precautions, remarks};
+use detsim_results::tally::{Counted, Tally, remarks};
 
 /// How many reasons for skipped or undecided runs a row of a table shows.
 pub(crate) const REASONS_MAX: usize = 3;
@@ -117,7 +115,8 @@ pub(crate) fn clock<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> &'sta
 pub const ROWS_MAX: usize = 40;
 
 /// If there are more than [`ROWS_MAX`] scenarios, renames each run after its scenario's directory,
-/// so that those runs share a table row. Otherwise it returns the runs unchanged.
+/// so that those runs share a table row. A remark then names its scenario, and a skipped run loses
+/// its explanation. With fewer scenarios, the runs are returned unchanged.
 pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let scenarios = BTreeSet::from_iter(runs.iter().map(|run| run.scenario.as_str()));
     if scenarios.len() <= ROWS_MAX {
@@ -167,23 +166,10 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
         .numbers(["runs"])
         .texts(["verdict"])
         .numbers(["operations", &format!("{} s", clock(runs)), "cpu s"]);
-    for ((scenario, world), mut runs) in by_scenario_and_world(runs) {
-        let totals = Totals::of(runs.iter().copied());
-        table.row(totals.cells([scenario, world, &seeds(&runs)], colours));
-        // The explanation of a run without findings says why it was skipped or undecided.
-        let explained =
-            runs.iter().filter(|run| run.signature.is_empty() && !run.explanation.is_empty());
-        let reasons = BTreeSet::from_iter(explained.map(|run| &run.explanation));
-        for reason in reasons.into_iter().take(REASONS_MAX) {
-            table.note(reason);
-        }
-        runs.retain(|run| run.verdict.is_green());
-        for Counted { item, runs, seed, .. } in remarks(&runs) {
-            table.note(match totals.runs {
-                all if all == runs => format!("passed, but {item}"),
-                all => format!("passed, but {item} ({runs} of {all} runs, first seed {seed})"),
-            });
-        }
+    for ((scenario, world), group) in by_scenario_and_world(runs) {
+        let totals = Totals::of(group.iter().copied());
+        table.row(totals.cells([scenario, world, &seeds(&group)], colours));
+        add_row_notes(&mut table, group);
     }
     table.row(Totals::of(runs).cells(["all", "", ""], colours));
     for line in tally.server_lines() {
@@ -202,6 +188,27 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     table.text()
 }
 
+/// Adds the notes below the row of these runs: why some were skipped or undecided, and the remarks
+/// of those that passed.
+fn add_row_notes(table: &mut Table, mut runs: Vec<&RunSummary>) {
+    // The explanation of a run without findings says why it was skipped or undecided.
+    let explained =
+        runs.iter().filter(|run| run.signature.is_empty() && !run.explanation.is_empty());
+    let reasons = BTreeSet::from_iter(explained.map(|run| &run.explanation));
+    for reason in reasons.into_iter().take(REASONS_MAX) {
+        table.note(reason);
+    }
+    let all = runs.len() as u64;
+    runs.retain(|run| run.verdict.is_green());
+    for Counted { item, runs: count, seed, .. } in remarks(&runs) {
+        table.note(if count == all {
+            format!("passed, but {item}")
+        } else {
+            format!("passed, but {item} ({count} of {all} runs, first seed {seed})")
+        });
+    }
+}
+
 /// The ANSI code of a verdict's colour: faint, green, cyan, yellow, red or magenta.
 const fn colour(verdict: Verdict) -> u8 {
     match verdict {
@@ -215,7 +222,6 @@ const fn colour(verdict: Verdict) -> u8 {
 }
 
 /// Runs with the same failure.
-#[derive(Clone, Debug)]
 pub struct Group<'a> {
     /// The runs' signature, or their verdict if they have no signature.
     pub name: &'a str,
@@ -232,8 +238,8 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     let mut groups: BTreeMap<&str, Group<'_>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.has_failed()) {
         let name = run.failure();
-        let new = || Group { name, verdict: run.verdict, runs: Vec::new() };
-        let group = groups.entry(name).or_insert_with(new);
+        let group =
+            groups.entry(name).or_insert(Group { name, verdict: run.verdict, runs: Vec::new() });
         group.verdict = group.verdict.max(run.verdict);
         group.runs.push(run);
     }
@@ -248,52 +254,51 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     groups
 }
 
-/// Lists the failures by signature. For each, it shows the number of runs, and the shortest run's
-/// explanation, HTML report (within `directory`) and replay command.
+/// Lists the failures by signature. For each, it shows the number of runs, and the explanation,
+/// HTML report (within `directory`) and replay command of the first of [`Group::runs`].
 pub fn failures(runs: &[RunSummary], directory: &str) -> String {
-    let mut text = String::new();
-    for group in groups(runs) {
-        let first = group.runs[0];
-        let scenarios: BTreeSet<&str> =
-            group.runs.iter().map(|run| run.scenario.as_str()).collect();
-        let count = counted(group.runs.len(), "runs");
-        let of = match scenarios.len() {
-            1 => first.scenario.clone(),
-            count => format!("{count} scenarios"),
-        };
-        let name = format!("{} {}", group.verdict.name(), first.signature);
-        text += &format!("{} in {count} of {of}\n", name.trim_end());
-        if !first.explanation.is_empty() {
-            text += &format!("  {}\n", first.headline());
-        }
-        text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
-        // Runs that the command made undecided share a group, but each scenario has its own reason.
-        let mut listed = BTreeSet::from([&first.scenario]);
-        for run in group.runs.iter().filter(|run| run.overruled.is_some()) {
-            if listed.insert(&run.scenario) {
-                text += &format!("  {}: {}\n", run.scenario, run.explanation);
-            }
-        }
-        let consequences =
-            first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
-        if !consequences.is_empty() {
-            text += &format!(
-                "  consequences: {}\n",
-                diagnosis::list_consequences(consequences, CONSEQUENCES_MAX)
-            );
-        }
-        let mut named = BTreeSet::new();
-        for run in &group.runs {
-            for other in &run.also {
-                if named.insert(other) {
-                    text +=
-                        &format!("  also {other}, in {} with seed {}\n", run.scenario, run.seed);
-                }
-            }
-        }
-        text += &files_and_command(first, directory);
+    groups(runs).iter().map(|group| describe_failure(group, directory)).collect()
+}
+
+fn describe_failure(group: &Group<'_>, directory: &str) -> String {
+    let first = group.runs[0];
+    let scenarios: BTreeSet<&str> = group.runs.iter().map(|run| run.scenario.as_str()).collect();
+    let count = counted(group.runs.len(), "runs");
+    let scope = match scenarios.len() {
+        1 => first.scenario.clone(),
+        count => format!("{count} scenarios"),
+    };
+    let name = format!("{} {}", group.verdict.name(), first.signature);
+    let mut text = format!("{} in {count} of {scope}\n", name.trim_end());
+    if !first.explanation.is_empty() {
+        text += &format!("  {}\n", first.headline());
     }
-    text
+    text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
+    // Runs that the command made undecided share a group, but each scenario has its own reason.
+    let mut listed = BTreeSet::from([&first.scenario]);
+    for run in group.runs.iter().filter(|run| run.overruled.is_some()) {
+        if listed.insert(&run.scenario) {
+            text += &format!("  {}: {}\n", run.scenario, run.explanation);
+        }
+    }
+    let consequences =
+        first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
+    if !consequences.is_empty() {
+        text += &format!(
+            "  consequences: {}\n",
+            diagnosis::list_consequences(consequences, CONSEQUENCES_MAX)
+        );
+    }
+    // Each further failure is named once, with the first run that had it.
+    let mut named = BTreeSet::new();
+    for run in &group.runs {
+        for other in &run.also {
+            if named.insert(other) {
+                text += &format!("  also {other}, in {} with seed {}\n", run.scenario, run.seed);
+            }
+        }
+    }
+    text + &files_and_command(first, directory)
 }
 
 /// Lists the files of a failed run within `directory`, and the command that replays it.
@@ -330,33 +335,6 @@ pub fn evidence(run: &RunSummary, directory: &str) -> Option<String> {
 /// The introduction to the list of runs that were repeated to illustrate a warning.
 pub const WARNINGS: &str = "For each kind of warning, one run is shown as an example. To fail a \
     sweep for them, add `--fail-on warnings`.";
-
-/// The heading of the notes that require no action from the user.
-pub(crate) const LIMITS: &str = "What was left out";
-
-/// Splits a tally into two lists of lines: those that a user can act on, and the purely informative
-/// ones. The second list begins with `limits`.
-pub(crate) fn tally_lines(tally: &Tally, limits: &[String]) -> [Vec<String>; 2] {
-    let mut tally = tally.clone();
-    let mut limits = limits.to_vec();
-    let accepts = std::mem::take(&mut tally.accepts);
-    limits.extend(precautions(&accepts, &std::mem::take(&mut tally.avoided)));
-    let generated = tally.remarks.extract_if(.., |remark| remark.scenario == GENERATED);
-    limits.extend(generated.map(|remark| format!("remark: {remark}")));
-    [tally.lines(), limits]
-}
-
-/// Renders a tally as a section of an HTML report. The purely informative lines are collapsed.
-pub(crate) fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
-    let [mut lines, limits] = tally_lines(tally, limits);
-    // The first line counts the verdicts.
-    lines[0].insert_str(0, "runs: ");
-    maud::html! { section {
-        h2 { (HEADING) }
-        (list(&lines))
-        (folded_list(LIMITS, &limits))
-    } }
-}
 
 #[cfg(test)]
 mod tests {

@@ -27,7 +27,7 @@ pub struct ActiveFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// The fault has no duration.
-    Momentary,
+    Instant,
     /// The fault lasts until it is ended, or until the same fault hits the same target again.
     UntilReplaced,
     /// The fault lasts until it is ended. Repetitions on the same target add up.
@@ -84,7 +84,7 @@ impl ActiveFault {
 
     /// A fault without a duration.
     pub const fn instant(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        ActiveFault { lifetime: Lifetime::Momentary, ..ActiveFault::permanent(kind, effects) }
+        ActiveFault { lifetime: Lifetime::Instant, ..ActiveFault::permanent(kind, effects) }
     }
 
     pub const fn impairing(self, impairs: Impairs) -> ActiveFault {
@@ -107,7 +107,7 @@ impl ActiveFault {
 }
 
 /// One fault of the record, which has begun on some targets at the same time.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Tracked {
     id: u32,
     what: ActiveFault,
@@ -115,9 +115,9 @@ struct Tracked {
     begun: Vec<FaultTarget>,
     /// The targets that the fault still affects, each with its effect counters at the fault's
     /// beginning.
-    left: Vec<(FaultTarget, EffectCounts)>,
+    affected: Vec<(FaultTarget, EffectCounts)>,
     /// The targets for which the fault has ended since the last nemesis event.
-    over: Vec<(FaultTarget, EffectCounts)>,
+    just_ended: Vec<(FaultTarget, EffectCounts)>,
     /// The fault's total effect on the targets for which it has ended.
     effect: Effect,
     /// Whether the fault began after the last nemesis event.
@@ -139,7 +139,7 @@ impl ActiveFaults {
         predicate: impl Fn(ActiveFault) -> bool,
     ) -> impl Iterator<Item = FaultTarget> {
         let tracked = self.tracked.iter().filter(move |tracked| predicate(tracked.what));
-        tracked.flat_map(|tracked| &tracked.left).map(|(target, _)| *target)
+        tracked.flat_map(|tracked| &tracked.affected).map(|(target, _)| *target)
     }
 
     /// Whether a member has a matching fault.
@@ -182,15 +182,15 @@ impl ActiveFaults {
         match self.tracked.iter_mut().find(|tracked| tracked.is_new && tracked.what == what) {
             Some(tracked) => {
                 tracked.begun.push(target);
-                tracked.left.push((target, before));
+                tracked.affected.push((target, before));
             }
             None => {
                 self.tracked.push(Tracked {
                     id: self.next_id,
                     what,
                     begun: vec![target],
-                    left: vec![(target, before)],
-                    over: Vec::new(),
+                    affected: vec![(target, before)],
+                    just_ended: Vec::new(),
                     effect: Effect::new(),
                     is_new: true,
                 });
@@ -208,7 +208,9 @@ impl ActiveFaults {
     pub fn end_where(&mut self, predicate: impl Fn(ActiveFault, FaultTarget) -> bool) {
         for tracked in &mut self.tracked {
             let what = tracked.what;
-            tracked.over.extend(tracked.left.extract_if(.., |(hit, _)| predicate(what, *hit)));
+            tracked
+                .just_ended
+                .extend(tracked.affected.extract_if(.., |(hit, _)| predicate(what, *hit)));
         }
     }
 
@@ -217,7 +219,7 @@ impl ActiveFaults {
         if let Some(last) =
             self.tracked.iter_mut().rfind(|tracked| tracked.what == what && tracked.hits(target))
         {
-            last.over.extend(last.left.extract_if(.., |(hit, _)| *hit == target));
+            last.just_ended.extend(last.affected.extract_if(.., |(hit, _)| *hit == target));
         }
     }
 
@@ -257,19 +259,18 @@ impl ActiveFaults {
             let changes = if tracked.is_new { &mut begun } else { &mut fault_events };
             changes.extend(tracked.take_change(world));
         }
-        self.tracked.retain(|tracked| !tracked.left.is_empty());
+        self.tracked.retain(|tracked| !tracked.affected.is_empty());
         fault_events.extend(begun);
         fault_events
     }
 
-    /// The effects of the faults that are still active at the end of the run, by their IDs. A
-    /// second call would count the effects twice.
-    pub fn active_effects(&mut self, world: &dyn World) -> Vec<(u32, Effect)> {
+    /// The effects that the active faults have had so far, by their IDs.
+    pub fn active_effects(&self, world: &dyn World) -> Vec<(u32, Effect)> {
         let mut effects = Vec::new();
-        for tracked in &mut self.tracked {
-            tracked.over.extend(tracked.left.iter().copied());
-            tracked.add_effects(world);
-            effects.push((tracked.id, tracked.effect.clone()));
+        for mut tracked in self.tracked.clone() {
+            tracked.just_ended.append(&mut tracked.affected);
+            tracked.collect_effects(world);
+            effects.push((tracked.id, tracked.effect));
         }
         effects
     }
@@ -283,19 +284,20 @@ impl ActiveFaults {
 impl Tracked {
     /// Takes the fault's change since the last nemesis event, if there is one.
     fn take_change(&mut self, world: &dyn World) -> Option<FaultEvent> {
-        if self.what.lifetime == Lifetime::Momentary {
-            self.over.append(&mut self.left);
+        if self.what.lifetime == Lifetime::Instant {
+            self.just_ended.append(&mut self.affected);
         }
-        let has_narrowed = !self.over.is_empty();
+        // `collect_effects` empties `just_ended`, so that is read first.
+        let has_narrowed = !self.just_ended.is_empty();
         let busy_until = self.disk_busy_until(world);
-        self.add_effects(world);
+        self.collect_effects(world);
         let felt_until = busy_until.or(self.snapshot_timeout(world.now()));
         assert!(
-            self.left.len() <= self.begun.len(),
+            self.affected.len() <= self.begun.len(),
             "a fault never gains a target after it has begun"
         );
         let was_new = std::mem::take(&mut self.is_new);
-        let is_over = self.left.is_empty();
+        let is_over = self.affected.is_empty();
         Some(match (was_new, is_over) {
             (true, true) => FaultEvent::Happens {
                 fault: self.fault_on(&self.begun),
@@ -306,28 +308,26 @@ impl Tracked {
                 FaultEvent::Ends { fault: self.id, felt_until, effect: self.effect.clone() }
             }
             (false, false) if has_narrowed => {
-                let left: Vec<_> = self.left.iter().map(|(target, _)| *target).collect();
-                FaultEvent::Narrows(self.fault_on(&left))
+                let targets: Vec<_> = self.affected.iter().map(|(target, _)| *target).collect();
+                FaultEvent::Narrows(self.fault_on(&targets))
             }
             (false, false) => return None,
         })
     }
 
     fn hits(&self, target: FaultTarget) -> bool {
-        self.left.iter().any(|(left, _)| *left == target)
+        self.affected.iter().any(|(hit, _)| *hit == target)
     }
 
     /// When a disk fault that has ended stops having an effect. Operations that started during the
     /// fault keep their latency.
     fn disk_busy_until(&self, world: &dyn World) -> Option<Time> {
-        let is_disk = matches!(
-            self.what.effects,
-            [FaultEffect::OperationSlowed | FaultEffect::OperationHung]
-        );
-        let busy = self.over.iter().filter(|_| is_disk).filter_map(|(target, _)| match target {
-            FaultTarget::Member(member) => {
-                world.simulation().map(|simulation| simulation.disk(*member).busy_until)
-            }
+        let [FaultEffect::OperationSlowed | FaultEffect::OperationHung] = self.what.effects else {
+            return None;
+        };
+        let simulation = world.simulation()?;
+        let busy = self.just_ended.iter().filter_map(|(target, _)| match target {
+            FaultTarget::Member(member) => Some(simulation.disk(*member).busy_until),
             FaultTarget::Link(..) => None,
         });
         busy.max().filter(|until| *until > world.now())
@@ -340,9 +340,9 @@ impl Tracked {
         (is_of_snapshots && !self.effect.is_empty()).then(|| now.after(SNAPSHOT_TIMEOUT))
     }
 
-    /// Adds the fault's effect on the targets for which it has ended.
-    fn add_effects(&mut self, world: &dyn World) {
-        for (target, before) in std::mem::take(&mut self.over) {
+    /// Adds the fault's effect on the targets in `just_ended`, and forgets those targets.
+    fn collect_effects(&mut self, world: &dyn World) {
+        for (target, before) in std::mem::take(&mut self.just_ended) {
             if let Detail::Jump(by_ms) = self.what.detail {
                 // The counter is in microseconds.
                 let name = FaultEffect::WallClockError.name().to_owned();
@@ -358,6 +358,7 @@ impl Tracked {
         }
     }
 
+    /// The fault as the record describes it, with these targets.
     fn fault_on(&self, targets: &[FaultTarget]) -> Fault {
         let mut members = Vec::new();
         let mut links = Vec::new();

@@ -16,7 +16,7 @@ use litemap::LiteMap;
 use super::Control;
 use super::active_faults::ActiveFault;
 
-const INVALID: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
+const FAILED_HANDSHAKE: ActiveFault = ActiveFault::lasting(FaultKind::Certificate, &[]);
 
 /// A certificate is valid from this many seconds before it is issued, as with kubeadm.
 const BACKDATED_S: i64 = 300;
@@ -115,34 +115,27 @@ impl Control<'_> {
             return;
         }
         let started = self.cluster.select(|host| host.launch.is_some() && !host.is_app());
-        let ends = || started.iter().map(|member| End::Member(*member)).chain([End::Clients]);
-        let links = ends().flat_map(|from| ends().map(move |to| (from, to)));
-        let fails = |&(from, to): &(End, End)| from != to && !self.accepts(from, to);
-        let broken: BTreeSet<(End, End)> =
-            links.filter(fails).flat_map(|(from, to)| [(from, to), (to, from)]).collect();
-        self.set_link_faults(INVALID, &broken);
+        let mut ends = Vec::from_iter(started.into_iter().map(End::Member));
+        ends.push(End::Clients);
+        let mut broken = BTreeSet::new();
+        for &verifier in &ends {
+            for &holder in &ends {
+                if verifier != holder && !self.accepts(verifier, holder) {
+                    broken.extend([(verifier, holder), (holder, verifier)]);
+                }
+            }
+        }
+        self.set_link_faults(FAILED_HANDSHAKE, &broken);
     }
 
     /// Whether `verifier` accepts the certificate of `holder`. Also true if it checks no
     /// certificate on this link.
     fn accepts(&self, verifier: End, holder: End) -> bool {
-        let is_client_port = verifier == End::Clients || holder == End::Clients;
-        // The file that a flag names for this port, if the port has TLS and the flag is set.
-        let place = |end: End, flag: &str| match end {
-            End::Clients => Some((end, String::new())),
-            End::Member(member) => {
-                let launch = self.cluster[member].launch.as_ref()?;
-                let (prefix, port) =
-                    if is_client_port { ("", "client") } else { ("peer-", "peer") };
-                if !launch.flag(&format!("listen-{port}-urls"))?.contains("https:") {
-                    return None;
-                }
-                Some((end, launch.flag(&format!("{prefix}{flag}"))?.to_owned()))
-            }
-        };
         let Certificates { issued, loaded, .. } = &self.cluster.certificates;
-        let presented = place(holder, "cert-file").and_then(|file| issued.get(&file));
-        let trusted = place(verifier, "trusted-ca-file").and_then(|file| loaded.get(&file));
+        let presented =
+            self.tls_file(holder, verifier, "cert-file").and_then(|file| issued.get(&file));
+        let trusted =
+            self.tls_file(verifier, holder, "trusted-ca-file").and_then(|file| loaded.get(&file));
         let (Some(Issued { certificate, .. }), Some(trusted)) = (presented, trusted) else {
             return true;
         };
@@ -153,8 +146,20 @@ impl Control<'_> {
         is_current(certificate, now_ms) && certificate.issuer.as_deref().is_some_and(is_trusted)
     }
 
+    /// The file that `end` uses on its connections with `other`. `flag` names that file for a
+    /// member's client port. `None` if the member's port has no TLS, or the flag is not set.
+    fn tls_file(&self, end: End, other: End, flag: &str) -> Option<Place> {
+        let End::Member(member) = end else { return Some((end, String::new())) };
+        let launch = self.cluster[member].launch.as_ref()?;
+        let (prefix, port) = if other == End::Clients { ("", "client") } else { ("peer-", "peer") };
+        if !launch.flag(&format!("listen-{port}-urls"))?.contains("https:") {
+            return None;
+        }
+        Some((end, launch.flag(&format!("{prefix}{flag}"))?.to_owned()))
+    }
+
     /// The time on a host's wall clock, in milliseconds since the run began. Jumps count, but drift
-    /// is too small to matter.
+    /// and freezes do not.
     pub fn wall_clock_ms(&self, end: End) -> i64 {
         let now = (self.world.now().0 / 1_000_000) as i64;
         let End::Member(member) = end else { return now };

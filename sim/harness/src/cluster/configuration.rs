@@ -46,7 +46,7 @@ impl Cluster {
     }
 
     /// Records that a member's removal was requested. This cannot wait for the response, because
-    /// the member may exit first.
+    /// the member may exit first. Fails if the request names an unknown member.
     pub fn note_leaving(&mut self, request: &Request) -> Result<(), Stop> {
         if let Request::MemberRemove { member } = request {
             let index = self.index_of(member)?;
@@ -116,16 +116,17 @@ impl Cluster {
     }
 
     /// Whether a nemesis may send this request without endangering etcd's guarantees. The caller
-    /// must check that no other membership change is in flight.
+    /// must check that no other membership change is in flight. Fails if the request names an
+    /// unknown member.
     pub fn may_ask(&self, request: &Request) -> Result<bool, Stop> {
         let Some(member) = request.reconfigures() else { return Ok(true) };
         let index = self.index_of(member)?;
         let role = self[index].membership.role;
         // A joining member's `initial-cluster` must stay accurate until it has joined.
-        let is_busy = |(other, host): (MemberIndex, &Member)| {
+        let is_another_joining = |(other, host): (MemberIndex, &Member)| {
             other != index && host.is_joining() && host.is_up()
         };
-        if self.has_unresolved_change || self.members.indexed().any(is_busy) {
+        if self.has_unresolved_change || self.members.indexed().any(is_another_joining) {
             return Ok(false);
         }
         Ok(match request {
@@ -144,10 +145,10 @@ impl Cluster {
     /// Whether this voter can be removed. A quorum of the remaining voters must be reliable, and at
     /// most a minority of them may have failed permanently.
     fn can_lose(&self, member: MemberIndex) -> bool {
-        let stay = || self.voters().filter(|other| *other != member);
-        let voters = stay().count();
-        let reliable = stay().filter(|voter| self.is_reliable(*voter)).count();
-        let lost = stay().filter(|voter| self[*voter].has_failed_permanently()).count();
+        let remaining = || self.voters().filter(|other| *other != member);
+        let voters = remaining().count();
+        let reliable = remaining().filter(|voter| self.is_reliable(*voter)).count();
+        let lost = remaining().filter(|voter| self[*voter].has_failed_permanently()).count();
         // In a cluster of two, the survivor needs the other until it sees the removal committed.
         voters > 1 && reliable > voters / 2 && lost * 2 < voters
     }

@@ -115,7 +115,8 @@ impl Control<'_> {
         }
     }
 
-    /// The leader: of the members that consider themselves leader, the one with the highest term.
+    /// The leader: of the awake and ready members that consider themselves leader, the one with the
+    /// highest term.
     pub fn leader(&mut self) -> Option<MemberIndex> {
         let all: Vec<MemberIndex> = self.cluster.members.indices().collect();
         self.leader_among(&all)
@@ -146,9 +147,10 @@ impl Control<'_> {
             }
             let status = self.world.status(member);
             let known = status.leader?;
-            if !status.ready || *leader.get_or_insert(known) != known {
+            if !status.ready || leader.is_some_and(|earlier| earlier != known) {
                 return None;
             }
+            leader = Some(known);
         }
         let leader = leader?;
         let leads = members.contains(&leader)

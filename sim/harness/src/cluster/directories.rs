@@ -21,7 +21,8 @@ const FOREIGN: &str = "it is not of a cluster of this run";
 
 impl Control<'_> {
     /// Records a database file that has appeared on an application's disk, as if the client `by`
-    /// had just saved a snapshot.
+    /// had just saved a snapshot to the path `into`. The operation is recorded as failed if the
+    /// file is not a snapshot of a cluster of this run.
     pub fn note_snapshot(
         &mut self,
         app: MemberIndex,
@@ -35,16 +36,19 @@ impl Control<'_> {
             let identity = self.world.status(*member).identity;
             database.members.iter().any(|(id, _)| Some(*id) == identity)
         };
-        let source = [host].into_iter().chain(self.cluster.servers()).find(is_listed);
+        // The file does not say which member has sent it. The application's own host is the most
+        // likely one.
+        let listed = [host].into_iter().chain(self.cluster.servers()).find(is_listed);
         // A restored database is not a snapshot. A restore sets the index to the number of members.
         let is_restored = index <= database.members.len() as u64;
-        let source = if is_restored { None } else { source };
+        let source = if is_restored { None } else { listed };
         let body = Body::Snapshot { size_bytes, version: String::new(), revision, index };
         let outcome = match source {
             Some(_) => Outcome::Ok(Reply { header: Header::default(), body }),
             None => Outcome::Fail(FOREIGN.to_owned()),
         };
         let now = self.world.now();
+        // Every operation needs a member, so a file without a source is put down to the first one.
         let op = self.history.invoke(by, source.unwrap_or_default(), Call::Snapshot { into }, now);
         self.history.complete(op, outcome, now);
         self.cluster
@@ -88,7 +92,7 @@ impl Control<'_> {
     }
 
     /// Assigns a member that is about to start to the cluster of its data directory. Returns
-    /// whether sidecars have wiped the member's Raft log.
+    /// whether sidecars have wiped the member's Raft log. A wipe by `launch` does not count.
     pub(super) fn follow_data_directory(&mut self, member: MemberIndex, launch: &Launch) -> bool {
         if let Some(host) = self.cluster[member].on {
             self.remember_data_directory(host);
@@ -100,16 +104,17 @@ impl Control<'_> {
             return false;
         }
         let Some(found) = self.data_directory(member, launch) else {
+            // The directory is missing, which is a wipe if the member has ever had one.
             return !self.cluster[member].disk.directories.is_empty();
         };
         let key = (found.inode, found.cluster);
-        let own = self.cluster[member].membership.generation;
+        let current = self.cluster[member].membership.generation;
         let is_wiped = match (self.cluster[member].disk.directories.get(&key), &found.restored) {
-            (Some(&generation), _) if generation != own => {
+            (Some(&generation), _) if generation != current => {
                 self.return_to(member, generation);
                 false
             }
-            (None, Some(database)) => self.note_restore(member, found.cluster, database),
+            (None, Some(database)) => self.follow_restore(member, found.cluster, database),
             _ => false,
         };
         let host = &mut self.cluster[member];
@@ -120,7 +125,7 @@ impl Control<'_> {
     /// Records a restore that a sidecar has done. Returns true if the restore only resets one
     /// member of a cluster that is still running, which amounts to a wipe. A restore from a
     /// snapshot that the run has not seen is not recorded.
-    fn note_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
+    fn follow_restore(&mut self, member: MemberIndex, cluster: u64, database: &Database) -> bool {
         let Some(&Snapshot { saved, revision }) =
             self.cluster.generations.snapshots.get(&database.digest)
         else {
@@ -150,6 +155,7 @@ impl Control<'_> {
         String::new()
     }
 
+    /// Adds the nemesis event of a restore to the history.
     fn record_restore(&mut self, member: MemberIndex, revision: i64) {
         let name = self.cluster[member].name.clone();
         self.begin_member_fault(ActiveFault::OPERATION, member);

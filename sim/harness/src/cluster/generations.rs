@@ -44,7 +44,9 @@ impl Generations {
 /// Identifies a restored cluster: restores with equal origins belong to the same one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Origin {
+    /// The operation that saved the snapshot.
     saved: OpId,
+    /// How far the restore has raised the revision.
     bumped: i64,
     token: Option<String>,
     initial_cluster: BTreeSet<(String, String)>,
@@ -54,7 +56,7 @@ pub(super) struct Origin {
 }
 
 /// The names and URLs in a value of `--initial-cluster`. etcd ignores their order.
-fn entries(listed: &str) -> BTreeSet<(String, String)> {
+fn initial_cluster_entries(listed: &str) -> BTreeSet<(String, String)> {
     let pairs = listed.split(',').filter_map(|entry| entry.split_once('='));
     pairs.map(|(name, url)| (name.to_owned(), url.trim().to_owned())).collect()
 }
@@ -86,20 +88,19 @@ impl Cluster {
     /// The members of each cluster that must recover. There is only one cluster unless snapshots
     /// were restored. A cluster is left out if restores have taken away its quorum.
     pub fn clusters(&self) -> Vec<Vec<MemberIndex>> {
-        let all = || self.servers().into_iter();
-        let of =
-            |generation| all().filter(move |member| self[*member].next_generation() == generation);
-        let goes_on = |generation: &usize| {
-            let voters = of(*generation).filter(|member| self[*member].is_voter()).count();
+        let mut clusters = Vec::new();
+        for generation in 0..=self.generations.origins.len() {
+            let members =
+                self.select(|host| !host.is_app() && host.next_generation() == generation);
+            let voters = members.iter().filter(|member| self[**member].is_voter()).count();
             let lost =
-                self.generations.lost_voters.iter().filter(|from| *from == generation).count();
-            voters > lost
-        };
-        let generations = 0..=self.generations.origins.len();
-        let clusters: Vec<Vec<MemberIndex>> =
-            generations.filter(goes_on).map(|generation| of(generation).collect()).collect();
+                self.generations.lost_voters.iter().filter(|from| **from == generation).count();
+            if voters > lost {
+                clusters.push(members);
+            }
+        }
         // If no cluster has a quorum, the caller's wait for a leader will fail and explain why.
-        if clusters.is_empty() { vec![all().collect()] } else { clusters }
+        if clusters.is_empty() { vec![self.servers()] } else { clusters }
     }
 
     /// Takes the stopped members of earlier clusters out of the configuration, unless they are
@@ -121,7 +122,8 @@ impl Control<'_> {
     /// Moves a member to the cluster that this restore creates.
     pub fn enter_restored(&mut self, index: MemberIndex, saved: OpId, arguments: &Restore) {
         assert!(!self.cluster[index].is_app(), "only members are restored");
-        let initial_cluster = entries(arguments.flag("initial-cluster").unwrap_or_default());
+        let initial_cluster =
+            initial_cluster_entries(arguments.flag("initial-cluster").unwrap_or_default());
         let mut founders = Vec::from_iter(initial_cluster.iter().map(|(name, _)| name.clone()));
         founders.dedup();
         // A bump beyond the range of revisions cannot be represented, and is recorded as none.
@@ -135,30 +137,11 @@ impl Control<'_> {
     /// Moves a member to the restored cluster with this origin, whose founding members are `names`.
     /// Creates that cluster if it is new.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
-        let Generations { origins, contents, .. } = &mut self.cluster.generations;
-        let restored = &mut self.history.restored;
-        // A member that is restored twice from the same origin begins another cluster.
-        let is_new_at = |at: usize| restored[at].entered.iter().all(|(member, _)| *member != index);
-        let generation = match origins.iter().rposition(|known| *known == origin) {
-            Some(at) if is_new_at(at) => at + 1,
-            _ => {
-                restored.push(Restored {
-                    saved: origin.saved,
-                    bumped: origin.bumped,
-                    founders: names.len().max(1) as u64,
-                    peer_urls: origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect(),
-                    entered: Vec::new(),
-                    content: contents.get(&origin.saved).cloned(),
-                });
-                origins.push(origin);
-                origins.len()
-            }
-        };
+        let generation = self.find_or_create_cluster(index, origin, names);
         if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {
             let previous = self.cluster[index].membership.generation;
             self.cluster.generations.lost_voters.push(previous);
         }
-        assert_eq!(self.cluster.generations.origins.len(), self.history.restored.len());
         self.enter(index, generation);
         self.cluster.faults.end(FaultTarget::Member(index), ActiveFault::is_damage);
         let member = &mut self.cluster[index];
@@ -175,6 +158,35 @@ impl Control<'_> {
         // The member's next start uses the flags of a first start.
         member.launch = None;
         self.cluster.mark_outside(names, generation);
+    }
+
+    /// The generation that a member enters by a restore from this origin. It is the newest cluster
+    /// with that origin, unless the member has entered that one before: its second restore begins
+    /// another cluster.
+    fn find_or_create_cluster(
+        &mut self,
+        index: MemberIndex,
+        origin: Origin,
+        names: &[String],
+    ) -> usize {
+        let Generations { origins, contents, .. } = &mut self.cluster.generations;
+        let restored = &mut self.history.restored;
+        assert_eq!(origins.len(), restored.len());
+        if let Some(at) = origins.iter().rposition(|known| *known == origin)
+            && restored[at].entered.iter().all(|(member, _)| *member != index)
+        {
+            return at + 1;
+        }
+        restored.push(Restored {
+            saved: origin.saved,
+            bumped: origin.bumped,
+            founders: names.len().max(1) as u64,
+            peer_urls: origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect(),
+            entered: Vec::new(),
+            content: contents.get(&origin.saved).cloned(),
+        });
+        origins.push(origin);
+        origins.len()
     }
 
     /// Moves a member back to an earlier cluster, whose data directory it has kept.
@@ -211,24 +223,35 @@ impl Control<'_> {
         let generation = if joins {
             self.joined_generation(member, listed)
         } else {
-            let token = launch.flag("initial-cluster-token");
-            // A sidecar may have restored a cluster under the ID that these flags give.
-            let mut directories = self.cluster[member].disk.directories.iter();
-            let first = directories
-                .find(|(_, generation)| **generation == 0)
-                .map(|((_, cluster), _)| *cluster);
-            let is_bootstrapped = |origin: &Origin| match origin.cluster {
-                Some(_) => origin.cluster == first,
-                None => {
-                    origin.initial_cluster == entries(listed) && origin.token.as_deref() == token
-                }
-            };
-            let restored = self.cluster.generations.origins.iter().rposition(is_bootstrapped);
-            restored.map_or(self.first_generation(), |at| at + 1)
+            self.bootstrapped_generation(member, listed, launch.flag("initial-cluster-token"))
         };
         if generation != self.cluster[member].membership.generation {
             self.enter(member, generation);
         }
+    }
+
+    /// The cluster that a member bootstraps with this `initial-cluster` and token. It is the newest
+    /// restored cluster with the same cluster ID, or else the one with which the run began.
+    fn bootstrapped_generation(
+        &self,
+        member: MemberIndex,
+        listed: &str,
+        token: Option<&str>,
+    ) -> usize {
+        // The flags of a sidecar's restore are unknown. Its cluster ID is therefore compared with
+        // that of the member's original data directory.
+        let mut directories = self.cluster[member].disk.directories.iter();
+        let original_id =
+            directories.find(|(_, generation)| **generation == 0).map(|((_, cluster), _)| *cluster);
+        let has_same_id = |origin: &Origin| match origin.cluster {
+            Some(_) => origin.cluster == original_id,
+            None => {
+                origin.initial_cluster == initial_cluster_entries(listed)
+                    && origin.token.as_deref() == token
+            }
+        };
+        let restored = self.cluster.generations.origins.iter().rposition(has_same_id);
+        restored.map_or(self.first_generation(), |at| at + 1)
     }
 
     /// The generation with which the run began: 1 if the run began by restoring an imported
@@ -242,19 +265,21 @@ impl Control<'_> {
     }
 
     /// The cluster that a new member joins. etcd asks the listed peers in the order of their URLs,
-    /// so it is the cluster of the first one that is awake.
+    /// so it is the cluster of the first one that is awake. Otherwise it is the member's own.
     fn joined_generation(&self, member: MemberIndex, listed: &str) -> usize {
-        let mut urls = Vec::from_iter(entries(listed).into_iter().map(|(_, url)| url));
+        let mut urls =
+            Vec::from_iter(initial_cluster_entries(listed).into_iter().map(|(_, url)| url));
         urls.sort_unstable();
-        let host = |url: &String| {
-            self.cluster
-                .members
-                .indices()
-                .find(|host| self.cluster.urls(self.world, *host, None).contains(url))
-        };
-        let mut others = urls.iter().filter_map(host).filter(|other| *other != member);
-        let answers =
-            others.find(|other| self.cluster.is_awake(*other)).map(|other| &self.cluster[other]);
-        answers.map_or(self.cluster[member].next_generation(), |other| other.membership.generation)
+        for url in &urls {
+            let has_url =
+                |host: &MemberIndex| self.cluster.urls(self.world, *host, None).contains(url);
+            if let Some(peer) = self.cluster.members.indices().find(has_url)
+                && peer != member
+                && self.cluster.is_awake(peer)
+            {
+                return self.cluster[peer].membership.generation;
+            }
+        }
+        self.cluster[member].next_generation()
     }
 }

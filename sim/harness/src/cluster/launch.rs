@@ -21,33 +21,35 @@ pub fn launch(world: &dyn World, members: &[Member], index: MemberIndex, extra: 
         super::kubernetes::equip(&mut program, &member.name, members);
         return Launch { program: Some(Box::new(program)), ..Launch::default() };
     }
-    let initial: Vec<String> = members
-        .indexed()
-        .filter(|(other, peer)| {
-            *other == index
-                || (peer.is_in_configuration()
-                    && peer.next_generation() == member.next_generation())
-        })
-        .map(|(other, _)| listed(world, members, other))
-        .collect();
-    let own = |name: &str, value: String| (name.to_owned(), value);
-    let mut flags = vec![
-        own("name", member.name.clone()),
-        own("data-dir", "data".to_owned()),
-        own("listen-peer-urls", world.peer_url(index)),
-        own("initial-advertise-peer-urls", world.peer_url(index)),
-        own("listen-client-urls", world.client_url(index)),
-        own("advertise-client-urls", world.client_url(index)),
-        own("initial-cluster", initial.join(",")),
-    ];
-    if member.has_exact_flags {
-        flags.clear();
-    }
+    let mut flags =
+        if member.has_exact_flags { Flags::new() } else { default_flags(world, members, index) };
     let expanded =
         |(name, value): &(String, String)| (name.clone(), expand_for(world, members, index, value));
     overlay(&mut flags, member.flags.iter().map(expanded).collect());
     overlay(&mut flags, expand_flags(world, members, index, extra));
     member.with_effective_settings(Launch { flags, ..Launch::default() })
+}
+
+/// The flags that name a member, give it its URLs, and list the members of its cluster.
+fn default_flags(world: &dyn World, members: &[Member], index: MemberIndex) -> Flags {
+    let mut initial = Vec::new();
+    for (other, peer) in members.indexed() {
+        let is_peer = peer.is_in_configuration()
+            && peer.next_generation() == members[index].next_generation();
+        if other == index || is_peer {
+            initial.push(listed(world, members, other));
+        }
+    }
+    let flags = [
+        ("name", members[index].name.clone()),
+        ("data-dir", "data".to_owned()),
+        ("listen-peer-urls", world.peer_url(index)),
+        ("initial-advertise-peer-urls", world.peer_url(index)),
+        ("listen-client-urls", world.client_url(index)),
+        ("advertise-client-urls", world.client_url(index)),
+        ("initial-cluster", initial.join(",")),
+    ];
+    flags.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
 /// Sets flags and variables. Each replaces both the flag and the variable for its setting. An entry
@@ -110,10 +112,10 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
     let endpoints: Vec<String> = inside.map(|(index, _)| world.client_url(index)).collect();
     let addresses: Vec<&str> =
         endpoints.iter().filter_map(|url| url.rsplit("://").next()).collect();
-    let own =
+    let of_app =
         [(OWN_NAME, name), (ADDRESSES, &addresses.join(",")), (ENDPOINTS, &endpoints.join(","))]
             .map(|(placeholder, value)| (placeholder.to_owned(), value.to_owned()));
-    let placeholders = Vec::from_iter(own.into_iter().chain(placeholders(world, members)));
+    let placeholders = Vec::from_iter(of_app.into_iter().chain(placeholders(world, members)));
     let command =
         apps::replace(settings.text("cmd").expect("the parser requires `cmd=`"), &placeholders);
     let apps::Command { environment, words: mut arguments } =
@@ -135,8 +137,9 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
 /// A member's entries in `initial-cluster`, one for each of its peer URLs.
 pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     let urls = advertised(world, members, member);
-    let own = if members[member].has_exact_flags { members[member].setting("name") } else { None };
-    let name = expand_for(world, members, member, own.as_deref().unwrap_or(OWN_NAME));
+    let given_name =
+        if members[member].has_exact_flags { members[member].setting("name") } else { None };
+    let name = expand_for(world, members, member, given_name.as_deref().unwrap_or(OWN_NAME));
     let entries = urls.split(',').map(|url| format!("{name}={url}"));
     entries.collect::<Vec<String>>().join(",")
 }
@@ -159,6 +162,7 @@ pub fn expand(world: &dyn World, members: &[Member], text: &str) -> String {
     }
 }
 
+/// The placeholders of all hosts, by their names and aliases, each with its value.
 fn placeholders(world: &dyn World, members: &[Member]) -> Vec<(String, String)> {
     let mut all = Vec::new();
     for (index, member) in members.indexed() {

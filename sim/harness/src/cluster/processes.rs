@@ -41,14 +41,7 @@ impl Control<'_> {
         if launch.program.is_none() && (is_wiped || !self.cluster[index].disk.is_initialized) {
             self.begin_in_generation(index, &launch);
         }
-        // Injected errors that the previous process did not reach will hit this one.
-        let mut errors = self.pending_disk_errors(index);
-        for lasting in &[DiskFault::Full, DiskFault::ReadOnly] {
-            if self.cluster.faults.has_any(index, |fault| fault.detail == Detail::Disk(lasting)) {
-                errors.push(lasting.clone());
-            }
-        }
-        self.cluster[index].disk.errors = errors;
+        self.inherit_disk_errors(index);
         let is_forced = launch.flag("force-new-cluster") == Some("true");
         if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {
             let commit =
@@ -79,6 +72,18 @@ impl Control<'_> {
         self.note_names();
         self.load_trust(index);
         Ok(())
+    }
+
+    /// Notes the disk errors that a starting process may meet: those that the previous process did
+    /// not reach, and those of a disk that is still full or read-only.
+    fn inherit_disk_errors(&mut self, index: MemberIndex) {
+        let mut errors = self.pending_disk_errors(index);
+        for lasting in &[DiskFault::Full, DiskFault::ReadOnly] {
+            if self.cluster.faults.has_any(index, |fault| fault.detail == Detail::Disk(lasting)) {
+                errors.push(lasting.clone());
+            }
+        }
+        self.cluster[index].disk.errors = errors;
     }
 
     /// Records a starting server's flags.
@@ -141,8 +146,8 @@ impl Control<'_> {
         self.cluster[member].with_effective_settings(again)
     }
 
-    /// Starts a member that a fault has taken down or added, unless the member has failed
-    /// permanently.
+    /// Starts a host that a fault has taken down or added. A member that has lost or damaged data
+    /// is left to the script, and a sidecar stays down while its host has no power.
     pub fn restart_after_fault(&mut self, index: MemberIndex) -> Result<(), WorldError> {
         let member = &self.cluster[index];
         let is_off = member.on.is_some_and(|host| self.cluster[host].is_off);
@@ -166,7 +171,7 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Restarts the members whose restart delay has elapsed.
+    /// Restarts the members and applications whose restart delay has elapsed.
     pub fn restart_due_members(&mut self) -> Result<(), Stop> {
         let now = self.world.now();
         let is_due = |(at, _): &mut (Time, MemberIndex)| *at <= now;
@@ -175,10 +180,13 @@ impl Control<'_> {
         for member in due {
             let was_down = !self.cluster[member].is_up();
             self.restart_after_fault(member)?;
-            if !self.cluster[member].is_app() {
+            let is_server = !self.cluster[member].is_app();
+            let is_sidecar = self.cluster[member].on.is_some();
+            // The host boots even if its member has to stay down.
+            if is_server {
                 self.power_on(member);
             }
-            if was_down && (!self.cluster[member].is_app() || self.cluster[member].on.is_some()) {
+            if was_down && (is_server || is_sidecar) {
                 self.note_healed();
             }
         }
@@ -199,12 +207,15 @@ impl Control<'_> {
         self.cluster.faults.note_process_ended(index);
     }
 
-    /// Handles the exit of a member's process, other than by a kill.
+    /// Records the exit of a host's process, other than by a kill, and starts the next process if
+    /// one is due at once. Fails if that start fails.
     pub fn exited(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
         self.cluster.faults.note_process_ended(index);
         let member = &mut self.cluster[index];
         // A member that failed to join has written nothing yet.
-        member.disk.is_initialized &= !exits::is_join_error(&exit.reason);
+        if exits::is_join_error(&exit.reason) {
+            member.disk.is_initialized = false;
+        }
         let was_requested = member.is_stopping();
         let before = std::mem::take(&mut member.process);
         let what = match member.is_app() {
@@ -231,6 +242,12 @@ impl Control<'_> {
         }
         self.history.exits.push(recorded);
         self.nemesis_event(vec![index], what.trim_end().to_owned());
+        self.restart_after_exit(index, before)
+    }
+
+    /// Starts the next process if the exit was half of a restart, came from a disk error that
+    /// `heal` has already ended, or came from a known bug. `before` is the state before the exit.
+    fn restart_after_exit(&mut self, index: MemberIndex, before: Process) -> Result<(), Stop> {
         if let Process::Stopping(Some(launch)) = before {
             let wipe = launch.wipe;
             self.start_process(index, launch)?;
@@ -241,7 +258,9 @@ impl Control<'_> {
             // The disk error came before `heal`, but the process was still running then, so `heal`
             // could not restart it.
             self.restart_after_fault(index)?;
-        } else if !was_requested && let Some(defect) = self.known_crash() {
+        } else if before != Process::Stopping(None)
+            && let Some(defect) = self.known_crash()
+        {
             self.cluster
                 .workarounds
                 .insert(defect.explain("A member that had exited was restarted"));
@@ -289,8 +308,8 @@ impl Control<'_> {
             // A removal with an unknown outcome may take effect after the member list was read.
             member.membership.role = Role::Removed;
         }
-        if is_joining_under_faults && (has_adopted_removed_id || exits::is_join_error(&exit.reason))
-        {
+        let has_failed_to_join = has_adopted_removed_id || exits::is_join_error(&exit.reason);
+        if is_joining_under_faults && has_failed_to_join {
             // `heal` starts the member again, and its peers are reachable by then.
             member.membership.join = Join::Added;
             member.restart = Restart::ByHeal;

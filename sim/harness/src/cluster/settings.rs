@@ -89,12 +89,13 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     }
 }
 
-/// What the flags of each real server promise, such as how much history it keeps. Empty if any of
-/// the values cannot be parsed, because the rules about flags need those of all processes.
+/// What the flags of each real server promise, such as how much history it keeps. Empty if
+/// `promised` fails for any of them, because the rules about flags need those of all processes.
 pub fn promises(history: &History) -> Vec<ProcessFlags> {
     history.processes.iter().map(promised).collect::<Option<_>>().unwrap_or_default()
 }
 
+/// What the flags of one process promise. `None` if a retention or an interval cannot be parsed.
 fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
     let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
     let is_on = |flag, default| process.flag(flag).map_or(default, |value| value == "true");
@@ -112,6 +113,7 @@ fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
             (Some(kept), _) => Retention::Period(ms(kept).or_else(|| ms(&format!("{kept}h")))?),
         },
         snapshot_count: process.number("snapshot-count").unwrap_or(SNAPSHOT_COUNT),
+        // Pre-vote is on by default since etcd 3.5.
         pre_vote: is_on("pre-vote", process.minor() != Some(4)),
         strict_reconfig_check: is_on("strict-reconfig-check", true),
         max_request_bytes: process.settings.max_request_bytes,

@@ -43,9 +43,26 @@ pub const KIND: Kind = Kind {
 
 const SITES: &[&str] = &["all", "call-sites", "functions", "lines", "unlocks"];
 
-/// Pairs of the longest stall in milliseconds and the sampling rate (one line in so many) that
-/// suits it. The stalls are long enough for another request, for a few syncs, and for etcd's
-/// periodic database commit.
+// The following defaults are chosen values. A test compares them with the parameters' help.
+
+/// The defaults of `sample=`: one code location in this many can stall.
+const CALL_SITES_SAMPLE: u32 = 10;
+const FUNCTIONS_SAMPLE: u32 = 30;
+/// A server has far fewer unlocks than lines, so this many times as large a share is sampled.
+const UNLOCKS_FACTOR: u32 = 8;
+
+/// The defaults of `one-in=`: a thread stalls once in this many passes through a location.
+const USUAL_PASSES: u32 = 4;
+const ALL_SITES_PASSES: u32 = 300;
+const LINES_PASSES: u32 = 1;
+
+/// The defaults of `longest=`.
+const USUAL_LONGEST_MS: u64 = 5;
+const FUNCTIONS_LONGEST_MS: u64 = 20;
+
+/// For stalls at lines, pairs of `longest=` in milliseconds and the `sample=` that suits it. The
+/// stalls are long enough for another request, for a few syncs, and for etcd's periodic database
+/// commit.
 const AT_LINES: [(u64, u32); 3] = [(4, 16), (30, 48), (250, 160)];
 
 const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server are delayed")
@@ -69,7 +86,7 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             Count,
             "",
             "one code location in this many can stall (default: 10; 30 for `functions`; random \
-             for `lines` and `unlocks`)",
+             for `lines` and `unlocks`); ignored with `all` and with `within`",
         ),
         parameter(
             "one-in",
@@ -82,7 +99,8 @@ const STALL: Nemesis = Nemesis::new("stall", "single threads of a real server ar
             "longest",
             ValueType::Duration,
             "",
-            "longest stall (default: 5ms; 20ms for `functions`; otherwise random, up to 250ms)",
+            "longest stall (default: 5ms; 20ms for `functions`; random up to 250ms for `lines`, \
+             `unlocks` and `within`)",
         ),
         Parameter { default: "10ms..500ms", ..EVERY },
         Parameter { default: "3s..15s", ..FOR },
@@ -99,30 +117,39 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
     let given = |name| settings.number(name).map(|count| count.clamp(1, u32::MAX.into()) as u32);
     let sample = given("sample");
     let salt = stream.below(SALTS);
-    // The salt is random, so it also serves to pick the row.
-    let (line_stall_ms, line_sample) = AT_LINES[salt as usize % AT_LINES.len()];
+    // The salt is random, so it also picks the row. Another draw would change each seed's run.
+    let (lines_longest_ms, lines_sample) = AT_LINES[salt as usize % AT_LINES.len()];
     let within = settings.text("within").unwrap_or_default();
-    // The numbers are the defaults that the parameters' descriptions list. Each arm gives the
-    // sites, the default of `one-in=`, and the default of `longest=` in milliseconds.
-    let (sites, one_in, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
+    let (sites, passes, longest_ms) = match stream.pick(settings.words("sites")).as_str() {
         // `within=` overrides the word that was drawn.
-        _ if !within.is_empty() => (StallSites::Within(within.to_owned()), 4, line_stall_ms),
+        _ if !within.is_empty() => {
+            (StallSites::Within(within.to_owned()), USUAL_PASSES, lines_longest_ms)
+        }
+        "all" => (StallSites::All, ALL_SITES_PASSES, USUAL_LONGEST_MS),
+        "call-sites" => {
+            let sites = StallSites::Sample { one_in: sample.unwrap_or(CALL_SITES_SAMPLE), salt };
+            (sites, USUAL_PASSES, USUAL_LONGEST_MS)
+        }
+        "functions" => {
+            let sites = StallSites::Functions { one_in: sample.unwrap_or(FUNCTIONS_SAMPLE), salt };
+            (sites, USUAL_PASSES, FUNCTIONS_LONGEST_MS)
+        }
         "lines" => {
-            (StallSites::Lines { one_in: sample.unwrap_or(line_sample), salt }, 1, line_stall_ms)
+            let sites = StallSites::Lines { one_in: sample.unwrap_or(lines_sample), salt };
+            (sites, LINES_PASSES, lines_longest_ms)
         }
         "unlocks" => {
-            // A server has far fewer unlocks than lines, so a larger share of them is chosen.
-            let one_in = sample.unwrap_or(line_sample / 8);
-            (StallSites::Unlocks { one_in, salt }, 1, line_stall_ms)
+            let sites = StallSites::Unlocks {
+                one_in: sample.unwrap_or(lines_sample / UNLOCKS_FACTOR),
+                salt,
+            };
+            (sites, LINES_PASSES, lines_longest_ms)
         }
-        "all" => (StallSites::All, 300, 5),
-        "call-sites" => (StallSites::Sample { one_in: sample.unwrap_or(10), salt }, 4, 5),
-        "functions" => (StallSites::Functions { one_in: sample.unwrap_or(30), salt }, 4, 20),
         other => unreachable!("`{other}` is not in `SITES`"),
     };
     let longest = settings.duration("longest").unwrap_or(Duration::from_millis(longest_ms));
     let longest = longest.max(Duration::from_nanos(1));
-    Stall { sites, one_in: given("one-in").unwrap_or(one_in), longest, shortest: Duration::ZERO }
+    Stall { sites, one_in: given("one-in").unwrap_or(passes), longest, shortest: Duration::ZERO }
 }
 
 /// Implements the statement `stall TARGETS ...`. If `stall` is `None`, it ends the fault.
@@ -156,4 +183,24 @@ fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError
         control.end_member_fault(STALLED, member);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::faults::nemesis::KINDS;
+
+    #[test]
+    fn the_help_names_the_defaults() {
+        let entry = KINDS.iter().find(|entry| entry.name == "stall").expect("it is built in");
+        let (most_ms, _) = AT_LINES[AT_LINES.len() - 1];
+        for expected in [
+            format!("default: {CALL_SITES_SAMPLE}; {FUNCTIONS_SAMPLE} for `functions`"),
+            format!("default: {USUAL_PASSES}; {ALL_SITES_PASSES} for `all`; {LINES_PASSES} for"),
+            format!("default: {USUAL_LONGEST_MS}ms; {FUNCTIONS_LONGEST_MS}ms for `functions`"),
+            format!("up to {most_ms}ms"),
+        ] {
+            assert!(entry.parameters.iter().any(|it| it.meaning.contains(&expected)), "{expected}");
+        }
+    }
 }

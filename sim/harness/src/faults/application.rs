@@ -19,13 +19,13 @@ use super::request::{sent, sent_to};
 pub const KIND: Kind = Kind { nemeses: NEMESES, ..Kind::DEFAULT };
 
 /// The key that is written to advance the revision while an application is partitioned.
-const TICK: &str = "detsim/tick";
+const TICK_KEY: &str = "detsim/tick";
 /// A healthy cluster commits a write well within this time.
-const COMMIT: Duration = Duration::from_millis(50);
+const COMMIT_TIME: Duration = Duration::from_millis(50);
 /// After this time, a new watch has usually been created, but has not yet received its past events.
-const CREATION: Duration = Duration::from_millis(5);
+const WATCH_CREATION_TIME: Duration = Duration::from_millis(5);
 /// A member times a request out after 7 s by default, so this outlasts the request.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+const BEYOND_REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 /// etcd notices an expired lease or token within this time.
 const EXPIRY_LAG: Duration = Duration::from_secs(1);
 
@@ -54,7 +54,7 @@ const COMPACT: Parameter =
     parameter("compact", ValueType::Percent, "50%", "share of faults with a compaction");
 const LONG: Parameter = Parameter { default: "10s..25s", ..FOR };
 
-const fn aimed(
+const fn app_nemesis(
     name: &'static str,
     meaning: &'static str,
     parameters: &'static [Parameter],
@@ -67,43 +67,43 @@ const fn aimed(
 }
 
 const NEMESES: &[Nemesis] = &[
-    aimed(
+    app_nemesis(
         "lost-answer",
         "an application's call takes effect, but the response is lost",
         &[ON, THEN, EVERY, FOR],
         lost_answer,
     ),
-    aimed(
+    app_nemesis(
         "lease-timeout",
         "an application is partitioned or paused for about its lease's TTL",
         &[BY, LENGTH, EVERY],
         lease_timeout,
     ),
-    aimed(
+    app_nemesis(
         "broken-watch",
         "an application's watches break while the revision advances",
         &[COMPACT, EVERY, FOR],
         broken_watch,
     ),
-    aimed(
+    app_nemesis(
         "leaderless-member",
         "an application's member is partitioned from its peers",
         &[EVERY, LONG],
         leaderless_member,
     ),
-    aimed(
+    app_nemesis(
         "stale-member",
         "an application can reach only a member that has fallen behind",
         &[EVERY, LONG],
         stale_member,
     ),
-    aimed(
+    app_nemesis(
         "silent-connection",
         "an application's connections to a member are silently dropped",
         &[EVERY],
         silent_connection,
     ),
-    aimed(
+    app_nemesis(
         "token-expiry",
         "an application is partitioned for longer than `auth-token-ttl`",
         &[EVERY],
@@ -166,11 +166,12 @@ pub fn kind_of_call(call: &Call) -> &'static str {
 }
 
 /// Draws one of the applications that fit, if there is any.
-fn choose<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
+fn choose_caller<'a>(strike: &mut Strike<'a>, fits: fn(&Caller) -> bool) -> Option<&'a Caller> {
     let all = Vec::from_iter(strike.view.callers.iter().filter(|caller| fits(caller)));
     if all.is_empty() { None } else { Some(*strike.stream.pick(&all)) }
 }
 
+/// A partition between two offsets from the start of the fault.
 fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
     vec![
         (from, Action::Partition(sides.clone(), MessageClass::All)),
@@ -180,7 +181,7 @@ fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
 
 /// A partition whose connections are reset at the time `reset`. The reset discards the data that
 /// TCP would deliver after the partition.
-fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
+fn partition_and_reset(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
     let mut parts = partition(sides, from, until);
     parts.insert(1, (reset, Action::Reset(Sides { direction: Direction::Both, ..sides.clone() })));
     parts
@@ -190,43 +191,53 @@ fn sever(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Par
 fn isolate(strike: &mut Strike<'_>, host: MemberIndex, lasts: Duration) -> Parts {
     match *strike.stream.pick(&[None, None, Some(NOW), Some(lasts)]) {
         None => partition(&strike.view.links_of(&[host]), NOW, lasts),
-        Some(reset) => sever(&strike.view.links_of(&[host]), NOW, reset, lasts),
+        Some(reset) => partition_and_reset(&strike.view.links_of(&[host]), NOW, reset, lasts),
     }
 }
 
+/// A write that only serves to advance the revision.
 fn tick() -> Request {
-    Request::Put { key: TICK.to_owned(), value: "1".to_owned(), size: 0, lease: 0, prev_kv: false }
+    Request::Put {
+        key: TICK_KEY.to_owned(),
+        value: "1".to_owned(),
+        size: 0,
+        lease: 0,
+        prev_kv: false,
+    }
 }
 
+/// Blocks the responses to an application's latest call, and then continues as `then=` says.
 fn lost_answer(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     strike.members = vec![caller.members[0]];
-    let back = strike.view.sides(&strike.members, &[caller.host], Direction::OneWay);
-    let from = if caller.opens_watch { *strike.stream.pick(&[NOW, CREATION]) } else { NOW };
-    let late = COMMIT + strike.lasts;
+    let responses = strike.view.sides(&strike.members, &[caller.host], Direction::OneWay);
+    let from =
+        if caller.opens_watch { *strike.stream.pick(&[NOW, WATCH_CREATION_TIME]) } else { NOW };
+    let late = COMMIT_TIME + strike.lasts;
     match strike.word("then") {
-        "silence" => sever(&back, from, late, late),
-        "delay" => partition(&back, from, late),
+        "silence" => partition_and_reset(&responses, from, late, late),
+        "delay" => partition(&responses, from, late),
         then @ ("crash" | "kill") => {
             if then == "kill" {
                 strike.members = vec![caller.host];
             }
-            let crash = vec![(COMMIT, Action::Kill(strike.targets())), (late, strike.start())];
-            [crash, sever(&back, from, COMMIT, COMMIT)].concat()
+            let crash = vec![(COMMIT_TIME, Action::Kill(strike.targets())), (late, strike.start())];
+            [crash, partition_and_reset(&responses, from, COMMIT_TIME, COMMIT_TIME)].concat()
         }
         "timeout" if strike.view.has_free_peer_links() => {
             // The member can still propose the call, but does not learn that it is committed.
             let peers = strike.view.others(&strike.members);
             let inbound = strike.view.sides(&peers, &strike.members, Direction::OneWay);
-            partition(&inbound, NOW, REQUEST_TIMEOUT)
+            partition(&inbound, NOW, BEYOND_REQUEST_TIMEOUT)
         }
         // This is `reset`, and also `timeout` while another fault has the peer links.
-        _ => sever(&back, from, COMMIT, COMMIT),
+        _ => partition_and_reset(&responses, from, COMMIT_TIME, COMMIT_TIME),
     }
 }
 
 fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
-    let Some(&Caller { host, ttl: Some(ttl), .. }) = choose(strike, |caller| caller.ttl.is_some())
+    let Some(&Caller { host, ttl: Some(ttl), .. }) =
+        choose_caller(strike, |caller| caller.ttl.is_some())
     else {
         return Vec::new();
     };
@@ -247,22 +258,24 @@ fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
 }
 
 fn broken_watch(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |caller| caller.is_watching) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |caller| caller.is_watching) else {
+        return Vec::new();
+    };
     // The partition outlasts the writes and the compaction below.
-    let until = strike.lasts + 3 * COMMIT;
+    let until = strike.lasts + 3 * COMMIT_TIME;
     let reset = *strike.stream.pick(&[NOW, until]);
-    let mut parts = sever(&strike.view.links_of(&[caller.host]), NOW, reset, until);
+    let mut parts = partition_and_reset(&strike.view.links_of(&[caller.host]), NOW, reset, until);
     // A watch can still begin at the compacted revision, so one write would not be enough.
     parts.extend([(strike.lasts, sent(tick())), (strike.lasts, sent(tick()))]);
     let compact = Request::Compact { revision: None, physical: false };
     if strike.chance("compact") {
-        parts.push((strike.lasts + COMMIT, sent(compact)));
+        parts.push((strike.lasts + COMMIT_TIME, sent(compact)));
     }
     parts
 }
 
 fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     if !strike.view.has_free_peer_links() {
         return Vec::new();
     }
@@ -271,7 +284,7 @@ fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
 }
 
 fn stale_member(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     if !strike.view.has_free_peer_links() {
         return Vec::new();
     }
@@ -288,15 +301,15 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
         |members: &[MemberIndex]| strike.view.sides(&[caller.host], members, Direction::Both);
     [
         partition(&strike.view.links_of(&[stale]), NOW, strike.lasts),
-        sever(&away(&[stale]), NOW, NOW, turn),
+        partition_and_reset(&away(&[stale]), NOW, NOW, turn),
         vec![(turn * 3 / 4, sent_to(strike.view.named(&others).pop(), tick()))],
-        sever(&away(&others), turn, turn, strike.lasts),
+        partition_and_reset(&away(&others), turn, turn, strike.lasts),
     ]
     .concat()
 }
 
 fn silent_connection(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |_| true) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     let member = *strike.stream.pick(&caller.members);
     vec![(NOW, Action::HalfOpen(strike.view.sides(&[caller.host], &[member], Direction::OneWay)))]
 }
@@ -304,7 +317,7 @@ fn silent_connection(strike: &mut Strike<'_>) -> Parts {
 /// Each use of a simple token renews it, so the token expires only if the application cannot reach
 /// the cluster.
 fn token_expiry(strike: &mut Strike<'_>) -> Parts {
-    let Some(caller) = choose(strike, |caller| caller.has_token) else { return Vec::new() };
+    let Some(caller) = choose_caller(strike, |caller| caller.has_token) else { return Vec::new() };
     let ttl_s = value_of(&strike.view.flags[caller.members[0]], "auth-token-ttl")
         .and_then(|seconds| seconds.parse().ok())
         .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);

@@ -22,7 +22,7 @@ use crate::cluster::{Control, Source};
 
 /// How long a crash point stays armed after a partition. The time is a chosen margin for catching
 /// up: a longer one would mostly kill members that have already caught up.
-const CATCHES_UP: Duration = Duration::from_secs(2);
+const CATCH_UP_TIME: Duration = Duration::from_secs(2);
 
 const ARMED: ActiveFault = ActiveFault::lasting(FaultKind::CrashPoint, &[]);
 
@@ -57,7 +57,11 @@ const NEMESES: &[Nemesis] = &[
         .needs(&[Capability::CrashPoints])
         .draws(Aim::Members, |strike| {
             let disarm = Action::KillAt(strike.targets(), None);
-            vec![(NOW, draw(strike)), (strike.lasts, disarm), (strike.lasts, strike.start())]
+            vec![
+                (NOW, draw_crash_point(strike)),
+                (strike.lasts, disarm),
+                (strike.lasts, strike.start()),
+            ]
         }),
     Nemesis::new("left-behind", "a member is partitioned, and then killed while it catches up")
         .takes(&[TARGETS, AT, Parameter { default: "20", ..COUNT }, POWER, EVERY, FOR])
@@ -75,14 +79,14 @@ fn left_behind(strike: &mut Strike<'_>) -> Parts {
     let Some(sides) = nonempty(sides) else { return Vec::new() };
     vec![
         (NOW, Action::Partition(sides.clone(), MessageClass::All)),
-        (strike.lasts, draw(strike)),
+        (strike.lasts, draw_crash_point(strike)),
         (strike.lasts, Action::Heal(Some(sides))),
-        (strike.lasts + CATCHES_UP, Action::KillAt(strike.targets(), None)),
-        (strike.lasts + CATCHES_UP, strike.start()),
+        (strike.lasts + CATCH_UP_TIME, Action::KillAt(strike.targets(), None)),
+        (strike.lasts + CATCH_UP_TIME, strike.start()),
     ]
 }
 
-fn draw(strike: &mut Strike<'_>) -> Action {
+fn draw_crash_point(strike: &mut Strike<'_>) -> Action {
     let occasion = match strike.one_of(&CRASH_TRIGGERS, "at") {
         CrashTrigger::Send(_) if !strike.view.sees_messages => CrashTrigger::Disk,
         occasion => occasion,
@@ -151,7 +155,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     } else if member == process || control.cluster[member].is_up() {
         control.went_down(member);
     }
-    let (point, what) = fired(&mut control, process);
+    let (point, what) = take_fired(&mut control, process);
     if has_lost_power {
         note_lost_power(&mut control, member);
     }
@@ -167,7 +171,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
 /// Handles a crash point that has hit an offline tool. Returns the delay before the retry, if the
 /// crash point has one.
 pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
-    let (point, what) = fired(&mut control, member);
+    let (point, what) = take_fired(&mut control, member);
     if point.is_some_and(|point| point.power) {
         control.power_off(member);
     }
@@ -178,7 +182,7 @@ pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Dur
 
 /// Removes a crash point that has fired. Returns it with a description of its effect, such as `kill
 /// n1`.
-fn fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>, String) {
+fn take_fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>, String) {
     let point = control.cluster[member].crash_point.take();
     control.omissions.stop_awaiting(member);
     control.end_member_fault(ARMED, member);

@@ -77,6 +77,7 @@ const NEMESES: &[Nemesis] = &[
     }),
 ];
 
+/// Kills the targets, damages their files, and starts them when the fault's duration is over.
 fn while_down(fault: DiskFault, strike: &Strike<'_>) -> Parts {
     vec![
         (NOW, Action::Kill(strike.targets())),
@@ -86,8 +87,8 @@ fn while_down(fault: DiskFault, strike: &Strike<'_>) -> Parts {
 }
 
 /// Damages a member's files, or takes the checkpoint for a later rollback. Returns whether it did.
-/// Scheduled damage is skipped if the member runs or has failed permanently, and scheduled damage
-/// inside the WAL also if the disk is not intact.
+/// Scheduled damage is skipped if the member runs, or its disk is not intact. Unless the damage is
+/// inside the WAL, it is also skipped if the next power loss will lose synced data.
 pub fn damage_files(
     control: &mut Control<'_>,
     index: MemberIndex,
@@ -132,31 +133,33 @@ pub fn damage_files(
 }
 
 /// Copies a disk to another host, which takes over the member's identity, role and acknowledged
-/// data. The source must stay down, or the same member would run twice.
+/// data. The source must stay down, or the same member would run twice. The injection fails if both
+/// targets are the same host.
 pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> {
     let names = vec![("copied disk".to_owned(), vec![copy.clone()])];
     let inject = |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
+        // The hosts are in the order of the targets in the scope below.
         let to = hosts[0];
         let from = hosts[1];
-        let was = control.cluster[from].clone();
+        let original = control.cluster[from].clone();
         if from == to {
             let what = format!(
                 "the disk of {} cannot be copied to itself: name two different hosts",
-                was.name
+                original.name
             );
             return Err(WorldError::Harness(what));
         }
-        let identity = was.membership.identity.or(control.world.status(from).identity);
+        let identity = original.membership.identity.or(control.world.status(from).identity);
         control.world.inject(Fault::CopyDisk(from, to))?;
         control.cluster.faults.record(FaultEvent::Copied { from, to });
-        let moved = &mut control.cluster[to];
-        moved.disk.data = was.disk.data;
-        moved.disk.is_initialized = was.disk.is_initialized;
-        moved.membership = Membership { identity, ..was.membership };
-        let left = &mut control.cluster[from];
-        left.membership.role = Role::Outside;
-        left.restart = Restart::ByScript;
-        left.disk.lose_data();
+        let destination = &mut control.cluster[to];
+        destination.disk.data = original.disk.data;
+        destination.disk.is_initialized = original.disk.is_initialized;
+        destination.membership = Membership { identity, ..original.membership };
+        let source = &mut control.cluster[from];
+        source.membership.role = Role::Outside;
+        source.restart = Restart::ByScript;
+        source.disk.lose_data();
         Ok(())
     };
     Injection { names, ..Injection::new(Scope::Cluster(vec![copy, of], Box::new(inject))) }

@@ -133,11 +133,12 @@ fn fatal(fault: DiskFault, strike: &Strike<'_>) -> Parts {
 /// Implements the statement `disk TARGETS FAULT`.
 pub fn disk<'a>(targets: &'a mut Targets, fault: &'a DiskFault) -> Injection<'a> {
     let noun = noun_of(&Action::Disk(targets.clone(), fault.clone()), targets.len());
-    let injection = Injection::on_members(targets, move |control, member| match active(fault) {
-        Some(active) => inject(control, member, fault, active),
-        None if *fault == DiskFault::Recover => recover(control, member).map(|()| true),
-        None => damage_files(control, member, fault),
-    });
+    let injection =
+        Injection::on_members(targets, move |control, member| match lasting_fault(fault) {
+            Some(active) => inject(control, member, fault, active),
+            None if *fault == DiskFault::Recover => recover(control, member).map(|()| true),
+            None => damage_files(control, member, fault),
+        });
     let why_needless = |cluster: &Cluster| {
         let is_fine = |member| !cluster.faults.has_any(member, ends_with_recovery);
         cluster.members.indices().all(is_fine).then_some("no disk had a fault")
@@ -163,7 +164,7 @@ pub fn usual<'a>(targets: &'a mut Targets, model: &'a DiskModel) -> Injection<'a
 
 /// The active fault that a disk fault amounts to. `None` if it only changes files, or ends other
 /// faults.
-fn active(fault: &DiskFault) -> Option<ActiveFault> {
+fn lasting_fault(fault: &DiskFault) -> Option<ActiveFault> {
     use DiskFault::*;
     Some(match fault {
         Hang => HUNG,
@@ -219,7 +220,8 @@ fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldErr
     let faults = &mut control.cluster.faults;
     let has = |fault| faults.has_any(index, |active| active.with(Detail::None) == fault);
     // A member that still runs has not met its failing sync, because it would have exited.
-    if has(FAKES_SYNCS) || has(FAILS) && member.is_up() {
+    // The flag does not say which fault has set it, so it is cleared for earlier faults too.
+    if has(FAKES_SYNCS) || (has(FAILS) && member.is_up()) {
         member.disk.is_volatile = false;
     }
     member.disk.forget_errors(&pending);
@@ -227,6 +229,7 @@ fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldErr
     Ok(())
 }
 
+/// Whether `disk TARGETS recover` and `heal` end this fault.
 fn ends_with_recovery(fault: ActiveFault) -> bool {
     fault.impairs == Impairs::Disk || matches!(fault.detail, Detail::Disk(_))
 }

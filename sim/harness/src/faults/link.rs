@@ -66,17 +66,19 @@ const NEMESES: &[Nemesis] = &[
 /// parameters that they declare.
 fn draw(strike: &mut Strike<'_>) -> Parts {
     let sides = match strike.chance("clients") {
+        // Faults of the same links must not overlap, because ending one would end both.
         true if !strike.view.has_client_link_faults => strike.client_links(),
         false if strike.view.has_free_peer_links() => strike.peer_links(),
         _ => return Vec::new(),
     };
     let Some(sides) = nonempty(sides) else { return Vec::new() };
-    let given = |of: Parameter| Some((of.name.to_owned(), strike.settings.get(of.name)?.clone()));
+    let given =
+        |Parameter { name, .. }| Some((name.to_owned(), strike.settings.get(name)?.clone()));
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
-    let bad = Settings(qualities.into_iter().filter_map(given).collect());
+    let degraded = Settings(qualities.into_iter().filter_map(given).collect());
     // A `link` statement resets every property that it omits, so this one ends the fault.
     let usual = Settings(vec![("loss".to_owned(), Value::Percent(0))]);
-    strike.between(Action::Link(sides.clone(), bad), Action::Link(sides, usual))
+    strike.between(Action::Link(sides.clone(), degraded), Action::Link(sides, usual))
 }
 
 /// Implements the statement `link SIDES ...`. With `usual`, it sets the normal quality of the links
@@ -89,7 +91,7 @@ pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
             Some(baseline) if is_fault => baseline.clone(),
             _ => control.world.link_quality(),
         };
-        let new = quality(usual.clone(), settings);
+        let new = with_settings(usual.clone(), settings);
         let link = FaultTarget::Link(from, to);
         let quality = new.clone();
         control.world.inject(Fault::Network(NetworkFault::Quality { from, to, quality }))?;
@@ -107,7 +109,7 @@ pub fn link<'a>(sides: &'a mut Sides, settings: &'a Settings) -> Injection<'a> {
 }
 
 /// A link quality with the script's settings applied.
-fn quality(mut quality: LinkQuality, settings: &Settings) -> LinkQuality {
+fn with_settings(mut quality: LinkQuality, settings: &Settings) -> LinkQuality {
     let rate = |name| settings.number(name).map(|rate| rate as u32);
     quality.latency = settings.span("latency").unwrap_or(quality.latency);
     quality.loss_per_10k = rate("loss").unwrap_or(quality.loss_per_10k);

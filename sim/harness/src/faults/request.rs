@@ -3,17 +3,15 @@
 //! Each step of a membership change is skipped if the previous one failed or is still in flight. A
 //! removed member rejoins as a new member on an empty disk.
 
-use std::time::Duration;
-
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::ast::{Action, Flag, Operation, Request, StartAction, Target};
-use detsim_language::value::{Parameter, Settings};
+use detsim_language::value::Parameter;
 use detsim_record::{DowngradeAction, MemberIndex};
 
 use super::Kind;
 use super::injection::{Injection, Scope};
 use super::nemesis::view::View;
-use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, TARGETS, choice};
+use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice};
 use crate::cluster::Control;
 use crate::cluster::active_faults::ActiveFault;
 
@@ -50,9 +48,7 @@ const CHANGE: Parameter =
 const NEMESES: &[Nemesis] = &[
     Nemesis::new(MEMBERSHIP, "members are replaced, added and removed, failed members first")
         .takes(&[CHANGE, TARGETS, EVERY, FOR])
-        .draws(Aim::Own, |strike| {
-            membership(strike.settings, strike.view, strike.stream, strike.lasts)
-        }),
+        .draws(Aim::Own, membership),
     Nemesis::new("defragment", "members defragment their databases, one or all at once")
         .takes(&[TARGETS, EVERY])
         .draws(Aim::Members, |strike| {
@@ -68,7 +64,7 @@ const NEMESES: &[Nemesis] = &[
         }),
     Nemesis::new("calls", "a member is asked for a compaction or other maintenance")
         .takes(&[choice("what", CALLS, "compact,hash,member-list", "the request"), EVERY])
-        .draws(Aim::Own, |strike| call(strike.settings, strike.view, strike.stream)),
+        .draws(Aim::Own, maintenance),
 ];
 
 /// Implements a client request in an `at` line or a nemesis.
@@ -93,36 +89,37 @@ pub fn ask(operation: &mut Operation) -> Injection<'_> {
 
 /// Draws a membership change. While the configuration is uncertain, it asks for the member list
 /// instead.
-fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Duration) -> Parts {
+fn membership(strike: &mut Strike<'_>) -> Parts {
+    let Strike { view, lasts, .. } = *strike;
     if view.is_config_uncertain {
         return vec![(NOW, sent(Request::MemberList { serializable: false }))];
     }
-    let change = stream.pick(settings.words("change")).as_str();
+    let change = strike.word("change");
     let halfway = lasts / 2;
     let mut spare = view.spare.clone();
-    stream.shuffle(&mut spare);
+    strike.stream.shuffle(&mut spare);
     let host = match change {
         "grow" | "learner" => spare.first().copied(),
         "shrink" if view.voters <= VOTERS_MIN => None,
-        _ => leaver(settings, view, stream),
+        _ => member_to_remove(strike),
     };
     let Some(host) = host else { return Vec::new() };
+    strike.members = vec![host];
     let member = || view.names[host].clone();
-    let targets = || view.named(&[host]);
     let learner = change == "learner";
     let add = sent(Request::MemberAdd { member: member(), learner, urls: None });
     let remove = sent(Request::MemberRemove { member: member() });
     let flags = vec![Flag::existing()];
-    let join = Action::Start(StartAction { targets: targets(), wipe: true, flags });
-    let kill = Action::Kill(targets());
+    let join = Action::Start(StartAction { targets: strike.targets(), wipe: true, flags });
+    let kill = Action::Kill(strike.targets());
     // This start is skipped unless the member's removal has failed.
-    let restart = Action::Start(StartAction::plain(targets()));
+    let restart = strike.start();
     match change {
         "grow" => vec![(NOW, add), (halfway, join)],
         "learner" => {
             let promote = sent(Request::MemberPromote { member: member() });
             let mut parts = vec![(NOW, add)];
-            if stream.one_in(2) {
+            if strike.stream.one_in(2) {
                 // Promoting a learner that has not started must be rejected.
                 parts.push((halfway, promote.clone()));
             }
@@ -138,7 +135,8 @@ fn membership(settings: &Settings, view: &View, stream: &mut Stream, lasts: Dura
 }
 
 /// Draws one administrative call, or two back to back.
-fn call(settings: &Settings, view: &View, stream: &mut Stream) -> Parts {
+fn maintenance(strike: &mut Strike<'_>) -> Parts {
+    let Strike { settings, view, stream, .. } = strike;
     let via = view.named(&view.role("one", stream)).pop();
     let requests = match stream.pick(settings.words("what")).as_str() {
         "compact" => {
@@ -178,9 +176,9 @@ fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
 }
 
 /// The member to remove, preferring one that has lost synced data.
-fn leaver(settings: &Settings, view: &View, stream: &mut Stream) -> Option<MemberIndex> {
-    let drawn = view.targets(settings, stream);
-    view.lost.first().or(drawn.first()).copied()
+fn member_to_remove(strike: &mut Strike<'_>) -> Option<MemberIndex> {
+    let drawn = strike.view.targets(strike.settings, strike.stream);
+    strike.view.lost.first().or(drawn.first()).copied()
 }
 
 /// The action that sends a request to the member `via`, or to any member if that is `None`.

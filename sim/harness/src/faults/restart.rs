@@ -44,8 +44,8 @@ const OTHER_FLAGS: [(&str, &str, &[&str]); 7] = [
 ];
 
 /// The words of `flags=`: `timing`, and then the names in `OTHER_FLAGS`.
-const FLAG_WORDS: [&str; 8] = {
-    let mut words = ["timing"; 8];
+const FLAG_WORDS: [&str; OTHER_FLAGS.len() + 1] = {
+    let mut words = ["timing"; _];
     let mut at = 1;
     while at < words.len() {
         words[at] = OTHER_FLAGS[at - 1].0;
@@ -55,7 +55,7 @@ const FLAG_WORDS: [&str; 8] = {
 };
 
 /// The flags that decide which cluster a member is in, and with which data.
-const IDENTITY: [&str; 5] =
+const IDENTITY_FLAGS: [&str; 5] =
     ["force-new-cluster", "initial-cluster", "initial-cluster-token", "data-dir", "name"];
 
 pub const KIND: Kind = Kind {
@@ -84,6 +84,7 @@ const NEMESES: &[Nemesis] = &[
         .draws(Aim::Members, reconfigure),
 ];
 
+/// Restarts each target with other flags, and later with its old ones.
 fn reconfigure(strike: &mut Strike<'_>) -> Parts {
     // A single value takes no random number.
     let what = match strike.settings.words("flags") {
@@ -145,35 +146,44 @@ pub fn start(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
     let wipe = action.wipe;
     let injection = Injection::on_members(&mut action.targets, move |control, index| {
-        let member = &control.cluster[index];
-        let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
-        let is_off = member.on.is_some_and(|host| control.cluster[host].is_off);
-        let is_unsafe = is_off || !member.may_start(wipe);
-        if stays_up || control.source == Source::Schedule && is_unsafe {
-            return Ok(false);
-        }
-        // A member keeps its previous flags if a fault took it down, or if systemd starts it.
-        let is_service = control.source == Source::Supervisor && member.launch.is_some();
-        let keeps_flags = member.restart == Restart::ByHeal || is_service;
-        let launch = if keeps_flags && flags.is_empty() && !wipe {
-            control.launch_again(index)
-        } else {
-            Launch { wipe, ..launch(control.world, &control.cluster.members, index, flags) }
-        };
-        let bootstraps = |flag: &Flag| {
-            matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token")
-        };
-        control.cluster.has_other_bootstrap |=
-            member.launch.is_none() && flags.iter().any(bootstraps);
-        match &mut control.cluster[index].process {
-            Process::Stopping(next) => *next = Some(launch),
-            _ => control.start_process(index, launch)?,
-        }
-        Ok(true)
+        start_host(control, index, flags, wipe)
     });
-    let injection = with_overrides(injection, flags, wipe);
+    let injection = name_overrides(injection, flags, wipe);
     let why_missed = "none of these members was down and able to start";
     Injection { is_fault: false, awaits_exits: true, may_miss: true, why_missed, ..injection }
+}
+
+/// Starts one host, or makes it start when its stopping process exits. Returns false if the host is
+/// going to run anyway, or if a scheduled start is not safe.
+fn start_host(
+    control: &mut Control<'_>,
+    index: MemberIndex,
+    flags: &[Flag],
+    wipe: bool,
+) -> Result<bool, WorldError> {
+    let member = &control.cluster[index];
+    let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
+    let is_off = member.on.is_some_and(|host| control.cluster[host].is_off);
+    let is_unsafe = is_off || !member.may_start(wipe);
+    if stays_up || (control.source == Source::Schedule && is_unsafe) {
+        return Ok(false);
+    }
+    // A member keeps its previous flags if a fault took it down, or if systemd starts it.
+    let is_service = control.source == Source::Supervisor && member.launch.is_some();
+    let keeps_flags = member.restart == Restart::ByHeal || is_service;
+    let launch = if keeps_flags && flags.is_empty() && !wipe {
+        control.launch_again(index)
+    } else {
+        Launch { wipe, ..launch(control.world, &control.cluster.members, index, flags) }
+    };
+    let bootstraps =
+        |flag: &Flag| matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token");
+    control.cluster.has_other_bootstrap |= member.launch.is_none() && flags.iter().any(bootstraps);
+    match &mut control.cluster[index].process {
+        Process::Stopping(next) => *next = Some(launch),
+        _ => control.start_process(index, launch)?,
+    }
+    Ok(true)
 }
 
 /// Implements the statement `restart TARGETS ...`. A member that is down is just started.
@@ -195,17 +205,23 @@ pub fn restart(action: &mut StartAction) -> Injection<'_> {
         }
         control.start_process(index, again).map(|()| true)
     });
-    let injection = with_overrides(injection.called("restart"), flags, wipe);
-    Injection { finish, awaits_exits: true, ..injection }
+    let injection = name_overrides(injection.called("restart"), flags, wipe);
+    Injection { finish: record_stops, awaits_exits: true, ..injection }
 }
 
 /// Implements the statement `stop TARGETS`.
 pub fn stop(targets: &mut Targets) -> Injection<'_> {
-    // A named member that is down is an error, unless it was removed and has exited. That one case
-    // may miss.
+    // The runner already rejects a named member that is down, unless it has exited after its
+    // removal. So a statement with names misses only in that case, which is no error.
     let may_miss = is_named(targets);
     let injection = Injection::on_members(targets, terminate).called("graceful stop");
-    Injection { finish, awaits_exits: true, may_miss, why_missed: NONE_RAN, ..injection }
+    Injection {
+        finish: record_stops,
+        awaits_exits: true,
+        may_miss,
+        why_missed: NONE_RAN,
+        ..injection
+    }
 }
 
 /// Sends SIGTERM to a host's process. Returns false if there is none.
@@ -225,7 +241,7 @@ fn terminate(control: &mut Control<'_>, index: MemberIndex) -> Result<bool, Worl
 }
 
 /// Records the graceful stops of a `stop` or a `restart`.
-fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), WorldError> {
+fn record_stops(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), WorldError> {
     for &member in members {
         control.begin_member_fault(ActiveFault::instant(FaultKind::Stop, &[]), member);
     }
@@ -233,8 +249,11 @@ fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), Worl
 }
 
 /// Adds separate fault names for a wipe, and for each flag that changes a member's identity.
-fn with_overrides<'a>(injection: Injection<'a>, flags: &[Flag], wipe: bool) -> Injection<'a> {
-    let flags = flags.iter().filter(|flag| IDENTITY.contains(&flag.name.as_str()));
-    let injection = injection.called(wipe.then_some("disk wipe"));
-    flags.fold(injection, |injection, flag| injection.called(&*format!("`{}` override", flag.name)))
+fn name_overrides<'a>(injection: Injection<'a>, flags: &[Flag], wipe: bool) -> Injection<'a> {
+    let flags = flags.iter().filter(|flag| IDENTITY_FLAGS.contains(&flag.name.as_str()));
+    let mut injection = injection.called(wipe.then_some("disk wipe"));
+    for flag in flags {
+        injection = injection.called(&*format!("`{}` override", flag.name));
+    }
+    injection
 }

@@ -64,10 +64,11 @@ fn inject(
 ) -> Result<Option<Vec<MemberIndex>>, Stop> {
     let mut members = Vec::new();
     let has_hit = match &mut injection.scope {
-        Scope::Members(targets, inject) => {
+        Scope::Members(targets, apply) => {
             let must_hit = source == Source::Statement && is_named(targets) && !injection.may_skip;
             for member in runner.resolve(targets, source)? {
-                if inject(&mut Control { source, ..runner.control() }, member)? {
+                let is_hit = apply(&mut Control { source, ..runner.control() }, member)?;
+                if is_hit {
                     members.push(member);
                 } else if must_hit && !runner.cluster[member].has_left() {
                     return Err(impossible_for(&runner.cluster, member));
@@ -76,15 +77,15 @@ fn inject(
             **targets = runner.cluster.named(&members);
             !members.is_empty()
         }
-        Scope::Links(sides, inject) => {
+        Scope::Links(sides, apply) => {
             let (from, to) = runner.ends(sides, source)?;
             let pairs = from.iter().flat_map(|one| to.iter().map(|other| (*one, *other)));
             let links: Vec<(End, End)> = pairs.filter(|(one, other)| one != other).collect();
             let mut control = Control { source, ..runner.control() };
             for &(one, other) in &links {
-                inject(&mut control, (one, other))?;
+                apply(&mut control, (one, other))?;
                 if sides.direction == Direction::Both {
-                    inject(&mut control, (other, one))?;
+                    apply(&mut control, (other, one))?;
                 }
             }
             for end in from.iter().chain(&to) {
@@ -100,13 +101,13 @@ fn inject(
             sides.to = to.into_iter().map(name).collect();
             !links.is_empty()
         }
-        Scope::Cluster(targets, inject) => {
+        Scope::Cluster(targets, apply) => {
             for target in targets {
                 let member = runner.one(target)?;
                 **target = runner.cluster.name_of(member);
                 members.push(member);
             }
-            inject(&mut Control { source, ..runner.control() }, members.clone())?;
+            apply(&mut Control { source, ..runner.control() }, members.clone())?;
             true
         }
         Scope::Request(operation) => {
@@ -126,35 +127,36 @@ fn impossible_for(cluster: &Cluster, member: MemberIndex) -> Stop {
     Stop::Impossible(format!("this statement is impossible now: {} {state}", cluster[member].name))
 }
 
-/// Waits until the stopping members among `members` have exited. A member that is paused, or whose
-/// disk hangs, is not awaited: it cannot stop until a later statement ends that fault. If a
-/// member misses its deadline, the run fails. It is only cut short if that member's disk is
-/// throttled.
-pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
+/// The first of these members that is stopping and able to exit. A member that is paused, or whose
+/// disk hangs, cannot exit until a later statement ends that fault.
+fn first_stopping(runner: &Runner<'_>, members: &[MemberIndex]) -> Option<MemberIndex> {
     let is_held = |fault: ActiveFault| matches!(fault.kind, FaultKind::Pause | FaultKind::Hang);
-    let first_stopping = |runner: &Runner<'_>| {
-        let mut stopping =
-            members.iter().copied().filter(|member| runner.cluster[*member].is_stopping());
-        stopping.find(|member| !runner.cluster.faults.has_any(*member, is_held))
-    };
+    members.iter().copied().find(|&member| {
+        runner.cluster[member].is_stopping() && !runner.cluster.faults.has_any(member, is_held)
+    })
+}
+
+/// Waits until the stopping members among `members` have exited, as far as they are able to. A
+/// member that misses its deadline fails the run. If that member's disk is throttled, the run is
+/// cut short instead.
+pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Stop> {
+    let have_stopped = &mut |runner: &mut Runner<'_>| first_stopping(runner, members).is_none();
     let mut within = deadlines::stop(runner.election());
     let until = runner.deadline(within);
-    runner.pass_until(until, &mut |runner| first_stopping(runner).is_none())?;
+    runner.pass_until(until, have_stopped)?;
     // The limit is extended only if etcd has a known reason to be slow on every late member.
     let why_slow = |member: MemberIndex| deadlines::slow_stop(&runner.history, member);
     let late = members.iter().filter(|member| runner.cluster[**member].is_stopping());
-    if let Some(slow) = first_stopping(runner)
+    if let Some(slow) = first_stopping(runner, members)
         && late.copied().all(|member| why_slow(member).is_some())
         && let Some(work) = why_slow(slow)
     {
         let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());
         runner.omissions.leave_out(&runner.cluster[slow].name, &why);
         within += deadlines::SLOW_STOP;
-        runner.pass_until(until.after(deadlines::SLOW_STOP), &mut |runner| {
-            first_stopping(runner).is_none()
-        })?;
+        runner.pass_until(until.after(deadlines::SLOW_STOP), have_stopped)?;
     }
-    let Some(stuck) = first_stopping(runner) else { return Ok(()) };
+    let Some(stuck) = first_stopping(runner, members) else { return Ok(()) };
     let name = &runner.cluster[stuck].name;
     let within = within.as_secs();
     let what = format!("{name} did not stop within {within}s of SIGTERM");

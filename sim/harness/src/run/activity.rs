@@ -32,7 +32,7 @@ pub fn shown(
         Activity::Watching => {
             let working = watches_of(history, app)
                 .into_iter()
-                .filter(|watch| works(history, app, watch, period));
+                .filter(|watch| is_working(history, app, watch, period));
             working.map(|watch| watch.request.key.clone()).collect()
         }
         Activity::Calling | Activity::Writing => keyless(calls.any(|call| {
@@ -65,21 +65,24 @@ impl<'a> LastAttempt<'a> {
                 "watch" => activity == Activity::Watching,
                 "lease" => matches!(activity, Activity::Registered | Activity::Renewing),
                 "write" => !matches!(activity, Activity::Watching | Activity::Renewing),
+                // The remaining kind is "read".
                 _ => activity == Activity::Calling,
             };
         let mut attempts = history.calls_of(app).rev().filter(is_attempt);
+        let Some(latest) = attempts.next() else {
+            return LastAttempt {
+                call: None,
+                cause: "no attempt",
+                story: "never tried".to_owned(),
+            };
+        };
         // A call that is still in flight explains less than the one before it, unless its
         // connection is dead.
-        let last = attempts.next().map(|last| match last.outcome {
-            None if !is_half_open(history, app, last) => attempts.next().unwrap_or(last),
-            _ => last,
-        });
-        match last {
-            Some(last) => LastAttempt::of(history, app, last),
-            None => {
-                LastAttempt { call: None, cause: "no attempt", story: "never tried".to_owned() }
-            }
-        }
+        let last = match latest.outcome {
+            None if !is_half_open(history, app, latest) => attempts.next().unwrap_or(latest),
+            _ => latest,
+        };
+        LastAttempt::of(history, app, last)
     }
 
     /// Describes the call `last` of an application, and how often the application has made that
@@ -132,13 +135,13 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
         }
         for step in taken(&operation.call, reply).steps {
             match step {
-                Step::Put { put, .. } => {
-                    keys.extend(renewed.contains(&put.lease).then_some(&put.key))
+                Step::Put { put, .. } if renewed.contains(&put.lease) => {
+                    keys.insert(&put.key);
                 }
                 Step::Range { reply, .. } => keys.extend(
                     reply.kvs.iter().filter(|kv| renewed.contains(&kv.lease)).map(|kv| &kv.key),
                 ),
-                Step::Delete { .. } => {}
+                Step::Put { .. } | Step::Delete { .. } => {}
             }
         }
     }
@@ -146,23 +149,24 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
 }
 
 /// Whether a watch has delivered events during a period, or would have if there had been any.
-fn works(history: &History, app: &App, watch: &AppWatch<'_>, period: &Range<Time>) -> bool {
+fn is_working(history: &History, app: &App, watch: &AppWatch<'_>, period: &Range<Time>) -> bool {
     let open = watch.created.max(period.start)..watch.operation.completed.min(period.end);
     let mut received = watch.messages.iter().filter(|watched| period.contains(&watched.at));
     let has_delivered = received.any(|watched| !watched.message.events.is_empty());
     let has_stayed_open = open.start.after(CANCELLED_WITHIN) <= open.end;
-    has_delivered || has_stayed_open && !is_half_open(history, app, watch.operation)
+    has_delivered || (has_stayed_open && !is_half_open(history, app, watch.operation))
 }
 
 /// Whether the member has lost an operation's connection without the application being notified.
 fn is_half_open(history: &History, app: &App, operation: &Operation) -> bool {
     let facts = history.facts();
     let open = operation.invoked..operation.completed;
+    // A fault names either the application's host, or all clients as `None`.
     let links = [app.host, None].map(|end| (end, Some(operation.member)));
-    let mut dropped =
-        facts.faults.instant.iter().filter(|instant| instant.fault.kind == FaultKind::HalfOpen);
-    let is_dropped = dropped.any(|drop| {
-        open.contains(&drop.at) && links.iter().any(|link| drop.fault.links.contains(link))
+    let is_dropped = facts.faults.instant.iter().any(|instant| {
+        instant.fault.kind == FaultKind::HalfOpen
+            && open.contains(&instant.at)
+            && links.iter().any(|link| instant.fault.links.contains(link))
     });
     is_dropped || facts.processes.lost_power(operation.member).any(|at| open.contains(&at))
 }

@@ -16,8 +16,9 @@ use super::script::apps::declaration;
 use super::supervisor::systemctl;
 use crate::stop::Stop;
 
-/// A call that fails this often within `STORM_WITHIN` is a retry storm. That takes an attempt about
-/// every 10 ms, so a client with a longer backoff never causes one.
+/// A call that fails this often in one window of `STORM_WITHIN` is a retry storm. The windows do
+/// not overlap. A storm takes an attempt about every 10 ms, so a client with a longer backoff never
+/// causes one.
 const STORM_CALLS: u32 = 200;
 const STORM_WITHIN: Duration = Duration::from_secs(2);
 
@@ -35,7 +36,7 @@ pub struct AppCalls {
     /// call.
     failures: BTreeMap<(usize, String), Failures>,
     counted_since: Time,
-    /// A retry storm has ended the run.
+    /// Whether a retry storm has ended the run.
     pub has_stormed: bool,
 }
 
@@ -63,7 +64,9 @@ fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), S
     let Failures { count, last } =
         calls.failures.entry((index, words::call(&failed.call))).or_default();
     // Concurrent calls that fail together are no retries.
-    *count += u32::from(*last <= failed.invoked);
+    if *last <= failed.invoked {
+        *count += 1;
+    }
     *last = now;
     if *count < STORM_CALLS || calls.has_stormed {
         return Ok(());
@@ -139,14 +142,9 @@ fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEven
     }
 }
 
-/// Handles an event of the application on a host. Fails if the event ends the run.
-pub fn app_event(
-    runner: &mut Runner<'_>,
-    host: Option<MemberIndex>,
-    event: AppEvent,
-) -> Result<(), Stop> {
-    note_call(runner, host, &event);
-    let failed = match &event {
+/// The call whose failure an event reports. A watch fails if the server cancels it for a reason.
+fn failed_call(event: &AppEvent) -> Option<&CallId> {
+    match event {
         AppEvent::Completed(call_id, Outcome::Fail(_) | Outcome::Unknown(_)) => Some(call_id),
         AppEvent::Watched(call_id, message)
             if message.compact_revision > 0 || !message.cancel_reason.is_empty() =>
@@ -154,8 +152,18 @@ pub fn app_event(
             Some(call_id)
         }
         _ => None,
-    };
-    let failed = failed.and_then(|call_id| runner.app_calls.open.get(call_id).copied());
+    }
+}
+
+/// Handles an event of the application on a host. Fails if the event ends the run.
+pub fn app_event(
+    runner: &mut Runner<'_>,
+    host: Option<MemberIndex>,
+    event: AppEvent,
+) -> Result<(), Stop> {
+    note_call(runner, host, &event);
+    // Recording the event closes its call, so the operation is looked up first.
+    let failed = failed_call(&event).and_then(|id| runner.app_calls.open.get(id).copied());
     let index = app_index(runner, host);
     record(runner, index, event)?;
     if let Some(op) = failed {
@@ -173,42 +181,39 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
     let process = host.map(|host| (host, runner.cluster[host].starts));
     let app = &mut history.apps[index];
     let idle = idle.entry(process).or_default();
-    let between_apps = &mut history.between_apps;
     match event {
         AppEvent::Invoked(call_id, callee, call) if runner.cluster[callee].is_app() => {
-            let calls = between_apps.get_or_insert_default();
+            let calls = history.between_apps.get_or_insert_default();
             to_apps.insert(call_id, calls.invoke(ClientId(index as u32), callee, call, now));
-        }
-        AppEvent::Completed(call_id, outcome) if to_apps.contains_key(&call_id) => {
-            let op = to_apps.remove(&call_id).expect("the call is open");
-            runner.memory.count_response(&outcome);
-            between_apps.get_or_insert_default().complete(op, outcome, now);
-        }
-        AppEvent::Watched(call_id, message) if to_apps.contains_key(&call_id) => {
-            let op = to_apps[&call_id];
-            runner.memory.count_watch_message(&message);
-            between_apps.get_or_insert_default().watched.push(Watched { op, at: now, message });
         }
         AppEvent::Invoked(call_id, member, call) => {
             let client = idle.pop_first().unwrap_or_else(|| runner.traffic.new_client());
             app.clients.insert(client);
             let is_login = matches!(call, Call::Authenticate { .. });
             let op = history.invoke(client, member, call, now);
-            // The scenario's clients do not get its token.
+            // A login that refers to itself keeps its token from the scenario's clients.
             history.operations[op.0 as usize].login = is_login.then_some(op);
             open.insert(call_id, op);
         }
         AppEvent::Completed(call_id, outcome) => {
+            runner.memory.count_response(&outcome);
+            if let Some(op) = to_apps.remove(&call_id) {
+                history.between_apps.get_or_insert_default().complete(op, outcome, now);
+                return Ok(());
+            }
             let op = open.remove(&call_id).expect("a call completes once");
             if !matches!(outcome, Outcome::Unknown(_)) {
                 idle.insert(history.operation(op).client);
             }
-            runner.memory.count_response(&outcome);
             history.complete(op, outcome, now);
         }
         AppEvent::Watched(call_id, message) => {
             runner.memory.count_watch_message(&message);
-            history.watched.push(Watched { op: open[&call_id], at: now, message });
+            let (calls, op) = match to_apps.get(&call_id) {
+                Some(op) => (&mut **history.between_apps.get_or_insert_default(), *op),
+                None => (history, open[&call_id]),
+            };
+            calls.watched.push(Watched { op, at: now, message });
         }
         AppEvent::Unread(why) => note_unread(app, why, now),
         AppEvent::Executed(commands) => app.commands.extend(commands),
@@ -223,18 +228,19 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             // A script that restores a cluster expects its revision to go back, so its later calls
             // count as those of new clients.
             idle.clear();
-            systemctl::run(runner, host.expect("it is a sidecar"), id, &line)?;
+            systemctl::run(runner, host.expect("only a sidecar runs `systemctl`"), id, &line)?;
         }
         AppEvent::Stored(path, database) => {
             if !runner.cluster.generations.snapshots.contains_key(&database.digest) {
-                let host = host.expect("it has a disk");
+                let host = host.expect("only an application with a host has a disk");
                 let client = runner.traffic.new_client();
                 app.clients.insert(client);
                 runner.control().note_snapshot(host, client, path, &database);
             }
         }
         AppEvent::Misbehaved(how) => {
-            let (statement, line) = declaration(runner, host.expect("its output is read"));
+            let (statement, line) =
+                declaration(runner, host.expect("only an application with a host has output"));
             return Err(Stop::App(format!("line {line}: `{statement}` {how}")));
         }
     }

@@ -10,7 +10,8 @@ use std::time::Duration;
 
 use detsim_language::ast::WatchEnd;
 use detsim_record::{
-    AuthCall, Blob, Body, Call, History, MemberIndex, OpId, Outcome, Range, Reply, Time, Watch,
+    AuthCall, Blob, Body, Call, History, MemberIndex, OpId, Operation, Outcome, Range, Reply, Time,
+    Watch,
 };
 
 use super::runner::Runner;
@@ -24,10 +25,10 @@ const KEYS_MAX: i64 = 32;
 /// An audit opens a watch only if it has to deliver at most this many revisions.
 const REVISIONS_MAX: i64 = 100;
 /// How long an audit's watch stays open. etcd serves watches on past revisions every 100 ms.
-const WATCH: Duration = Duration::from_millis(250);
+const WATCH_TIME: Duration = Duration::from_millis(250);
 /// The interval at which the audit checks whether a restarted member serves. The audit needs its
 /// own timer, because the runner wakes at different moments when it replays a plan.
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// Follow-up responses may be as large as the one before them, and share a connection. Their
 /// timeout is therefore at least this chosen multiple of that response's duration.
 const PATIENCE_FACTOR: u32 = 4;
@@ -39,6 +40,7 @@ pub struct Audits {
     seen: usize,
     /// When to check each restarted process, with its index in `History::processes`.
     due: BTreeSet<(Time, usize)>,
+    /// The open requests of all audits.
     pending: BTreeSet<OpId>,
     /// The processes whose first read has failed and was retried. That read fails if the process
     /// has forgotten the client's auth token.
@@ -51,7 +53,7 @@ impl Audits {
     pub fn next_at(&mut self, history: &History) -> Time {
         for (index, process) in history.processes.iter().enumerate().skip(self.seen) {
             if history.processes[..index].iter().any(|earlier| earlier.member == process.member) {
-                self.due.insert((process.started.after(POLL), index));
+                self.due.insert((process.started.after(POLL_INTERVAL), index));
             }
         }
         self.seen = history.processes.len();
@@ -80,13 +82,13 @@ pub fn poll(runner: &mut Runner<'_>) {
         if runner.world.status(member).ready {
             begin(runner, member);
         } else {
-            audits_of(runner).due.insert((now.after(POLL), index));
+            audits_of(runner).due.insert((now.after(POLL_INTERVAL), index));
         }
     }
 }
 
 /// Begins the audit of a member. A linearizable read comes first, so that the later serializable
-/// reads are up to date too.
+/// reads are up to date too. The run must have `option audit`.
 pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
     ask(runner, member, all_keys(0), Duration::ZERO);
 }
@@ -101,17 +103,9 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     let member = operation.member;
     let patience = operation.completed.since(operation.invoked) * PATIENCE_FACTOR;
     let Some(reply) = operation.reply() else {
-        // A failure ends the audit, except that the first read is retried once for each process.
-        let process =
-            runner.history.processes.iter().rposition(|process| {
-                process.member == member && process.started <= operation.invoked
-            });
-        let at = operation.completed.after(POLL);
-        if operation.call == all_keys(0)
-            && let Some(index) = process
-            && audits.retried.insert(index)
-        {
-            audits.due.insert((at, index));
+        // A failure ends the audit, unless it is that of the first read.
+        if operation.call == all_keys(0) {
+            schedule_retry(audits, &runner.history, operation);
         }
         return;
     };
@@ -123,6 +117,18 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
         {
             ask(runner, peer, call, patience);
         }
+    }
+}
+
+/// Schedules another audit of the process whose first read has `failed`, once for each process.
+fn schedule_retry(audits: &mut Audits, history: &History, failed: &Operation) {
+    let process = history
+        .processes
+        .iter()
+        .rposition(|process| process.member == failed.member && process.started <= failed.invoked);
+    let Some(index) = process else { return };
+    if audits.retried.insert(index) {
+        audits.due.insert((failed.completed.after(POLL_INTERVAL), index));
     }
 }
 
@@ -199,7 +205,7 @@ fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Durat
     let usual = runner.time_limit(runner.traffic.timeout().max(runner.election() * 2));
     let timeout = Some(usual.max(patience));
     let op = if let Call::Watch(_) = call {
-        watches::open(runner, member, call, &WatchEnd::After(WATCH), timeout)
+        watches::open(runner, member, call, &WatchEnd::After(WATCH_TIME), timeout)
     } else {
         runner.invoke_detached(member, call, timeout)
     };

@@ -15,7 +15,7 @@ use crate::stop::Stop;
 /// small.
 const UNKNOWN_ID: u64 = 1;
 
-/// The result of a lookup.
+/// The result of a lookup. The default is for a request that needs none.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LookupResult<'a> {
     members: &'a [MemberEntry],
@@ -51,16 +51,18 @@ pub fn lookup(request: &Request) -> Option<Call> {
 
 /// Builds a request's call from the result of its lookup. The target of a `move-leader` must be
 /// resolved to a name already. Fails if the request names an unknown member, reuses the name of an
-/// open watch, or needs an election that was not won.
+/// open watch, or needs an election that was not won. Panics on `watch-cancel` and `watch-events`,
+/// which are not calls.
 pub fn call_with_lookup(
     runner: &mut Runner<'_>,
     request: &Request,
-    known: &LookupResult,
+    looked_up: &LookupResult,
 ) -> Result<Call, Stop> {
     Ok(match request {
         Request::Compact { revision, physical } => {
-            let revision =
-                revision.as_ref().map_or(known.revision, |given| resolve_revision(runner, given));
+            let revision = revision
+                .as_ref()
+                .map_or(looked_up.revision, |given| resolve_revision(runner, given));
             Call::Compact { revision, physical: *physical }
         }
         Request::MemberAdd { member, learner, urls } => {
@@ -72,22 +74,22 @@ pub fn call_with_lookup(
             Call::MemberAdd { peer_urls, is_learner: *learner }
         }
         Request::MemberRemove { member } => {
-            Call::MemberRemove { id: resolve_id(runner, member, known)? }
+            Call::MemberRemove { id: resolve_id(runner, member, looked_up)? }
         }
         Request::MemberPromote { member } => {
-            Call::MemberPromote { id: resolve_id(runner, member, known)? }
+            Call::MemberPromote { id: resolve_id(runner, member, looked_up)? }
         }
         Request::MemberUpdate { member, urls } => {
             let peer_urls =
                 runner.cluster.urls(runner.world, runner.cluster.index_of(member)?, Some(urls));
-            Call::MemberUpdate { id: resolve_id(runner, member, known)?, peer_urls }
+            Call::MemberUpdate { id: resolve_id(runner, member, looked_up)?, peer_urls }
         }
         Request::MoveLeader { to: Target::Name(name) } => {
-            Call::MoveLeader { target: resolve_id(runner, name, known)? }
+            Call::MoveLeader { target: resolve_id(runner, name, looked_up)? }
         }
-        Request::AlarmRaise(raised) => Call::AlarmRaise(alarm_entry(runner, raised, known)?),
+        Request::AlarmRaise(raised) => Call::AlarmRaise(alarm_entry(runner, raised, looked_up)?),
         Request::AlarmDisarm(Some(disarmed)) => {
-            Call::AlarmDisarm(alarm_entry(runner, disarmed, known)?)
+            Call::AlarmDisarm(alarm_entry(runner, disarmed, looked_up)?)
         }
         Request::Concurrency(requested) => {
             let mut requested = requested.clone();
@@ -122,7 +124,8 @@ pub fn call_with_lookup(
 }
 
 /// Resolves a revision of the scenario, which may be relative to a named request. If that request
-/// has no response, the newest revision in any response is used instead.
+/// has no response, the newest revision in any response is used instead. Without any response, that
+/// is 1, the revision of an empty store.
 fn resolve_revision(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
     let Some(name) = after else { return *offset };
     let named = runner.named.get(name).and_then(|op| runner.history.operation(*op).reply());
@@ -133,11 +136,11 @@ fn resolve_revision(runner: &Runner<'_>, Revision { after, offset }: &Revision) 
 
 /// The create revision of the key with which a contender last won its election.
 fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, Stop> {
-    let own = contender.key();
+    let its_key = contender.key();
     let won =
         runner.history.operations.iter().rev().find_map(|operation| match &operation.outcome {
             Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
-                create_revision.filter(|_| *key == own)
+                create_revision.filter(|_| *key == its_key)
             }
             _ => None,
         });
@@ -148,21 +151,23 @@ fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, St
 /// Resolves an alarm's member to its ID. An alarm that names no member gets the ID 0.
 fn alarm_entry(
     runner: &mut Runner<'_>,
-    of: &ast::AlarmOf,
-    known: &LookupResult,
+    alarm: &ast::AlarmOf,
+    looked_up: &LookupResult,
 ) -> Result<AlarmEntry, Stop> {
-    let member = match &of.member {
-        Some(name) => resolve_id(runner, name, known)?,
+    let member = match &alarm.member {
+        Some(name) => resolve_id(runner, name, looked_up)?,
         None => 0,
     };
-    Ok(AlarmEntry { member, alarm: of.alarm })
+    Ok(AlarmEntry { member, alarm: alarm.alarm })
 }
 
 /// Resolves a member's name to its ID. The ID is cached, because the member's URLs may change.
-fn resolve_id(runner: &mut Runner<'_>, name: &str, known: &LookupResult) -> Result<u64, Stop> {
+fn resolve_id(runner: &mut Runner<'_>, name: &str, looked_up: &LookupResult) -> Result<u64, Stop> {
     let member = runner.cluster.index_of(name)?;
-    if let Some(entry) =
-        known.members.iter().find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
+    if let Some(entry) = looked_up
+        .members
+        .iter()
+        .find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
     {
         runner.cluster[member].membership.identity = Some(entry.id);
     }
@@ -203,7 +208,7 @@ fn plain_call(runner: &Runner<'_>, request: &Request) -> Call {
         }
         Request::Auth(requested) => Call::Auth(Box::new(requested.clone())),
         Request::Save { backup } => Call::Snapshot { into: backup.clone() },
-        other => unreachable!("`call_with_lookup` handles `{other}`"),
+        other => unreachable!("`{other}` is not a plain call"),
     }
 }
 
@@ -221,7 +226,7 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
             key: Blob::text(key),
             range_end: range_end(key, extent),
             revision: resolve_revision(runner, revision),
-            ..range(how)
+            ..range_options(how)
         }),
         Request::Txn { compare, success, failure } => {
             let branch = |all: &[Request]| {
@@ -243,7 +248,7 @@ fn key_operation(runner: &Runner<'_>, request: &Request) -> TxnOp {
 }
 
 /// A range request with these options and no keys yet.
-fn range(how: &Settings) -> Range {
+fn range_options(how: &Settings) -> Range {
     let number = |name| how.integer(name).unwrap_or(0);
     let by = how.words("sort").first();
     let sort_order = match (how.has("descending"), by) {
@@ -267,7 +272,8 @@ fn range(how: &Settings) -> Range {
     }
 }
 
-/// A value repeated or cut to `size` bytes. A size of 0 leaves it as it is.
+/// A value repeated or cut to `size` bytes. A size of 0 leaves it as it is, and an empty value
+/// stays empty.
 fn sized(value: &str, size: u64) -> Blob {
     match size {
         0 => Blob::text(value),

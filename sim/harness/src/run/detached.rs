@@ -56,6 +56,7 @@ pub fn request_detached(
     Ok(Some(via))
 }
 
+/// Sends a request's call or its lookup. [`answered`] gets the response.
 fn send(runner: &mut Runner<'_>, pending: PendingRequest, call: Call) {
     let via = pending.via;
     let timeout = pending.operation.timeout;
@@ -109,23 +110,18 @@ pub fn answered(
 ) -> Result<(), Stop> {
     let PendingRequest { operation, via, is_lookup } = &pending;
     let ended = Ended { op: Some(op), outcome };
+    if let Request::Watch { .. } = operation.request {
+        check(runner, operation, &watches::result(&runner.history, op));
+        return Ok(());
+    }
+    if !is_lookup {
+        finish(runner, *via, operation, &ended);
+        return Ok(());
+    }
     let follow_up = || PendingRequest { is_lookup: false, ..pending.clone() };
     match &ended.outcome {
-        _ if matches!(operation.request, Request::Watch { .. }) => {
-            check(runner, operation, &watches::result(&runner.history, op));
-        }
-        outcome if !is_lookup => {
-            check(runner, operation, &ended);
-            runner.cluster.note_configuration(*via, &operation.request, outcome);
-            note_membership(runner, *via, &operation.request, outcome);
-            let what = match outcome {
-                Outcome::Ok(_) => format!("{operation} succeeds"),
-                Outcome::Fail(text) => format!("{operation} fails: {text}"),
-                Outcome::Unknown(text) => format!("{operation} may have failed: {text}"),
-            };
-            runner.control().nemesis_event(vec![*via], what);
-        }
         Outcome::Ok(Reply { body: Body::Alarms(active), .. }) => {
+            // Without an alarm to disarm, the empty list is the response to the request.
             if active.is_empty() {
                 check(runner, operation, &ended);
             }
@@ -141,6 +137,20 @@ pub fn answered(
         _ => check(runner, operation, &ended),
     }
     Ok(())
+}
+
+/// Checks the response to a request, updates the configuration from it, and records it as a nemesis
+/// event.
+fn finish(runner: &mut Runner<'_>, via: MemberIndex, operation: &Operation, ended: &Ended) {
+    check(runner, operation, ended);
+    runner.cluster.note_configuration(via, &operation.request, &ended.outcome);
+    note_membership(runner, via, &operation.request, &ended.outcome);
+    let what = match &ended.outcome {
+        Outcome::Ok(_) => format!("{operation} succeeds"),
+        Outcome::Fail(text) => format!("{operation} fails: {text}"),
+        Outcome::Unknown(text) => format!("{operation} may have failed: {text}"),
+    };
+    runner.control().nemesis_event(vec![via], what);
 }
 
 /// Updates the members after a successful addition or member list. An added member is marked so
@@ -174,11 +184,11 @@ fn recipient(runner: &mut Runner<'_>, operation: &Operation) -> Result<Option<Me
     };
     // A request that names a paused member is sent anyway, and waits in the socket until the member
     // resumes.
-    let is_meant = matches!(operation.via, Some(Target::Name(_)));
-    let can = |member: &MemberIndex| {
-        runner.cluster[*member].is_up() && (is_meant || !runner.cluster.is_paused(*member))
+    let is_named = matches!(operation.via, Some(Target::Name(_)));
+    let can_receive = |member: &MemberIndex| {
+        runner.cluster[*member].is_up() && (is_named || !runner.cluster.is_paused(*member))
     };
-    Ok(via.filter(can))
+    Ok(via.filter(can_receive))
 }
 
 /// Resolves a target to one member, without waiting for a leader.

@@ -79,30 +79,30 @@ fn is_served(outcome: &Outcome) -> bool {
 /// does not list yet, each with its due time and its client's last operation.
 pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> Vec<Sample<'a>> {
     let load = &history.load;
+    let mut samples = Vec::new();
+    for operation in history.operations.iter().filter(|it| !load.retried.contains(&it.id)) {
+        let due = load.due(operation);
+        let outcome = operation.outcome.as_ref();
+        let latency = match outcome {
+            Some(outcome) if !is_served(outcome) => NEVER,
+            Some(_) => operation.completed.since(due).as_nanos() as u64,
+            None => now.since(due).as_nanos() as u64,
+        };
+        samples.push(Sample { operation, due, latency, outcome });
+    }
+    for &(due, previous) in load.unsent.iter().chain(unsent) {
+        let operation = history.operation(previous);
+        // The request has waited only until the load ended, unless its client is still blocked.
+        let until = if operation.outcome.is_some() { load.ends.unwrap_or(now) } else { now };
+        let latency = until.since(due).as_nanos() as u64;
+        samples.push(Sample { operation, due, latency, outcome: None });
+    }
+    // The reads with which the runner probes for recovery are no part of the load.
     let probe = probe_read();
-    let latency = |operation: &'_ Operation, due: Time, outcome: Option<&Outcome>| match outcome {
-        Some(outcome) if !is_served(outcome) => NEVER,
-        Some(_) => operation.completed.since(due).as_nanos() as u64,
-        // A request that was never sent has waited only until the load ended.
-        None if operation.outcome.is_some() => {
-            load.ends.unwrap_or(now).since(due).as_nanos() as u64
-        }
-        None => now.since(due).as_nanos() as u64,
-    };
-    let sent = history.operations.iter().filter(|request| !load.retried.contains(&request.id));
-    let sent = sent.map(|request| (request, load.due(request), request.outcome.as_ref()));
-    let unsent =
-        load.unsent.iter().chain(unsent).map(|(due, like)| (history.operation(*like), *due, None));
-    let all = sent
-        .chain(unsent)
-        .filter(|(request, ..)| RequestClass::All.contains(&request.call) && request.call != probe);
-    all.map(|(operation, due, outcome)| Sample {
-        operation,
-        due,
-        latency: latency(operation, due, outcome),
-        outcome,
-    })
-    .collect()
+    samples.retain(|Sample { operation, .. }| {
+        RequestClass::All.contains(&operation.call) && operation.call != probe
+    });
+    samples
 }
 
 impl Sample<'_> {
@@ -119,6 +119,7 @@ pub fn requests(
     class: RequestClass,
     period: &Range<Time>,
 ) -> Requests {
+    // Requests without a schedule have no rate, which a duration of zero expresses.
     let lasts = if history.load.is_paced { period.end.since(period.start) } else { Duration::ZERO };
     let mut requests = Requests { lasts, ..Requests::default() };
     if class == RequestClass::Watch {
@@ -152,16 +153,19 @@ fn intervals(
     for sample in samples {
         let due = number(sample.due);
         let ended = number(sample.operation.completed);
-        for number in [due].into_iter().chain((ended != due).then_some(ended)) {
-            if let Some(own) = by_step.get_mut(number) {
-                own.push(*sample);
-            }
+        if let Some(selected) = by_step.get_mut(due) {
+            selected.push(*sample);
+        }
+        if ended != due
+            && let Some(selected) = by_step.get_mut(ended)
+        {
+            selected.push(*sample);
         }
     }
     let interval = |number: u32| {
         let begins = period.start.after(step * number);
-        let own = &by_step[number as usize];
-        let of = |class| requests(history, own, class, &(begins..begins.after(step)));
+        let selected = &by_step[number as usize];
+        let of = |class| requests(history, selected, class, &(begins..begins.after(step)));
         let all = Interval::of(begins.after(step / 2).0, &of(RequestClass::All))?;
         // Quick reads must not hide writes that queue up.
         let write_median = of(RequestClass::Write).latencies.median().unwrap_or(0);
@@ -174,29 +178,23 @@ fn intervals(
 pub fn measurement(history: &History) -> Measurement {
     let period = period(history, history.ended);
     let samples = samples(history, &[], history.ended);
-    let whole = |(name, class)| {
+    let of_class = |(name, class)| {
         let requests = requests(history, &samples, class, &period);
         // Requests that were due before the period could make it seem to serve more than it was
         // offered.
         (name, Requests { served: requests.served.min(requests.count()), ..requests })
     };
     let (outage, outages) = outage_summaries(history);
+    // The usage at the period's start and end can be compared only if no host was added.
     let usage = history.load.usage.first_chunk::<2>();
     let usage = usage.filter(|[first, last]| first.hosts.len() == last.hosts.len());
-    let is_unusual = |request: &Operation| match request.call {
-        Call::Http { .. } => false,
-        _ => request.reply().is_none() || !RequestClass::All.contains(&request.call),
-    };
-    let mut measured =
-        history.operations.iter().filter(|request| period.contains(&request.invoked));
     Measurement {
-        is_disturbed: history.facts().disturbances().any(|at| period.contains(&at))
-            || measured.any(is_unusual),
+        is_disturbed: is_disturbed(history, &period),
         written: usage.and_then(resources::busiest_disk_rates),
         utilizations: usage.map(|usage| resources::utilizations(usage, &history.members)),
-        parts: usage.and_then(|usage| parts(usage, &samples, &period)),
+        parts: usage.and_then(|usage| latency_parts(usage, &samples, &period)),
         requests: RequestClass::WORDS
-            .map(whole)
+            .map(of_class)
             .into_iter()
             .filter(|(_, requests)| requests.count() > 0)
             .collect(),
@@ -212,9 +210,25 @@ pub fn measurement(history: &History) -> Measurement {
     }
 }
 
+/// Whether a period had a fault, a request without a successful response, or a call that belongs to
+/// no class of requests. HTTP requests do not count.
+fn is_disturbed(history: &History, period: &Range<Time>) -> bool {
+    let is_unusual = |request: &Operation| match request.call {
+        Call::Http { .. } => false,
+        _ => request.reply().is_none() || !RequestClass::All.contains(&request.call),
+    };
+    let mut measured =
+        history.operations.iter().filter(|request| period.contains(&request.invoked));
+    history.facts().disturbances().any(|at| period.contains(&at)) || measured.any(is_unusual)
+}
+
 /// Splits the median write latency into the parts that [`resources::split_latency`] defines, in
 /// nanoseconds.
-fn parts(usage: &[Usage; 2], samples: &[Sample<'_>], period: &Range<Time>) -> Option<[u64; 4]> {
+fn latency_parts(
+    usage: &[Usage; 2],
+    samples: &[Sample<'_>],
+    period: &Range<Time>,
+) -> Option<[u64; 4]> {
     let mut writes =
         Vec::from_iter(samples.iter().filter(|sample| sample.is_in(RequestClass::Write, period)));
     writes.sort_unstable_by_key(|write| (write.latency, write.operation.member));
@@ -248,8 +262,8 @@ pub fn backlog(history: &History, warm_up: Duration) -> Backlog {
         )
     };
     let of = |class| {
-        let own = samples.iter().filter(|sample| sample.is_in(class, &period));
-        saturation::backlog(&Vec::from_iter(own.map(times)), period.start.0..period.end.0)
+        let selected = samples.iter().filter(|sample| sample.is_in(class, &period));
+        saturation::backlog(&Vec::from_iter(selected.map(times)), period.start.0..period.end.0)
     };
     // Many quick reads must not hide writes that queue up.
     of(RequestClass::All).max(of(RequestClass::Write))
@@ -267,12 +281,12 @@ pub fn idle_latency(history: &History, warm_up: Duration) -> Duration {
     Duration::from_nanos(of(RequestClass::Write).or_else(|| of(RequestClass::All)).unwrap_or(0))
 }
 
-/// The outages of the requests that `counts` selects, if they reach into the measured period. Each
-/// outage counts from its true beginning, or a short period could never show a long outage.
+/// The outages of the requests that `is_relevant` selects, if they reach into the measured period.
+/// Each outage counts from its true beginning, or a short period could never show a long outage.
 fn outages_of(
     history: &History,
     measured: &Range<Time>,
-    counts: impl Fn(&Call) -> bool,
+    is_relevant: impl Fn(&Call) -> bool,
 ) -> Vec<Outage> {
     let load = period(history, measured.end);
     let start = load.start.min(measured.start);
@@ -283,8 +297,8 @@ fn outages_of(
             && request.outcome.as_ref().is_some_and(is_served)
             && request.completed.since(request.invoked) < Outage::NOTABLE
     };
-    let own = history.operations.iter().filter(|request| counts(&request.call));
-    let mut all = outages(own.filter(|request| !is_refused(request)), &(start..measured.end));
+    let selected = history.operations.iter().filter(|request| is_relevant(&request.call));
+    let mut all = outages(selected.filter(|request| !is_refused(request)), &(start..measured.end));
     all.retain(|outage| measured.start < outage.until());
     if let Some(last) = all.last_mut().filter(|last| !last.has_ended) {
         // The outage is not still open if clients merely stopped sending such requests while the
@@ -297,9 +311,10 @@ fn outages_of(
         let newest = history
             .operations
             .iter()
-            .rfind(|request| counts(&request.call) && request.invoked < measured.end);
-        if newest
-            .is_some_and(|request| request.reply().is_some() && request.completed <= measured.end)
+            .rfind(|request| is_relevant(&request.call) && request.invoked < measured.end);
+        if let Some(newest) = newest
+            && newest.reply().is_some()
+            && newest.completed <= measured.end
         {
             all.pop();
         }
@@ -311,8 +326,8 @@ fn outages_of(
 /// succeed. Writes are also counted separately, because a cluster may serve reads and refuse
 /// writes. So are puts, because a full database refuses puts and accepts deletes.
 pub fn cluster_outages(history: &History, measured: &Range<Time>) -> Vec<(Outage, &'static str)> {
-    let of = |word, counts: fn(&Call) -> bool| {
-        outages_of(history, measured, counts).into_iter().map(move |outage| (outage, word))
+    let of = |word, is_relevant: fn(&Call) -> bool| {
+        outages_of(history, measured, is_relevant).into_iter().map(move |outage| (outage, word))
     };
     let with_reads =
         of("read or write", |call| call.is_write() || call.is_read() && call.is_linearizable());
@@ -327,8 +342,9 @@ pub fn outage_summaries(
     let measured = period(history, history.ended).start..history.ended;
     let probe = probe_read();
     let of_class = |(name, class): (&'static str, RequestClass)| {
-        let own = outages_of(history, &measured, |call| class.contains(call) && *call != probe);
-        Some((name, OutageSummary::of(own.iter().copied())?))
+        let selected =
+            outages_of(history, &measured, |call| class.contains(call) && *call != probe);
+        Some((name, OutageSummary::of(selected.iter().copied())?))
     };
     let of_cluster = cluster_outages(history, &measured);
     let of_cluster = OutageSummary::of(of_cluster.iter().map(|(outage, _)| *outage));

@@ -117,12 +117,12 @@ pub fn record(
     let rest = &setup.script.steps()[executed..];
     let plan = plan.finish(setup, &options, rest);
     let policy = policy::of(setup.script, executed, &options);
-    let stop = stop.map(|stop| match (stop, first_skipped(setup.script, rest)) {
-        (Stop::Ended, Some(skipped)) => {
-            Stop::CutShort(format!("the run was ended before `{skipped}` was done"))
+    let stop = match (stop, first_skipped(setup.script, rest)) {
+        (Some(Stop::Ended), Some(skipped)) => {
+            Some(Stop::CutShort(format!("the run was ended before `{skipped}` was done")))
         }
         (stop, _) => stop,
-    });
+    };
     let ending = shut_down(&mut runner, stop, rest, &policy);
     let internals = end_history(&mut runner);
     let avoided = workloads.workarounds(&mut runner);
@@ -145,7 +145,8 @@ pub fn record(
     }
 }
 
-/// Executes a script. Returns why it stopped early, if it did, and how many statements completed.
+/// Executes a script. Returns why it stopped early, if it did, and how many statements it got
+/// past. A failed expectation stops it only if the run fails fast, or after `UNMET_MAX` of them.
 fn execute(
     script: &Script,
     interpreter: &mut Interpreter,
@@ -160,42 +161,43 @@ fn execute(
         let Err(stop) = interpreter.execute(runner, step) else { continue };
         runner.execution.statements.push(began);
         let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
-        let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
-        let stop = match stop {
-            Stop::Failed if runner.app_calls.has_stormed => Stop::Failed,
-            // After a failed expectation, a statement may be impossible as a consequence, for
-            // example because there is no leader. That is not a second failure.
-            Stop::Harness(_) | Stop::Impossible(_) if unmet > 0 => {
-                return (Some(Stop::Failed), executed);
+        // A retry storm always ends the run, and is not the failure of a statement.
+        if matches!(stop, Stop::Failed)
+            && !runner.app_calls.has_stormed
+            && let Some(deviation) = runner.execution.deviations.last_mut()
+        {
+            deviation.statement = label(&steps[..executed], step);
+            // The rounds of a `repeat` have the same text, so the message needs the location.
+            if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
+                deviation.what.insert_str(0, &location);
             }
-            Stop::Harness(what) => Stop::Harness(locate(what)),
-            Stop::Impossible(what) => runner.unmet(Rule::ExpectPossible, locate(what)),
-            Stop::Failed if !runner.execution.deviations.is_empty() => {
-                let deviation = runner.execution.deviations.last_mut().expect("there is one");
-                deviation.statement = label(&steps[..executed], step);
-                // The rounds of a `repeat` have the same text, so the message needs the location.
-                if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
-                    deviation.what.insert_str(0, &location);
+            let is_allowed = deviation.is_allowed(&policy::of(script, executed, &runner.options));
+            let may_go_on = match step.statement {
+                // A request without `; expect` prepares later lines, which need its success.
+                Statement::Operation(request) if request.expect.is_empty() => is_allowed,
+                Statement::Operation(_) | Statement::Expect(_) => {
+                    is_allowed || (unmet < UNMET_MAX && !runner.options.fails_fast())
                 }
-                let is_allowed =
-                    deviation.is_allowed(&policy::of(script, executed, &runner.options));
-                let is_expectation = match step.statement {
-                    // A request without `; expect` prepares later lines, so the run cannot go on if
-                    // it fails.
-                    Statement::Operation(request) => is_allowed || !request.expect.is_empty(),
-                    other => matches!(other, Statement::Expect(_)),
-                };
-                let may_go_on = is_allowed || unmet < UNMET_MAX && !runner.options.fails_fast();
-                if is_expectation && may_go_on {
-                    if unmet == 0 && !is_allowed {
+                _ => false,
+            };
+            if may_go_on {
+                if !is_allowed {
+                    if unmet == 0 {
                         interpreter.plan.mark_first_failure();
                     }
-                    unmet += usize::from(!is_allowed);
-                    interpreter.plan.push(step.statement.clone());
-                    continue;
+                    unmet += 1;
                 }
-                Stop::Failed
+                interpreter.plan.push(step.statement.clone());
+                continue;
             }
+        }
+        let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
+        let stop = match stop {
+            // After a failed expectation, a statement may be impossible as a consequence, for
+            // example because there is no leader. That is not a second failure.
+            Stop::Harness(_) | Stop::Impossible(_) if unmet > 0 => Stop::Failed,
+            Stop::Harness(what) => Stop::Harness(locate(what)),
+            Stop::Impossible(what) => runner.unmet(Rule::ExpectPossible, locate(what)),
             stop => stop,
         };
         return (Some(stop), executed);
@@ -244,6 +246,7 @@ fn shut_down(
         Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => settle(runner),
         Some(_) => Ok(()),
     };
+    // Any other error while the run settles takes the place of the original reason.
     let later = settled.err().filter(|error| !matches!(error, Stop::Failed | Stop::Ended));
     match later.or(stop) {
         None | Some(Stop::Ended) => Ending::Completed,
@@ -330,22 +333,23 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
             .iter()
             .filter(|operation| !matches!(operation.call, Call::Watch(_)))
     };
-    let served = requests()
+    // The start is over when every request that was sent before the first success has completed.
+    let first_success = requests()
         .find(|request| request.call.is_linearizable() && request.reply().is_some())
         .map_or(Time::NEVER, |request| request.completed);
     let started = requests()
-        .take_while(|request| request.invoked < served)
+        .take_while(|request| request.invoked < first_success)
         .map(|request| request.completed)
-        .fold(served, Time::max);
-    let has_cause = runner.history.facts().disturbances().next().is_some();
-    for Demand { kind, made, asked, asked_after_start: due } in runner.traffic.demands(started) {
+        .fold(first_success, Time::max);
+    let has_faults = runner.history.facts().disturbances().next().is_some();
+    for Demand { kind, made, asked, asked_after_start } in runner.traffic.demands(started) {
         let what = format!(
             "made only {made} of {asked} requests, because each client waits for a response \
              before it sends again"
         );
         // The shares are chosen margins. Lacking half of the requests without a cause earns a
         // remark, and lacking a tenth only limits what the run has shown.
-        if made + MISSING_MIN.max(due / 2) < due && !has_cause {
+        if made + MISSING_MIN.max(asked_after_start / 2) < asked_after_start && !has_faults {
             runner
                 .omissions
                 .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));

@@ -21,15 +21,20 @@ const PAIRS_SHOWN: usize = 5;
 /// How much of the response must be kept to check an operation's expectations. For a watch that
 /// stays open everything is kept, because a later line may ask about any field.
 pub fn detail(operation: &Operation) -> Detail {
-    let reads = |answer: &Answer| {
+    let reads_content = |answer: &Answer| {
         matches!(answer, Answer::Field(_) | Answer::Metric(_) | Answer::NoMetric(_))
     };
     let stays_open = matches!(operation.request, Request::Watch { end: WatchEnd::Named(_), .. });
-    if stays_open || operation.expect.iter().any(reads) { Detail::Content } else { Detail::Code }
+    if stays_open || operation.expect.iter().any(reads_content) {
+        Detail::Content
+    } else {
+        Detail::Code
+    }
 }
 
 /// Checks a response against one expectation, and records a deviation if the expectation fails.
-/// `alarm` is the alarm that `answer` names, with its member resolved to an ID.
+/// `alarm` is the alarm that `answer` names, with its member resolved to an ID. For an error that
+/// meets the expectation, the time is noted in `last_expected_error`.
 pub fn require(
     runner: &mut Runner<'_>,
     operation: &Operation,
@@ -56,10 +61,10 @@ pub fn require(
     // comparison, because it drops with each write that shrinking removes.
     let matters =
         |word: &&str| matches!(answer, Answer::Revision(_)) || !word.starts_with("revision=");
-    let conditions: Vec<&str> = found.split(' ').filter(matters).collect();
+    let kept_words: Vec<&str> = found.split(' ').filter(matters).collect();
     let deviation =
         runner.execution.deviations.last_mut().expect("`observe_in` has just recorded a deviation");
-    deviation.response = Some(conditions.join(" ") + &code);
+    deviation.response = Some(kept_words.join(" ") + &code);
     Err(stop)
 }
 
@@ -79,7 +84,7 @@ fn evaluate(
     let may_fail = operation.expect.iter().any(|answer| {
         matches!(answer, Answer::Fail(_) | Answer::Unknown(_) | Answer::Error(_) | Answer::Any)
     });
-    let has_fields = outcome.is_ok() || watch.is_some() && may_fail;
+    let has_fields = outcome.is_ok() || (watch.is_some() && may_fail);
     match answer {
         Answer::Code(code) if raw_response(runner, ended).code == Some(code) => Ok(()),
         Answer::Field(comparison) if has_fields => {
@@ -141,10 +146,10 @@ pub fn compare(
         (Answer::Alarm(_), Outcome::Ok(Reply { body: Body::Alarms(active), .. })) => {
             alarm.is_some_and(|alarm| active.contains(&alarm))
         }
-        (expected, Outcome::Ok(reply)) => compare_reply(expected, reply),
+        (expected, Outcome::Ok(reply)) => reply_matches(expected, reply),
         _ => false,
     };
-    if holds { Ok(()) } else { Err(show(answer, outcome)) }
+    if holds { Ok(()) } else { Err(describe(answer, outcome)) }
 }
 
 /// Like `compare`, for the events of a watch.
@@ -160,15 +165,15 @@ fn compare_events(answer: &Answer, received: &[String], outcome: &Outcome) -> Re
         Outcome::Ok(_) if holds => Ok(()),
         Outcome::Ok(_) if received.is_empty() => Err("no events".to_owned()),
         Outcome::Ok(_) => Err(format!("events=\"{}\"", received.join(", "))),
-        _ => Err(show(answer, outcome)),
+        _ => Err(describe(answer, outcome)),
     }
 }
 
-fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
+/// Whether a successful response meets an expectation about its content.
+fn reply_matches(expected: &Answer, reply: &Reply) -> bool {
     match expected {
         Answer::Value(value) => {
-            let kvs = keys(&reply.body);
-            matches!(kvs.as_slice(), [kv] if kv.value == Blob::text(value))
+            matches!(key_values(&reply.body)[..], [kv] if kv.value == Blob::text(value))
         }
         Answer::ClusterVersion(expected) => {
             matches!(&reply.body, Body::Downgrade { version } if version == expected)
@@ -176,8 +181,8 @@ fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
         Answer::None => count(&reply.body) == 0,
         Answer::Count(total) => count(&reply.body) == *total,
         Answer::Keys(expected) => {
-            let found = keys(&reply.body).into_iter().map(|kv| &kv.key);
-            found.eq(&expected.iter().map(|key| Blob::text(key)).collect::<Vec<Blob>>())
+            let found = key_values(&reply.body).into_iter().map(|kv| kv.key.clone());
+            found.eq(expected.iter().map(|key| Blob::text(key)))
         }
         Answer::Ttl(seconds) => match &reply.body {
             Body::LeaseGrant { ttl_s, .. }
@@ -193,7 +198,7 @@ fn compare_reply(expected: &Answer, reply: &Reply) -> bool {
 }
 
 /// The key-value pairs in a response; for a write, the previous ones.
-fn keys(body: &Body) -> Vec<&KeyValue> {
+fn key_values(body: &Body) -> Vec<&KeyValue> {
     match body {
         Body::Range(range) => range.kvs.iter().collect(),
         Body::Put { prev_kv } => prev_kv.iter().collect(),
@@ -226,12 +231,12 @@ fn count(body: &Body) -> i64 {
         Body::LeaseTimeToLive { keys, .. } => keys.len() as i64,
         Body::Names(names) => names.len() as i64,
         Body::Permissions(permissions) => permissions.len() as i64,
-        other => keys(other).len() as i64,
+        other => key_values(other).len() as i64,
     }
 }
 
 /// Describes an outcome, including the value that `expected` asks about.
-fn show(expected: &Answer, outcome: &Outcome) -> String {
+fn describe(expected: &Answer, outcome: &Outcome) -> String {
     let reply = match outcome {
         Outcome::Fail(text) => return format!("fail \"{text}\""),
         Outcome::Unknown(text) => return format!("unknown \"{text}\""),
@@ -243,7 +248,7 @@ fn show(expected: &Answer, outcome: &Outcome) -> String {
         }
         body @ (Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_)) => {
             let pair = |kv: &KeyValue| format!("{:?}={:?}", kv.key, kv.value);
-            let pairs = Vec::from_iter(keys(body).into_iter().take(PAIRS_SHOWN).map(pair));
+            let pairs = Vec::from_iter(key_values(body).into_iter().take(PAIRS_SHOWN).map(pair));
             let branch = match body {
                 Body::Txn(txn) if txn.succeeded => "succeeded ",
                 Body::Txn(_) => "not-succeeded ",

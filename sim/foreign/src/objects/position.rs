@@ -69,7 +69,7 @@ impl<'a> Position<'a> {
         let mut given = vec![0; count];
         let mut give = |steps: &[Step<Value>], times: u32| {
             for step in steps {
-                if let CellEffect::Set(value) = step.does {
+                if let CellEffect::Set(value) = step.effect {
                     machine.values.reach(value).for_each(|it| given[it as usize] += times);
                 }
             }
@@ -77,7 +77,7 @@ impl<'a> Position<'a> {
         machine.required.iter().for_each(|item| give(&item.steps, 1));
         machine.optional.iter().for_each(|class| give(&class.steps, class.members.len() as u32));
         for step in machine.required.iter().flat_map(|item| &item.steps) {
-            if let Precondition::Is(value) = step.meets {
+            if let Precondition::Is(value) = step.precondition {
                 expected[value.0 as usize] += 1;
             }
         }
@@ -139,7 +139,7 @@ impl<'a> Position<'a> {
     /// Whether a step's precondition holds.
     pub fn meets(&self, step: &Step<Value>) -> bool {
         let held = self.cells[step.cell];
-        match step.meets {
+        match step.precondition {
             Precondition::Any => true,
             Precondition::Is(value) => held == value && value != UNOBSERVED,
             Precondition::Not(value) => held != value,
@@ -150,7 +150,7 @@ impl<'a> Position<'a> {
     pub fn value_after(&mut self, step: &Step<Value>) -> Value {
         let held = self.cells[step.cell];
         let Machine { values, texts, .. } = &mut *self.machine;
-        match step.does {
+        match step.effect {
             CellEffect::Nothing => held,
             CellEffect::Set(value) => value,
             CellEffect::Append(text) => values.append(step.cell, held, text, &texts[text as usize]),
@@ -235,11 +235,11 @@ impl<'a> Position<'a> {
             Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
         };
         for step in steps {
-            if let (Precondition::Is(value), Candidate::Required(_)) = (step.meets, what) {
+            if let (Precondition::Is(value), Candidate::Required(_)) = (step.precondition, what) {
                 let expected = &mut self.expected[value.0 as usize];
                 *expected = expected.wrapping_add_signed(change);
             }
-            if let CellEffect::Set(value) = step.does {
+            if let CellEffect::Set(value) = step.effect {
                 for value in self.machine.values.reach(value) {
                     let given = &mut self.given[value as usize];
                     *given = given.wrapping_add_signed(change);

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::position::{Candidate, Position, Supply};
 use super::states::{CellEffect, Machine, Precondition, Step};
-use super::unknown::Unknown;
+use super::unknown::OptionalIndex;
 use super::values::Value;
 
 /// How a search ended.
@@ -119,7 +119,7 @@ struct Choice {
 struct Search<'a> {
     goal: Goal,
     at: Position<'a>,
-    unknown: Unknown,
+    optional_index: OptionalIndex,
     choices: Vec<Choice>,
     /// The untried continuations of all choices, as a stack.
     untried: Vec<Candidate>,
@@ -141,7 +141,7 @@ impl<'a> Search<'a> {
             goal: Goal::Complete,
             longest: Vec::new(),
             shared: 0,
-            unknown: Unknown::of(machine),
+            optional_index: OptionalIndex::of(machine),
             at: Position::new(machine, supply),
             choices: Vec::new(),
             untried: Vec::new(),
@@ -237,7 +237,7 @@ impl<'a> Search<'a> {
             let mut has_placed = false;
             for &item in &self.callable {
                 let read = Candidate::Required(item);
-                let writes = |step: &Step<Value>| step.does != CellEffect::Nothing;
+                let writes = |step: &Step<Value>| step.effect != CellEffect::Nothing;
                 if !self.at.steps(read).iter().any(writes) && self.at.fits(read) {
                     self.at.place(read);
                     has_placed = true;
@@ -256,7 +256,7 @@ impl<'a> Search<'a> {
         if !at.counts_optional() {
             return self.visited.insert(at.sum);
         }
-        let used = at.in_use.iter().filter(|class| self.unknown.is_useful(at, **class));
+        let used = at.in_use.iter().filter(|class| self.optional_index.is_useful(at, **class));
         let mut used: Vec<(u32, u32)> =
             used.map(|class| (*class, at.used[*class as usize])).collect();
         used.sort_unstable();
@@ -271,7 +271,7 @@ impl<'a> Search<'a> {
 
     /// Pushes the continuations onto `untried`, with the one that returns first on top.
     fn push_continuations(&mut self, until: u64) {
-        let helpers = self.unknown.helpers(&mut self.at, &self.callable, until);
+        let helpers = self.optional_index.helpers(&mut self.at, &self.callable, until);
         // The longest order may end here, even if an optional operation can follow.
         let may_end_here = helpers.is_empty() || self.goal == Goal::Longest;
         self.defer(helpers);
@@ -318,7 +318,7 @@ impl<'a> Search<'a> {
         let mismatching = steps.iter().find(|step| !at.meets(step)).or(steps.first());
         let cell = mismatching.map(|step| step.cell);
         let writes =
-            |step: &Step<Value>| Some(step.cell) == cell && step.does != CellEffect::Nothing;
+            |step: &Step<Value>| Some(step.cell) == cell && step.effect != CellEffect::Nothing;
         self.note_obstacle(|at| {
             let mut path = at.path.iter().rev();
             let last = path.find(|placed| at.steps(placed.what).iter().any(writes));
@@ -328,7 +328,7 @@ impl<'a> Search<'a> {
 
     /// Records an obstacle: the last operation overwrote a value that another must read.
     fn note_missed(&mut self, value: Value) {
-        let wants = |step: &Step<Value>| step.meets == Precondition::Is(value);
+        let wants = |step: &Step<Value>| step.precondition == Precondition::Is(value);
         self.note_obstacle(|at| {
             let mut left = at.calls.remaining();
             let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));

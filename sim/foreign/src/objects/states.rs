@@ -62,8 +62,8 @@ pub(super) enum CellEffect<V> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Step<V> {
     pub cell: usize,
-    pub meets: Precondition<V>,
-    pub does: CellEffect<V>,
+    pub precondition: Precondition<V>,
+    pub effect: CellEffect<V>,
 }
 
 /// An operation that must be placed.
@@ -92,7 +92,9 @@ pub(super) struct Optional {
 
 /// The search's input.
 pub(super) struct Machine {
+    /// The operations that completed, in the order of their indices in the history.
     pub required: Vec<Required>,
+    /// The operations of unknown outcome.
     pub optional: Vec<EquivalentOps>,
     /// The initial value of each cell.
     pub initial: Vec<Value>,
@@ -111,7 +113,8 @@ impl Machine {
     }
 }
 
-/// Checks a history by search.
+/// Checks a history by a search of at most `steps` steps. `accesses` has one list for each
+/// operation, and every register or text begins with the value `initial`.
 pub(super) fn judge(
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],
@@ -122,7 +125,7 @@ pub(super) fn judge(
     if !violations.is_empty() {
         return Judgement::NotLinearizable(violations);
     }
-    let unwritten = unwritten(&machine, operations, accesses);
+    let unwritten = unwritten_reads(&machine, operations, accesses);
     if !unwritten.is_empty() {
         return Judgement::NotLinearizable(unwritten);
     }
@@ -145,10 +148,9 @@ pub(super) fn longest_order(
     let (mut machine, violations) = Draft::of(operations, accesses, initial).into_machine();
     // An operation that contradicts itself fits nowhere.
     for violation in violations {
-        let item =
-            machine.required.binary_search_by_key(&violation.operations[0], |it| it.operation);
-        if let Ok(item) = item {
-            machine.required[item].steps[0].meets = Precondition::Is(UNOBSERVED);
+        let culprit = violation.operations[0];
+        if let Ok(item) = machine.required.binary_search_by_key(&culprit, |it| it.operation) {
+            machine.required[item].steps[0].precondition = Precondition::Is(UNOBSERVED);
         }
     }
     let Attempt { order, obstacle, is_proven } = longest(&mut machine)?;
@@ -160,10 +162,12 @@ pub(super) fn longest_order(
 struct Draft<'a> {
     operations: &'a [Operation],
     initial: &'a str,
-    /// Steps of each operation that may have had an effect.
+    /// The index and the steps of each operation that may have had an effect.
     steps: Vec<(usize, Vec<Step<Content>>)>,
+    /// The number of each cell.
     cells: BTreeMap<(&'a str, CellKind), usize>,
     texts: Vec<String>,
+    /// The operations that contradict themselves.
     violations: Vec<Violation>,
 }
 
@@ -207,8 +211,9 @@ impl<'a> Draft<'a> {
                     draft.add_version_step(&mut steps, access);
                 }
             }
-            steps
-                .retain(|step| step.meets != Precondition::Any || step.does != CellEffect::Nothing);
+            steps.retain(|step| {
+                step.precondition != Precondition::Any || step.effect != CellEffect::Nothing
+            });
             steps.sort_unstable();
             if !steps.is_empty() {
                 draft.steps.push((index, steps));
@@ -217,6 +222,7 @@ impl<'a> Draft<'a> {
         draft
     }
 
+    /// The number of a cell, which is assigned at its first use.
     fn cell(&mut self, key: &'a str, kind: CellKind) -> usize {
         let next = self.cells.len();
         *self.cells.entry((key, kind)).or_insert(next)
@@ -234,40 +240,40 @@ impl<'a> Draft<'a> {
         end: End,
     ) -> Result<(), String> {
         let cell = self.cell(&access.key, CellKind::Value);
-        let index = steps.iter().position(|step| step.cell == cell).unwrap_or_else(|| {
-            steps.push(Step { cell, meets: Precondition::Any, does: CellEffect::Nothing });
-            steps.len() - 1
-        });
+        let index = steps.iter().position(|step| step.cell == cell).unwrap_or(steps.len());
+        if index == steps.len() {
+            steps.push(Step { cell, precondition: Precondition::Any, effect: CellEffect::Nothing });
+        }
         let step = &mut steps[index];
         let text = |text: &str| Content::Text(text.to_owned());
         match &access.access {
             Access::Read(_) if end == End::Unknown => {}
             Access::Read(found) => {
-                let own = match (&step.does, &step.meets) {
-                    (CellEffect::Set(own), _) | (CellEffect::Nothing, Precondition::Is(own)) => {
-                        Some(own)
-                    }
+                // The operation knows the value if it has written or read it before.
+                let known = match (&step.effect, &step.precondition) {
+                    (CellEffect::Set(known), _)
+                    | (CellEffect::Nothing, Precondition::Is(known)) => Some(known),
                     _ => None,
                 };
-                match own {
-                    Some(Content::Text(own)) if own != found => {
+                match known {
+                    Some(Content::Text(known)) if known != found => {
                         return Err(format!(
                             "it read {found}, although the same transaction had just read or \
-                             written {own}"
+                             written {known}"
                         ));
                     }
                     Some(_) => {}
-                    None => step.meets = Precondition::Is(text(found)),
+                    None => step.precondition = Precondition::Is(text(found)),
                 }
             }
-            Access::Write(new) => step.does = CellEffect::Set(text(new)),
+            Access::Write(new) => step.effect = CellEffect::Set(text(new)),
             Access::Swap(old, new) => {
-                step.meets = Precondition::Is(text(old));
-                step.does = CellEffect::Set(text(new));
+                step.precondition = Precondition::Is(text(old));
+                step.effect = CellEffect::Set(text(new));
             }
-            Access::FailedCas(old) => step.meets = Precondition::Not(text(old)),
+            Access::FailedCas(old) => step.precondition = Precondition::Not(text(old)),
             Access::Append(more) => {
-                step.does = CellEffect::Append(self.texts.len() as u32);
+                step.effect = CellEffect::Append(self.texts.len() as u32);
                 self.texts.push(more.clone());
             }
         }
@@ -275,24 +281,23 @@ impl<'a> Draft<'a> {
     }
 
     /// Adds the step for the version cell: a write increments it, and a recorded version must
-    /// match.
+    /// match. These steps are not merged, so in a history with versions, an operation must not
+    /// access a key again after writing it.
     fn add_version_step(&mut self, steps: &mut Vec<Step<Content>>, access: &'a CellAccess) {
         let cell = self.cell(&access.key, CellKind::Version);
         let is_read = matches!(access.access, Access::Read(_) | Access::FailedCas(_));
-        let meets = match access.version {
+        let precondition = match access.version {
             Some(version) if is_read => Precondition::Is(Content::Version(version)),
             // No write produces version 0, so such a write gets a precondition that never holds.
             Some(version) => Precondition::Is(Content::Version(version.wrapping_sub(1))),
             None => Precondition::Any,
         };
-        steps.push(Step {
-            cell,
-            meets,
-            does: if is_read { CellEffect::Nothing } else { CellEffect::Next },
-        });
+        let effect = if is_read { CellEffect::Nothing } else { CellEffect::Next };
+        steps.push(Step { cell, precondition, effect });
     }
 
-    /// Numbers all values, and groups equivalent optional operations.
+    /// Numbers all values, and groups equivalent optional operations. Also returns the operations
+    /// that contradict themselves.
     fn into_machine(self) -> (Machine, Vec<Violation>) {
         let mut values = self.values();
         let mut initial = vec![UNOBSERVED; self.cells.len()];
@@ -315,11 +320,11 @@ impl<'a> Draft<'a> {
                 classes.entry(steps).or_default().push(Optional { invoked, operation });
             }
         }
-        let gather = |(steps, mut members): (Vec<Step<Value>>, Vec<Optional>)| {
+        let mut optional = Vec::new();
+        for (steps, mut members) in classes {
             members.sort_unstable();
-            EquivalentOps { steps, members }
-        };
-        let optional = classes.into_iter().map(gather).collect();
+            optional.push(EquivalentOps { steps, members });
+        }
         (Machine { required, optional, initial, keys, values, texts: self.texts }, self.violations)
     }
 
@@ -328,7 +333,7 @@ impl<'a> Draft<'a> {
         let mut observed = Vec::new();
         let mut newest: BTreeMap<usize, u64> = BTreeMap::new();
         for step in self.steps.iter().flat_map(|(_, steps)| steps) {
-            match &step.meets {
+            match &step.precondition {
                 Precondition::Is(Content::Version(version)) => {
                     // A valid version cannot exceed the number of operations.
                     let version = (*version).min(self.operations.len() as u64 + 1);
@@ -351,46 +356,49 @@ impl<'a> Draft<'a> {
 impl Step<Content> {
     fn numbered(&self, values: &mut Values) -> Step<Value> {
         let cell = self.cell;
-        let meets = match &self.meets {
+        let precondition = match &self.precondition {
             Precondition::Any => Precondition::Any,
             Precondition::Is(content) => Precondition::Is(values.intern(cell, content)),
             Precondition::Not(content) => Precondition::Not(values.intern(cell, content)),
         };
-        let does = match &self.does {
+        let effect = match &self.effect {
             CellEffect::Nothing => CellEffect::Nothing,
             CellEffect::Set(content) => CellEffect::Set(values.intern(cell, content)),
             CellEffect::Append(text) => CellEffect::Append(*text),
             CellEffect::Next => CellEffect::Next,
         };
-        Step { cell, meets, does }
+        Step { cell, precondition, effect }
     }
 }
 
 /// Reports each value that was read although no operation can have written it.
-fn unwritten(
+fn unwritten_reads(
     machine: &Machine,
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],
 ) -> Vec<Violation> {
     let Machine { required, initial, keys, values, .. } = machine;
-    let mut is_given = vec![false; values.count()];
-    let mut give = |value: Value| values.reach(value).for_each(|it| is_given[it as usize] = true);
-    initial.iter().for_each(|value| give(*value));
+    let mut written = initial.clone();
     for step in machine.steps().flatten() {
-        if let CellEffect::Set(value) = step.does {
-            give(value);
+        if let CellEffect::Set(value) = step.effect {
+            written.push(value);
         }
+    }
+    // Any text that extends a written one may be the result of appends.
+    let mut is_explained = vec![false; values.count()];
+    for reached in written.into_iter().flat_map(|value| values.reach(value)) {
+        is_explained[reached as usize] = true;
     }
     let mut found = Vec::new();
     for item in required {
         for step in &item.steps {
-            if let Precondition::Is(Value(value)) = step.meets
+            if let Precondition::Is(Value(value)) = step.precondition
                 && value != UNOBSERVED.0
-                && !is_given[value as usize]
+                && !is_explained[value as usize]
                 && let Content::Text(text) = values.content(value)
             {
                 // Each value is reported only once.
-                is_given[value as usize] = true;
+                is_explained[value as usize] = true;
                 found.push(no_writer(operations, accesses, item.operation, &keys[step.cell], text));
             }
         }

@@ -26,7 +26,8 @@ pub(super) enum Content {
 pub(super) struct Values {
     /// The observed contents, sorted by cell and content. Values are numbered from 1 in this order.
     observed: Vec<(usize, Content)>,
-    /// Unobserved prefixes of observed texts, numbered after the observed values.
+    /// Unobserved prefixes of observed texts, with their cells. Their numbers follow those of the
+    /// observed values.
     prefixes: Vec<(usize, String)>,
     /// The number of each prefix in `prefixes`.
     prefix_numbers: BTreeMap<(usize, String), Value>,
@@ -69,13 +70,15 @@ impl Values {
 
     /// The half-open range of a cell's observed values that start with `text`.
     fn beginning_with(&self, cell: usize, text: &str) -> Range<u32> {
-        let is_before = |(of, content): &(usize, Content)| match content {
-            Content::Text(observed) => (*of, observed.as_str()) < (cell, text),
-            Content::Version(_) => *of <= cell,
+        // Within a cell, versions sort before texts.
+        let is_before = |(its_cell, content): &(usize, Content)| match content {
+            Content::Text(observed) => (*its_cell, observed.as_str()) < (cell, text),
+            Content::Version(_) => *its_cell <= cell,
         };
         let first = self.observed.partition_point(is_before);
-        let begins = |(of, content): &(usize, Content)| {
-            *of == cell && matches!(content, Content::Text(observed) if observed.starts_with(text))
+        let begins = |(its_cell, content): &(usize, Content)| {
+            *its_cell == cell
+                && matches!(content, Content::Text(observed) if observed.starts_with(text))
         };
         let count = self.observed[first..].partition_point(begins);
         first as u32 + 1..(first + count) as u32 + 1
@@ -83,8 +86,9 @@ impl Values {
 
     /// The number of a cell's content. A prefix of an observed text gets one at its first use.
     pub fn intern(&mut self, cell: usize, content: &Content) -> Value {
-        let found =
-            self.observed.binary_search_by(|(of, observed)| (*of, observed).cmp(&(cell, content)));
+        let found = self
+            .observed
+            .binary_search_by(|(its_cell, observed)| (*its_cell, observed).cmp(&(cell, content)));
         match (found, content) {
             (Ok(index), _) => Value(index as u32 + 1),
             (Err(_), Content::Text(text)) if self.has_appends => self.intern_prefix(cell, text),
@@ -109,12 +113,13 @@ impl Values {
         value
     }
 
-    /// The value after appending `text`. `number` identifies the text for caching.
-    pub fn append(&mut self, cell: usize, value: Value, number: u32, text: &str) -> Value {
+    /// The value after appending `text` to a cell that holds `value`. Results are cached by
+    /// `text_number`, so different texts must have different numbers.
+    pub fn append(&mut self, cell: usize, value: Value, text_number: u32, text: &str) -> Value {
         if value == UNOBSERVED {
             return UNOBSERVED;
         }
-        if let Some(&known) = self.appended.get(&(value, number)) {
+        if let Some(&known) = self.appended.get(&(value, text_number)) {
             return known;
         }
         let longer = match self.observed.get(value.0 as usize - 1) {
@@ -123,21 +128,22 @@ impl Values {
             None => format!("{}{text}", self.prefixes[value.0 as usize - self.count()].1),
         };
         let longer = self.intern(cell, &Content::Text(longer));
-        self.appended.insert((value, number), longer);
+        self.appended.insert((value, text_number), longer);
         longer
     }
 
-    /// The version after this one.
+    /// The version after this one, or `UNOBSERVED` if that has no number. The versions that were
+    /// given to [`Self::new`] must have no gaps.
     pub fn next(&self, value: Value) -> Value {
-        let of = |value: Value| self.observed.get((value.0 as usize).checked_sub(1)?);
+        let entry = |value: Value| self.observed.get((value.0 as usize).checked_sub(1)?);
         let next = Value(value.0 + 1);
-        match (of(value), of(next)) {
-            (Some((cell, Content::Version(_))), Some((of_next, _))) if cell == of_next => next,
+        match (entry(value), entry(next)) {
+            (Some((cell, Content::Version(_))), Some((next_cell, _))) if cell == next_cell => next,
             _ => UNOBSERVED,
         }
     }
 
-    /// The observed values reachable from `value` by appends alone.
+    /// The numbers of the observed values that `value` is, or can become by appends alone.
     pub fn reach(&self, value: Value) -> Range<u32> {
         self.reach[value.0 as usize].clone()
     }

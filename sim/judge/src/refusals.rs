@@ -103,7 +103,8 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
             .claims
             .iter()
             .any(|it| is_later(it.earliest) && !matches!(it.claim, Claim::Release(_)));
-    let has_complained = ERRORS.into_iter().chain(file).any(|it| output.contains(it));
+    let has_complained =
+        ERRORS.into_iter().chain(file).any(|it| output.contains(&it.to_lowercase()));
     (has_worked || file.is_some()) && !has_complained
 }
 
@@ -209,6 +210,16 @@ mod tests {
             probes(run);
             run.history.apps[0].refusals[0].last_words =
                 Some("cannot read /proc/1/smaps".to_owned());
+        });
+        assert_eq!(run.verdict, Verdict::Undecided);
+    }
+
+    #[test]
+    fn a_complaint_may_name_a_file_with_capital_letters() {
+        let run = judged(1, |script| {
+            let refusal = &mut script.history.apps[0].refusals[0];
+            refusal.what = "provide /proc/net/IPv6".to_owned();
+            refusal.last_words = Some("cannot read /proc/net/IPv6".to_owned());
         });
         assert_eq!(run.verdict, Verdict::Undecided);
     }

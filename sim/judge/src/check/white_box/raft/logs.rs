@@ -23,24 +23,24 @@ struct LeaderLog<'a> {
 }
 
 impl LeaderLog<'_> {
+    /// The term of the entry at `index`. `None` if the log had no such entry at the election.
+    fn term_at(&self, index: u64) -> Option<u64> {
+        let (_, term) = self.runs.iter().rfind(|(first, _)| *first <= index)?;
+        (index <= self.last).then_some(*term)
+    }
+
     /// The first committed index at which this log differs from the log of a `later` leader.
     fn first_difference(&self, later: &LeaderLog<'_>) -> Option<u64> {
-        // Everything that this leader has appended since its election is of its own term.
-        let own = [(self.last + 1, self.term)];
-        let runs = || self.runs.iter().chain(&own);
-        let end = self.committed;
-        let later_term_at = |index: u64| {
-            let run = later.runs.iter().rfind(|(first, _)| *first <= index);
-            run.filter(|_| index <= later.last).map(|(_, term)| term)
+        // The term is constant within a run, so it is enough to compare at the start of each run,
+        // just past the end of each log, and at the last committed index.
+        let starts = self.runs.iter().chain(later.runs).map(|(first, _)| *first);
+        let bounds = starts.chain([self.last + 1, later.last + 1, self.committed]);
+        let differs = |&index: &u64| {
+            // Everything that this leader has appended since its election is of its own term.
+            let term = if index > self.last { Some(self.term) } else { self.term_at(index) };
+            term != later.term_at(index)
         };
-        // The term is constant within a run, so it is enough to compare at the start of each run of
-        // either log, and just past the end of the later log.
-        let bounds = runs().chain(later.runs).map(|(first, _)| *first).chain([later.last + 1, end]);
-        let mut bounds: Vec<_> = bounds.filter(|index| (1..=end).contains(index)).collect();
-        bounds.sort_unstable();
-        let own_term_at =
-            |index: u64| runs().rfind(|(first, _)| *first <= index).map(|(_, term)| term);
-        bounds.into_iter().find(|&index| own_term_at(index) != later_term_at(index))
+        bounds.filter(|index| (1..=self.committed).contains(index)).filter(differs).min()
     }
 }
 
@@ -61,20 +61,21 @@ impl Raft<'_> {
                 self.violate(Rule::LogMatching, vec![fact.member], fact.at, text);
             }
             let key = (fact.cluster, term);
-            let (index, other, by) = *known.entry(key).or_insert((first, before, fact.member));
-            if (index, other) != (first, before) {
-                let earlier = if by == fact.member {
+            let (known_first, known_before, witness) =
+                *known.entry(key).or_insert((first, before, fact.member));
+            if (known_first, known_before) != (first, before) {
+                let earlier = if witness == fact.member {
                     "its own earlier log, before a restart or a truncation".to_owned()
                 } else {
-                    format!("the log of {}", self.name(by))
+                    format!("the log of {}", self.name(witness))
                 };
                 let text = format!(
                     "in the log of {}, term {term} begins at index {first} and follows term \
-                     {before}, but it begins at index {index} and follows term {other} in \
-                     {earlier}",
+                     {before}, but it begins at index {known_first} and follows term \
+                     {known_before} in {earlier}",
                     self.name(fact.member),
                 );
-                self.violate(Rule::LogMatching, vec![by, fact.member], fact.at, text);
+                self.violate(Rule::LogMatching, vec![witness, fact.member], fact.at, text);
             }
         }
     }
@@ -102,12 +103,12 @@ impl Raft<'_> {
     /// that were committed after its election.
     pub(super) fn check_leaders_complete(&mut self, facts: &[RaftFact]) {
         // The leaders so far, by cluster and term.
-        let mut led: BTreeMap<(u64, u64), LeaderLog<'_>> = BTreeMap::new();
+        let mut leaders: BTreeMap<(u64, u64), LeaderLog<'_>> = BTreeMap::new();
         for fact in facts {
             let cluster = fact.cluster;
             match &fact.event {
                 RaftEvent::Elected { term, log, last } => {
-                    let own = LeaderLog {
+                    let leader = LeaderLog {
                         member: fact.member,
                         term: *term,
                         runs: log,
@@ -117,22 +118,22 @@ impl Raft<'_> {
                     };
                     // Compare the new leader's log with that of the last earlier leader that has
                     // committed anything.
-                    let mut earlier = led.range((cluster, 0)..(cluster, *term));
-                    if let Some((_, earlier)) = earlier.rfind(|(_, led)| led.committed > 0)
-                        && let Some(index) = earlier.first_difference(&own)
+                    let mut earlier = leaders.range((cluster, 0)..(cluster, *term));
+                    if let Some((_, earlier)) = earlier.rfind(|(_, log)| log.committed > 0)
+                        && let Some(index) = earlier.first_difference(&leader)
                     {
-                        self.report_incomplete(&own, earlier, index);
+                        self.report_incomplete(&leader, earlier, index);
                     }
-                    led.entry((cluster, *term)).or_insert(own);
+                    leaders.entry((cluster, *term)).or_insert(leader);
                 }
                 RaftEvent::Committed { term, index, .. } => {
-                    let Some(own) = led.get_mut(&(cluster, *term)) else { continue };
-                    own.committed = own.committed.max(*index);
-                    let own = &led[&(cluster, *term)];
+                    let Some(leader) = leaders.get_mut(&(cluster, *term)) else { continue };
+                    leader.committed = leader.committed.max(*index);
+                    let leader = &leaders[&(cluster, *term)];
                     // A deposed leader may still commit, so compare with the later leaders too.
-                    for (_, later) in led.range((cluster, *term + 1)..=(cluster, u64::MAX)) {
-                        if let Some(index) = own.first_difference(later) {
-                            self.report_incomplete(later, own, index);
+                    for (_, later) in leaders.range((cluster, *term + 1)..=(cluster, u64::MAX)) {
+                        if let Some(index) = leader.first_difference(later) {
+                            self.report_incomplete(later, leader, index);
                             break;
                         }
                     }

@@ -99,8 +99,8 @@ struct FactCounts {
     elections: usize,
     configurations: usize,
     read_indexes: usize,
-    runs: usize,
-    logs: usize,
+    term_starts: usize,
+    resumed_logs: usize,
     databases: usize,
     replacements: usize,
     changes: usize,
@@ -116,8 +116,8 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
             RaftEvent::Elected { .. } => counts.elections += 1,
             RaftEvent::Configured { .. } | RaftEvent::Loaded { .. } => counts.configurations += 1,
             RaftEvent::ReadIndex { .. } => counts.read_indexes += 1,
-            RaftEvent::Run { .. } => counts.runs += 1,
-            RaftEvent::Resumed { .. } => counts.logs += 1,
+            RaftEvent::Run { .. } => counts.term_starts += 1,
+            RaftEvent::Resumed { .. } => counts.resumed_logs += 1,
             RaftEvent::Found { .. } => counts.databases += 1,
             RaftEvent::Replaced { .. } => counts.replacements += 1,
             RaftEvent::ChangeAppended { .. } => counts.changes += 1,
@@ -146,12 +146,12 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
     report.checked(&[Rule::ReadIndex], counts.read_indexes, "read indices");
     report.checked(
         &[Rule::LogMatching],
-        counts.runs,
+        counts.term_starts,
         "first entries of terms compared between logs",
     );
     report.checked(
         &[Rule::LogLost, Rule::VoteLost],
-        counts.logs,
+        counts.resumed_logs,
         "raft logs at startup checked for the loss of synced writes",
     );
     report.checked(
@@ -208,16 +208,16 @@ impl Raft<'_> {
                 _ => continue,
             };
             let term = (state.cluster, state.term);
-            let (known, by) = *leaders.entry(term).or_insert((claimed, state.member));
+            let (known, witness) = *leaders.entry(term).or_insert((claimed, state.member));
             if known != claimed {
                 let text = format!(
                     "in term {}, {} believes that {claimed:x} is the leader, but {} believes that \
                      {known:x} is",
                     state.term,
                     self.name(state.member),
-                    self.name(by)
+                    self.name(witness)
                 );
-                self.violate(Rule::ElectionSafety, vec![by, state.member], state.at, text);
+                self.violate(Rule::ElectionSafety, vec![witness, state.member], state.at, text);
             }
         }
     }
@@ -280,7 +280,7 @@ impl Raft<'_> {
         // The first application of each entry, by cluster and index.
         let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
         for applied in &internals.applied {
-            let Applied { term, member: by, .. } =
+            let Applied { term, member: witness, .. } =
                 **first.entry((applied.cluster, applied.index)).or_insert(applied);
             if term != applied.term {
                 let text = format!(
@@ -289,9 +289,9 @@ impl Raft<'_> {
                     applied.index,
                     self.name(applied.member),
                     applied.term,
-                    self.name(by)
+                    self.name(witness)
                 );
-                self.violate(Rule::LogMatching, vec![by, applied.member], applied.at, text);
+                self.violate(Rule::LogMatching, vec![witness, applied.member], applied.at, text);
             }
         }
         // The map is sorted by cluster and index, so compare each entry with the next.
@@ -320,7 +320,8 @@ impl Raft<'_> {
         }
     }
 
-    /// Checks that a process applies each entry once, in order.
+    /// Checks that a process applies entries in ascending order, and none twice. Gaps are allowed,
+    /// because a snapshot skips entries.
     fn check_applied_in_order(&mut self, applied: &[Applied]) {
         let mut last = BTreeMap::new();
         for applied in applied {
@@ -352,10 +353,10 @@ impl Raft<'_> {
                 continue;
             }
             self.report.count(&[Rule::PromotedUnready], 1);
-            let mut held = internals.raft.iter().filter(|state| {
+            let mut states = internals.raft.iter().filter(|state| {
                 state.cluster == entry.cluster && state.at <= entry.at && state.identity == voter
             });
-            if held.all(|state| state.last_index == 0) {
+            if states.all(|state| state.last_index == 0) {
                 let text = format!(
                     "the learner {voter:x} is promoted at index {}, although its log is still \
                      empty",

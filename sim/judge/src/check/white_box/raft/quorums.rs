@@ -11,23 +11,24 @@ use super::Raft;
 
 /// The configuration in force in a process.
 #[derive(Clone, Copy, Default)]
-struct Configured<'a> {
+struct Configuration<'a> {
     voters: &'a [u64],
     learners: &'a [u64],
-    /// The previous voters. They are still valid at the instant `until`, because a step may act
-    /// before it applies the change.
-    before: &'a [u64],
-    until: Time,
+    /// The previous voters. They are still valid at the instant `changed_at`, because a step may
+    /// act before it applies the change.
+    previous_voters: &'a [u64],
+    changed_at: Time,
 }
 
-impl Configured<'_> {
+impl Configuration<'_> {
     /// Whether the voters that satisfy `counts` form a majority. If the configuration changed at
     /// `at`, a majority of the previous voters also suffices.
     fn has_majority(&self, at: Time, counts: impl Fn(u64) -> bool) -> bool {
-        let decides = |voters: &[u64]| {
+        let is_majority_of = |voters: &[u64]| {
             voters.iter().filter(|voter| counts(**voter)).count() >= majority(voters)
         };
-        decides(self.voters) || (at == self.until && decides(self.before))
+        is_majority_of(self.voters)
+            || (at == self.changed_at && is_majority_of(self.previous_voters))
     }
 }
 
@@ -38,9 +39,9 @@ fn majority(voters: &[u64]) -> usize {
 
 /// State accumulated while reading the facts in order.
 #[derive(Default)]
-struct Quorums<'a> {
+struct Observations<'a> {
     /// The configuration of each process, by member and incarnation.
-    configured: BTreeMap<(MemberIndex, u32), Configured<'a>>,
+    configured: BTreeMap<(MemberIndex, u32), Configuration<'a>>,
     /// Voter and time of each vote, by cluster, term and candidate.
     votes: BTreeMap<(u64, u64, u64), Vec<(u64, Time)>>,
     /// How far a voter acknowledged a leader's log, by cluster, term, leader and voter.
@@ -49,10 +50,10 @@ struct Quorums<'a> {
     agreed: BTreeMap<(u64, u64), Reported<'a>>,
 }
 
-impl<'a> Quorums<'a> {
+impl<'a> Observations<'a> {
     /// The configuration of the fact's process. A process that has reported none has no voters, so
     /// its elections and commits are findings.
-    fn in_force(&self, fact: &RaftFact) -> Configured<'a> {
+    fn in_force(&self, fact: &RaftFact) -> Configuration<'a> {
         self.configured.get(&(fact.member, fact.incarnation)).copied().unwrap_or_default()
     }
 
@@ -61,8 +62,9 @@ impl<'a> Quorums<'a> {
         let process = self.configured.entry((fact.member, fact.incarnation)).or_default();
         let previous = process.voters;
         // After several changes at one instant, the voters from before the first are still valid.
-        let before = if fact.at == process.until { process.before } else { previous };
-        *process = Configured { voters, learners, before, until: fact.at };
+        let previous_voters =
+            if fact.at == process.changed_at { process.previous_voters } else { previous };
+        *process = Configuration { voters, learners, previous_voters, changed_at: fact.at };
         previous
     }
 }
@@ -79,7 +81,7 @@ struct Reported<'a> {
 impl Raft<'_> {
     /// Checks elections, commits and configuration changes in order.
     pub(super) fn check_quorums(&mut self, internals: &Internals) {
-        let mut known = Quorums::default();
+        let mut known = Observations::default();
         for vote in &internals.votes {
             let ballot = (vote.cluster, vote.term, vote.candidate);
             known.votes.entry(ballot).or_default().push((vote.identity, vote.at));
@@ -87,16 +89,16 @@ impl Raft<'_> {
         for fact in &internals.facts {
             match &fact.event {
                 RaftEvent::Configured { index, voters, learners } => {
-                    let own = Reported { index: *index, voters, learners, member: fact.member };
-                    self.check_configured(&mut known, fact, own);
+                    let adopted = Reported { index: *index, voters, learners, member: fact.member };
+                    self.check_configured(&mut known, fact, adopted);
                 }
                 RaftEvent::Loaded { index, voters, learners } => {
-                    let own = Reported { index: *index, voters, learners, member: fact.member };
-                    self.check_loaded(&mut known, fact, own);
+                    let adopted = Reported { index: *index, voters, learners, member: fact.member };
+                    self.check_loaded(&mut known, fact, adopted);
                 }
                 RaftEvent::Acknowledged { to, term, index, .. } => {
-                    let whose = (fact.cluster, *term, *to, fact.identity);
-                    let furthest = known.acknowledged.entry(whose).or_insert(0);
+                    let key = (fact.cluster, *term, *to, fact.identity);
+                    let furthest = known.acknowledged.entry(key).or_insert(0);
                     *furthest = (*furthest).max(*index);
                 }
                 RaftEvent::ChangeAppended { index, before, applied } if before > applied => {
@@ -122,16 +124,17 @@ impl Raft<'_> {
     /// that all members agree on it.
     fn check_configured<'a>(
         &mut self,
-        known: &mut Quorums<'a>,
+        known: &mut Observations<'a>,
         fact: &RaftFact,
-        own: Reported<'a>,
+        adopted: Reported<'a>,
     ) {
-        let Reported { index, voters, learners, .. } = own;
+        let Reported { index, voters, learners, .. } = adopted;
         let before = known.enter(fact, voters, learners);
-        let union = before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
+        let union_len =
+            before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
         // Two majorities can be disjoint if both fit into the union of the voters.
-        let can_part = majority(before) + majority(voters) <= union;
-        if !before.is_empty() && !voters.is_empty() && can_part {
+        let can_be_disjoint = majority(before) + majority(voters) <= union_len;
+        if !before.is_empty() && !voters.is_empty() && can_be_disjoint {
             let text = format!(
                 "at index {index}, {} changes its voters from {} to {}; a majority of the old \
                  voters need not overlap with a majority of the new ones",
@@ -141,17 +144,22 @@ impl Raft<'_> {
             );
             self.violate(Rule::QuorumOverlap, vec![fact.member], fact.at, text);
         }
-        let agreed = *known.agreed.entry((fact.cluster, index)).or_insert(own);
-        self.check_agreement(own, agreed, fact.at);
+        let agreed = *known.agreed.entry((fact.cluster, index)).or_insert(adopted);
+        self.check_agreement(adopted, agreed, fact.at);
     }
 
     /// Checks that a loaded database has the configuration of the last change up to its index. That
     /// may be several changes ahead of the member's previous configuration.
-    fn check_loaded<'a>(&mut self, known: &mut Quorums<'a>, fact: &RaftFact, own: Reported<'a>) {
-        known.enter(fact, own.voters, own.learners);
-        let before = (fact.cluster, 0)..=(fact.cluster, own.index);
-        if let Some((_, agreed)) = known.agreed.range(before).next_back() {
-            self.check_agreement(own, *agreed, fact.at);
+    fn check_loaded<'a>(
+        &mut self,
+        known: &mut Observations<'a>,
+        fact: &RaftFact,
+        adopted: Reported<'a>,
+    ) {
+        known.enter(fact, adopted.voters, adopted.learners);
+        let earlier = (fact.cluster, 0)..=(fact.cluster, adopted.index);
+        if let Some((_, agreed)) = known.agreed.range(earlier).next_back() {
+            self.check_agreement(adopted, *agreed, fact.at);
         }
     }
 
@@ -173,10 +181,11 @@ impl Raft<'_> {
         }
     }
 
-    /// Checks that a new leader is a voter, and that a majority of the voters voted for it.
+    /// Checks that a new leader is a voter, and that a majority of the voters had voted for it by
+    /// then. `votes` has the voter and the time of each vote for it in this term.
     fn check_elected(
         &mut self,
-        configured: Configured<'_>,
+        configured: Configuration<'_>,
         fact: &RaftFact,
         term: u64,
         votes: &[(u64, Time)],
@@ -184,6 +193,7 @@ impl Raft<'_> {
         let at = fact.at;
         let granted: Vec<_> =
             votes.iter().filter_map(|&(voter, sent)| (sent <= at).then_some(voter)).collect();
+        // A candidate votes for itself without a message.
         if !configured.has_majority(at, |voter| voter == fact.identity || granted.contains(&voter))
         {
             let text = format!(
@@ -195,7 +205,8 @@ impl Raft<'_> {
             );
             self.blame(Rule::ElectionQuorum, fact.member, at, text);
         }
-        let was_voter = at == configured.until && configured.before.contains(&fact.identity);
+        let was_voter =
+            at == configured.changed_at && configured.previous_voters.contains(&fact.identity);
         if !was_voter && !configured.voters.contains(&fact.identity) {
             let text = format!(
                 "becomes leader of term {term}, but is not among the voters {}",
@@ -207,25 +218,25 @@ impl Raft<'_> {
 
     /// If `fact` is a commit, checks that a majority of the voters have the entry on disk, and that
     /// the entry is of the leader's own term.
-    fn check_commit(&mut self, known: &Quorums<'_>, fact: &RaftFact) {
+    fn check_commit(&mut self, known: &Observations<'_>, fact: &RaftFact) {
         let RaftEvent::Committed { term, index, entry_term, durable } = fact.event else { return };
         let configured = known.in_force(fact);
         let has_entry = |voter: u64| {
-            let whose = (fact.cluster, term, fact.identity, voter);
+            let key = (fact.cluster, term, fact.identity, voter);
             if voter == fact.identity {
                 durable >= index
             } else {
-                known.acknowledged.get(&whose).is_some_and(|furthest| *furthest >= index)
+                known.acknowledged.get(&key).is_some_and(|furthest| *furthest >= index)
             }
         };
         if !configured.has_majority(fact.at, has_entry) {
-            let held: Vec<_> =
+            let holders: Vec<_> =
                 configured.voters.iter().copied().filter(|voter| has_entry(*voter)).collect();
             let text = format!(
                 "commits up to index {index} in term {term}, but among the voters {} only {} have \
                  that entry on disk. The leader has synced up to index {durable}; learners are {}",
                 identities(configured.voters),
-                identities(&held),
+                identities(&holders),
                 identities(configured.learners)
             );
             self.blame(Rule::CommitQuorum, fact.member, fact.at, text);

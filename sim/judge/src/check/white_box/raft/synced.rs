@@ -16,15 +16,40 @@ use crate::check::white_box::membership::logs;
 
 /// The voters of one cluster, and what their WALs have held.
 struct Cluster<'a> {
+    /// The committed entries from index 1 on, without gaps.
     log: &'a [Committed],
     /// The index of each entry that changes the voters, and the voters after it.
     voters: Vec<(u64, Vec<u64>)>,
+    /// The states of all WALs, in the order of time.
     syncs: Vec<&'a WalSync>,
+    /// For each member, the syncs that took its log further than it had ever been.
+    advances: BTreeMap<MemberIndex, Vec<&'a WalSync>>,
     /// Each member ID with each host on which it has run.
     hosts: BTreeSet<(u64, MemberIndex)>,
 }
 
+/// Selects the syncs for `Cluster::advances`.
+fn advances<'a>(syncs: &[&'a WalSync]) -> BTreeMap<MemberIndex, Vec<&'a WalSync>> {
+    let mut advances = BTreeMap::<_, Vec<&WalSync>>::new();
+    for &sync in syncs {
+        let of_member = advances.entry(sync.member).or_default();
+        if of_member.last().is_none_or(|latest| latest.last < sync.last) {
+            of_member.push(sync);
+        }
+    }
+    advances
+}
+
 impl Cluster<'_> {
+    /// Like `shortfall`, for the hosts that had synced `entry` by the time `by`.
+    fn shortfall_of_syncs(&self, entry: &Committed, by: Time) -> Option<String> {
+        self.shortfall(entry.index, |host| {
+            let Some(syncs) = self.advances.get(&host) else { return false };
+            let first = syncs.partition_point(|sync| sync.last < (entry.term, entry.index));
+            syncs.get(first).is_some_and(|sync| sync.at <= by)
+        })
+    }
+
     /// Returns `None` if the hosts for which `counts` holds are a quorum for the entry at `index`,
     /// and otherwise a text such as `only 1 of 3 voters`. It also returns `None` if the log names
     /// no voters before the entry, or if a configuration that may decide has a single voter.
@@ -34,7 +59,7 @@ impl Cluster<'_> {
     /// still older voters need not overlap with the current quorum (Ongaro's dissertation, section
     /// 4.1).
     fn shortfall(&self, index: u64, counts: impl Fn(MemberIndex) -> bool) -> Option<String> {
-        let shortfall = |(_, voters): &(u64, Vec<u64>)| {
+        let shortfall_among = |(_, voters): &(u64, Vec<u64>)| {
             // A voter that has run on two hosts still has one vote.
             let hosts = self.hosts.iter().filter(|(id, host)| voters.contains(id) && counts(*host));
             let count = BTreeSet::from_iter(hosts.map(|(id, _)| id)).len();
@@ -47,10 +72,10 @@ impl Cluster<'_> {
         // The initial members apply all changes of term 1 before any election, so the voters before
         // such a change do not count.
         let may_use_previous = self.log[*changed_at as usize - 1].term > 1;
-        if may_use_previous && earlier.next().and_then(shortfall).is_none() {
+        if may_use_previous && earlier.next().and_then(shortfall_among).is_none() {
             return None;
         }
-        shortfall(last)
+        shortfall_among(last)
     }
 }
 
@@ -68,24 +93,26 @@ impl Raft<'_> {
             let mut voters =
                 Vec::from_iter(members.changes().map(|it| (it.index, it.members.voters())));
             voters.dedup_by(|(_, next), (_, last)| next == last);
-            let cluster = Cluster { log, voters, syncs, hosts };
+            let cluster = Cluster { log, voters, advances: advances(&syncs), syncs, hosts };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
                 self.check_votes_synced(&cluster, leader);
                 self.check_complete_log(&cluster, leader);
             }
-            self.check_entries_synced(&cluster);
+            self.check_commits_synced(&cluster);
+            self.check_puts_synced(&cluster);
         }
     }
 
     /// Checks that a member's term never decreases, and that it keeps its vote for the whole term.
     /// Within one process, the commit index must not fall and committed entries must not be
     /// replaced. A restart may lower the commit index, which need not be durable. No commit index
-    /// may lie beyond the end of every log.
+    /// may rise beyond the end of every log. Each state of a WAL is compared with the one before
+    /// it, and only the first rule that it breaks is reported.
     fn check_hard_states(&mut self, syncs: &[WalSync]) {
         let Facts { faults, processes, .. } = self.history.facts();
         let mut last = BTreeMap::new();
         // A member may have got its last entries in a snapshot, but some WAL has had each of them.
-        let longest = syncs.iter().map(|sync| sync.last.1).max();
+        let highest_index = syncs.iter().map(|sync| sync.last.1).max();
         for next in syncs {
             let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
             let is_between = |at: Time| (before.at..=next.at).contains(&at);
@@ -119,7 +146,7 @@ impl Raft<'_> {
                     Rule::CommittedReplaced,
                     format!("entry {last_index} again, although that entry was committed,"),
                 )
-            } else if longest < Some(next.commit) && before.commit < next.commit {
+            } else if highest_index < Some(next.commit) && before.commit < next.commit {
                 (
                     Rule::CommitBeyondLog,
                     format!("commit index {}, which is beyond the end of every log,", next.commit),
@@ -177,32 +204,14 @@ impl Raft<'_> {
         }
     }
 
-    /// Checks that a quorum had synced each entry before a WAL recorded it as committed, and before
-    /// its put was acknowledged.
-    fn check_entries_synced(&mut self, cluster: &Cluster<'_>) {
-        let Cluster { log, syncs, .. } = cluster;
-        // For each member, the syncs that took its log further than it had ever been.
-        let mut advances = BTreeMap::<_, Vec<&WalSync>>::new();
-        for sync in syncs {
-            let own = advances.entry(sync.member).or_default();
-            if own.last().is_none_or(|latest| latest.last < sync.last) {
-                own.push(sync);
-            }
-        }
-        let shortfall = |entry: &Committed, by: Time| {
-            cluster.shortfall(entry.index, |host| {
-                let first = advances.get(&host).and_then(|own| {
-                    own.get(own.partition_point(|sync| sync.last < (entry.term, entry.index)))
-                });
-                first.is_some_and(|sync| sync.at <= by)
-            })
-        };
-        for sync in syncs {
+    /// Checks that a quorum had synced each entry before a WAL recorded it as committed.
+    fn check_commits_synced(&mut self, cluster: &Cluster<'_>) {
+        for sync in &cluster.syncs {
             // The initial members write the entries of term 1 as committed, without a leader.
             if let Some(position) = sync.commit.checked_sub(1)
-                && let Some(entry) = log.get(position as usize)
+                && let Some(entry) = cluster.log.get(position as usize)
                 && entry.term > 1
-                && let Some(too_few) = shortfall(entry, sync.at)
+                && let Some(too_few) = cluster.shortfall_of_syncs(entry, sync.at)
             {
                 let text = format!(
                     "the WAL of {} has commit index {}, but {too_few} have synced that entry",
@@ -212,14 +221,18 @@ impl Raft<'_> {
                 self.violate(Rule::CommitQuorum, vec![sync.member], sync.at, text);
             }
         }
-        for entry in *log {
+    }
+
+    /// Checks that a quorum had synced the entry of each put before the put was acknowledged.
+    fn check_puts_synced(&mut self, cluster: &Cluster<'_>) {
+        for entry in cluster.log {
             let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
             let Some(put) = operation.filter(|put| matches!(put.body(), Some(Body::Put { .. })))
             else {
                 continue;
             };
             self.report.count(&[Rule::CommitQuorum], 1);
-            if let Some(too_few) = shortfall(entry, put.completed) {
+            if let Some(too_few) = cluster.shortfall_of_syncs(entry, put.completed) {
                 let fact = format!(
                     "was acknowledged when {too_few} had synced its entry, at index {}",
                     entry.index

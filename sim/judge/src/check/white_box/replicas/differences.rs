@@ -34,26 +34,29 @@ pub(super) struct Difference {
 pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> Option<Difference> {
     // A process may raise a TTL to its own minimum, so accept the sample's TTL where that explains
     // it.
-    let as_known = |id: i64, granted_s: i64| {
+    let expected_lease = |id: i64, granted_s: i64| {
         let position = sample.leases.binary_search_by_key(&id, |(id, _)| *id);
         match position.map(|at| sample.leases[at]) {
             Ok((_, ttl_s)) if may_have_ttl(history, granted_s, ttl_s) => (id, ttl_s),
             _ => (id, granted_s),
         }
     };
-    let leases: Vec<_> = model.leases().map(|(id, lease)| as_known(id, lease.ttl_s)).collect();
-    let number = |name: &str, found: i64, expected: i64| {
+    let leases: Vec<_> =
+        model.leases().map(|(id, lease)| expected_lease(id, lease.ttl_s)).collect();
+    let compare_number = |name: &str, found: i64, expected: i64| {
         (found != expected).then(|| format!("its {name}: {found} instead of {expected}"))
     };
-    let keys = first_differing_row(sample.keys.iter(), model.live(), |kv| &kv.key);
-    let rest = number("revision", sample.revision, model.revision())
-        .or_else(|| number("compact revision", sample.compact_revision, model.compact_revision()))
+    let key = first_differing_row(sample.keys.iter(), model.live(), |kv| &kv.key);
+    let lease = first_differing_row(sample.leases.iter(), leases.iter(), |(id, _)| id);
+    let beside_keys = compare_number("revision", sample.revision, model.revision())
         .or_else(|| {
-            let row = first_differing_row(sample.leases.iter(), leases.iter(), |(id, _)| id)?;
-            Some(describe_part("leases", row, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
+            compare_number("compact revision", sample.compact_revision, model.compact_revision())
+        })
+        .or_else(|| {
+            Some(describe_part("leases", lease?, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
         });
-    let is_one_bit = rest.is_none() && flipped_bits(sample, model) == Some(1);
-    let what = keys.map(|row| describe_part("keys", row, describe::key_value)).or(rest)?;
+    let is_one_bit = beside_keys.is_none() && flipped_bits(sample, model) == Some(1);
+    let what = key.map(|row| describe_part("keys", row, describe::key_value)).or(beside_keys)?;
     let Sample { at, cluster, member, index, .. } = *sample;
     Some(Difference { cluster, member, index, at, what, is_one_bit })
 }
@@ -97,6 +100,7 @@ fn first_differing_row<'a, T: PartialEq, K: Ord + 'a>(
     }
 }
 
+/// Describes the differing row of a part of the state, such as its keys.
 fn describe_part<T>(part: &str, row: Row<'_, T>, show: impl Fn(&T) -> String) -> String {
     match row {
         (Some(found), Some(expected)) => {
@@ -152,6 +156,8 @@ fn describe_difference(
     known: &Applied,
     applied: &Applied,
 ) -> String {
+    // Samples are rare, so use the first one from the diverging entry on. `known` is the first
+    // application of that entry, and `applied` is the one that differs from it.
     let is_later = |cluster: u64, index: u64| cluster == applied.cluster && index >= applied.index;
     let difference_of = |member: MemberIndex| {
         let found = differences.iter().filter(|it| it.member == member);
@@ -164,13 +170,19 @@ fn describe_difference(
         let who = describe::member(history, known.member);
         return format!("a part of the state in which {who} is wrong, namely {}", difference.what);
     }
-    let state = |member: MemberIndex| {
+    let sample_of = |member: MemberIndex| {
         let samples = internals.samples.iter().filter(|it| it.member == member);
         samples.filter(|it| is_later(it.cluster, it.index)).min_by_key(|it| it.index)
     };
-    let Some((one, other)) = state(applied.member).zip(state(known.member)) else {
-        return "a part of the state that was not recorded".to_owned();
-    };
+    match sample_of(applied.member).zip(sample_of(known.member)) {
+        Some((one, other)) => compare_samples(internals, one, other),
+        None => "a part of the state that was not recorded".to_owned(),
+    }
+}
+
+/// Describes how two samples differ in the parts that the model lacks. No difference from the model
+/// is known for either, so the history of the keys is blamed if those parts are equal too.
+fn compare_samples(internals: &Internals, one: &Sample, other: &Sample) -> String {
     let members = first_differing_row(one.members.iter(), other.members.iter(), |it| &it.id);
     let extra = one.alarms.iter().find(|it| !other.alarms.contains(it));
     let lacking = other.alarms.iter().find(|it| !one.alarms.contains(it));

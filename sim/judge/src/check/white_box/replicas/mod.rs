@@ -71,6 +71,8 @@ pub(in crate::check) fn difference(
     known: &Applied,
     applied: &Applied,
 ) -> String {
+    // Only the differences are needed. `Health` and the report serve the check of expiries, whose
+    // results are dropped here.
     let health = Health::of(history, None, &[]);
     let found = against_model(history, internals, &health, &mut Report::new(Checker::Replicas));
     differences::explain(history, internals, &found.differences, known, applied)
@@ -117,19 +119,19 @@ fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
             continue;
         }
         let key = (reply.header.cluster_id, revision, compacted);
-        let (expected, by) = *first.entry(key).or_insert((hash, operation));
-        compared += usize::from(by.id != operation.id);
+        let (expected, earlier) = *first.entry(key).or_insert((hash, operation));
+        compared += usize::from(earlier.id != operation.id);
         if hash != expected {
             let evidence = Evidence {
-                operations: vec![by.id, operation.id],
-                members: vec![by.member, operation.member],
+                operations: vec![earlier.id, operation.id],
+                members: vec![earlier.member, operation.member],
                 at: operation.completed,
             };
             let text = format!(
                 "at revision {revision} with compact revision {compacted}, the hash of {} is \
                  {hash}, but the hash of {} is {expected}",
                 describe::member(history, operation.member),
-                describe::member(history, by.member)
+                describe::member(history, earlier.member)
             );
             report.find(Rule::HashMismatch, evidence, text);
         }
@@ -148,21 +150,21 @@ fn check_digests(
 ) -> bool {
     let mut first: BTreeMap<(u64, u64), &Applied> = BTreeMap::new();
     let mut diverged = BTreeSet::new();
-    let mut rotten = false;
+    let mut has_bit_rot = false;
     let mut compared = 0;
     for applied in &internals.applied {
         if let Some(exemption) = health.bit_rot(applied.member, applied.at, applied.at) {
             report.exempt(Rule::ReplicaDivergence, exemption);
-            rotten = true;
+            has_bit_rot = true;
             continue;
         }
         compared += 1;
         let known = *first.entry((applied.cluster, applied.index)).or_insert(applied);
-        let same = (known.term, known.revision, known.digest)
+        let is_same = (known.term, known.revision, known.digest)
             == (applied.term, applied.revision, applied.digest);
         let process = (applied.member, applied.incarnation);
         // Only a process's first divergence is reported, because the later ones follow from it.
-        if same || diverged.contains(&process) {
+        if is_same || diverged.contains(&process) {
             continue;
         }
         diverged.insert(process);
@@ -182,17 +184,20 @@ fn check_digests(
         "state digests compared after applying an entry",
     );
     report.note(first.len(), "distinct log indices applied");
-    rotten || !diverged.is_empty()
+    has_bit_rot || !diverged.is_empty()
 }
 
 /// Differences between members and a model that applies the log independently.
 #[derive(Debug, Default)]
 struct FromModel {
+    /// The first wrong revision of each member.
     revisions: Vec<Violation>,
+    /// The sampled states that differ.
     differences: Vec<Difference>,
 }
 
 impl FromModel {
+    /// Reports the differences, except a single flipped bit in a member with bit rot.
     fn report(self, history: &History, health: &Health<'_>, report: &mut Report) {
         for violation in self.revisions {
             report.violation(violation);
@@ -234,13 +239,15 @@ fn against_model(
         }
         let mut replay = Replay::new(history, internals);
         let mut model = Model::of(history);
-        let mut after = vec![model.revision()];
+        // The model's revision after each index, from 0 on.
+        let mut expected = vec![model.revision()];
+        // The samples that the model has not reached yet, with the next one last.
         let mut waiting: Vec<&Sample> =
             internals.samples.iter().filter(|sample| sample.cluster == cluster).collect();
         waiting.sort_by_key(|sample| std::cmp::Reverse(sample.index));
         for entry in log {
             replay.apply(&mut model, entry);
-            after.push(model.revision());
+            expected.push(model.revision());
             while let Some(sample) = waiting.pop_if(|sample| sample.index <= entry.index) {
                 if sample.index == entry.index {
                     samples += 1;
@@ -249,7 +256,8 @@ fn against_model(
             }
         }
         expiries::check(history, internals, log, &replay.refused_expiries, health, report);
-        revisions += compare_revisions(history, internals, cluster, &after, &mut found.revisions);
+        revisions +=
+            compare_revisions(history, internals, cluster, &expected, &mut found.revisions);
     }
     report.checked(
         &[Rule::ModelDivergence],
@@ -262,19 +270,19 @@ fn against_model(
     found
 }
 
-/// Checks that the revision after each index equals the model's, which `after` has by index. Adds
-/// the first difference of each member to `found`, and returns the number of comparisons.
+/// Checks that the revision after each index equals the model's, which `revisions` has by index.
+/// Adds the first difference of each member to `found`, and returns the number of comparisons.
 fn compare_revisions(
     history: &History,
     internals: &Internals,
     cluster: u64,
-    after: &[i64],
+    revisions: &[i64],
     found: &mut Vec<Violation>,
 ) -> usize {
     let mut compared = 0;
     let mut differing = Vec::new();
     for applied in internals.applied.iter().filter(|applied| applied.cluster == cluster) {
-        let Some(&expected) = after.get(applied.index as usize) else { continue };
+        let Some(&expected) = revisions.get(applied.index as usize) else { continue };
         compared += 1;
         if applied.revision == expected || differing.contains(&applied.member) {
             continue;

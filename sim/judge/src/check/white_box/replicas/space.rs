@@ -8,7 +8,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use detsim_record::{Alarm, Blob, Call, Command, Committed, History, Rule, ServerProcess, Time};
+use detsim_record::{
+    Alarm, Blob, Call, Command, Committed, History, Operation, Rule, ServerProcess, Time,
+};
 use detsim_spec::deadlines::{COPIED_BYTES, row_bytes};
 use detsim_spec::model::Change;
 use detsim_spec::requests::{put_bytes, puts};
@@ -54,6 +56,7 @@ struct Space<'a> {
     used: u64,
     /// The highest value that `used` has had.
     peak: u64,
+    /// The bytes of the largest row so far.
     largest_row: u64,
     /// The size of the file that the cluster was restored from.
     restored: u64,
@@ -78,6 +81,7 @@ impl Space<'_> {
             Command::Client(Call::Compact { revision, .. }) if effect.has_succeeded => {
                 self.compact(revision);
             }
+            // These entries write a small row to another bucket, which never counts as freed.
             Command::Client(Call::LeaseGrant { .. } | Call::Auth(_))
             | Command::ConfChange { .. } => self.used += row_bytes(0),
             Command::Restored { size_bytes, .. } => self.restored = size_bytes,
@@ -86,6 +90,8 @@ impl Space<'_> {
         self.peak = self.peak.max(self.used);
     }
 
+    /// Removes the rows that are obsolete at `revision`. Their bytes become free `lag` compactions
+    /// later.
     fn compact(&mut self, revision: i64) {
         let count = self.uncompacted.partition_point(|it| it.kv.mod_revision <= revision);
         let (passed, rest) = self.uncompacted.split_at(count);
@@ -121,21 +127,27 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
     let Progress { history, internals, .. } = log;
     let sent = || history.operations.iter().filter(|it| it.invoked <= entry.at);
     let backups = sent().filter(|it| matches!(it.call, Call::Snapshot { .. }));
-    // A member need not notice that a client has given up.
-    let spans: Vec<_> =
-        backups.map(|it| it.invoked..=it.reply().map_or(Time::NEVER, |_| it.completed)).collect();
-    let at_once =
-        spans.iter().map(|one| spans.iter().filter(|it| it.contains(one.start())).count());
     let has_compacted_log = |process: &ServerProcess| {
         let flags = ["snapshot-count", "snapshot-catchup-entries"];
         flags.iter().any(|flag| process.number(flag).unwrap_or(KEPT_ENTRIES) <= entry.index)
     };
+    // A leader sends a snapshot to a new member, or to a peer that needs compacted entries. It may
+    // then send one to each peer at once.
     let may_transfer = history.processes.iter().any(has_compacted_log)
         || sent().any(|it| matches!(it.call, Call::MemberAdd { .. }))
         || internals.measured.iter().any(|it| it.log.holds > 0)
         || !internals.installs.is_empty();
-    let peers = if may_transfer { history.members.len().saturating_sub(1) } else { 0 };
-    (at_once.max().unwrap_or(0) + peers) as u64
+    let transfers = if may_transfer { history.members.len().saturating_sub(1) } else { 0 };
+    (most_at_once(backups) + transfers) as u64
+}
+
+/// The most of these requests that a member may have served at one time. A request without a
+/// response never ends, because a member need not notice that its client has given up.
+fn most_at_once<'a>(requests: impl Iterator<Item = &'a Operation>) -> usize {
+    let spans: Vec<_> =
+        requests.map(|it| it.invoked..=it.reply().map_or(Time::NEVER, |_| it.completed)).collect();
+    let open_at = |at| spans.iter().filter(|span| span.contains(at)).count();
+    spans.iter().map(|span| open_at(span.start())).max().unwrap_or(0)
 }
 
 /// The size of each request invoked by the time `by`. A request that would not fit raises the
@@ -156,13 +168,13 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         let rows: u64 = request_bytes(log.history, alarm.at).sum();
         // A commit writes the last rows again, and frees their old pages only afterwards. So
         // two copies of a row can exist at once, and the third is a margin.
-        let most = 3 * rows + alarm.index * COPIED_BYTES;
+        let bound = 3 * rows + alarm.index * COPIED_BYTES;
         let quota = log.history.settings.quota_bytes;
         report.count(&[Rule::FalseAlarm], 1);
-        if most < quota {
+        if bound < quota {
             let text = format!(
                 "entry {} raises a NOSPACE alarm for member {member:x}, although the database \
-                 can have at most {most} bytes and the quota is {quota} bytes",
+                 can have at most {bound} bytes and the quota is {quota} bytes",
                 alarm.index
             );
             return report.find_at(Rule::FalseAlarm, alarm.at, text);
@@ -185,21 +197,21 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
             space.apply(entry, log);
         }
         let readers = readers(log, alarm);
-        let most = space.file_bytes(readers) + request_bytes(history, alarm.at).max().unwrap_or(0);
+        let bound = space.file_bytes(readers) + request_bytes(history, alarm.at).max().unwrap_or(0);
         // While a reader is open, bbolt never reuses the pages by which it has grown the file. And
         // while etcd pauses between two batches of a compaction, it applies any number of entries.
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
-        if most < quota && is_etcd && (readers > 0 || has_paused) {
+        if bound < quota && is_etcd && (readers > 0 || has_paused) {
             return report.not_checked(
                 "NOSPACE alarms: etcd's database may grow without a known bound during a \
                  snapshot or a long compaction",
             );
         }
         report.count(&[Rule::FalseAlarm], 1);
-        if most < quota {
+        if bound < quota {
             let text = format!(
                 "entry {} raises a NOSPACE alarm for member {member:x}, although the database \
-                 needs at most {most} bytes if it reuses compacted pages, and the quota is \
+                 needs at most {bound} bytes if it reuses compacted pages, and the quota is \
                  {quota} bytes",
                 alarm.index
             );

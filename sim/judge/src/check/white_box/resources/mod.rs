@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, ResourceSample, Rule,
+    Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::requests::{Step, taken};
@@ -62,11 +63,7 @@ pub(in crate::check) fn check(
         let process = Process { history, samples };
         process.check_log(&mut report);
         for excess in [excess_of_watches, excess_of_proposals, excess_of_queues] {
-            if let Some((sample, (rule, text))) =
-                samples.iter().find_map(|it| Some((it, excess(it)?)))
-            {
-                process.find(rule, sample, &text, &mut report);
-            }
+            process.check_each_sample(excess, &mut report);
         }
         process.check_files(&mut report);
         process.check_quota(&mut report);
@@ -80,6 +77,9 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
+/// The rule that a sample violates, and what the member does wrong.
+type Excess = (Rule, String);
+
 /// The samples of one process, in order.
 struct Process<'a> {
     history: &'a History,
@@ -87,8 +87,22 @@ struct Process<'a> {
 }
 
 impl Process<'_> {
+    /// Reports a sample. `what` continues a sentence that begins with the member's name.
     fn find(&self, rule: Rule, sample: &ResourceSample, what: &str, report: &mut Report) {
         report.blame_member(self.history, rule, sample.member, sample.at, what);
+    }
+
+    /// Reports the first sample in which `excess` finds a violated bound.
+    fn check_each_sample(
+        &self,
+        excess: fn(&ResourceSample) -> Option<Excess>,
+        report: &mut Report,
+    ) {
+        for sample in self.samples {
+            if let Some((rule, text)) = excess(sample) {
+                return self.find(rule, sample, &text, report);
+            }
+        }
     }
 
     /// Checks that the in-memory log keeps only the configured catch-up entries below the
@@ -99,12 +113,12 @@ impl Process<'_> {
         for sample in self.samples {
             let log = &sample.log;
             // A log that is retained for a peer need not be compacted, so start anew after that.
-            let was_held = since.is_some_and(|since| since.holds != log.holds);
-            if log.is_held || was_held {
-                since = (!log.is_held).then_some(log);
+            if log.is_held {
+                since = None;
                 continue;
             }
-            let Some(before) = since else {
+            // `holds` also reveals a retention that began and ended between two samples.
+            let Some(before) = since.filter(|before| before.holds == log.holds) else {
                 since = Some(log);
                 continue;
             };
@@ -125,37 +139,41 @@ impl Process<'_> {
         }
     }
 
-    /// Checks that a member whose database has reached its quota acknowledges no put. The check
-    /// ends when the database first shrinks or is defragmented.
-    fn check_quota(&self, report: &mut Report) {
-        let is_above = |sample: &ResourceSample| {
-            sample.quota_bytes.is_some_and(|quota| sample.database_bytes >= quota)
-        };
-        let above = self.samples.iter().find(|it| is_above(it));
-        let (Some(above), Some(last)) = (above, self.samples.last()) else { return };
-        // A database that has shrunk accepts writes again.
-        let of_member = || self.history.sent_to(above.member);
-        let defragmented = of_member().filter(|it| it.call == Call::Defragment);
+    /// The earliest time at which the member's database may have shrunk.
+    fn first_shrink(&self, member: MemberIndex) -> Option<Time> {
+        let defragmentations =
+            self.history.sent_to(member).filter(|it| it.call == Call::Defragment);
         let shrinks = self
             .samples
             .array_windows()
             .filter(|[then, now]| now.database_bytes < then.database_bytes)
             .map(|[then, _]| then.at);
-        let first_shrink = shrinks.chain(defragmented.map(|it| it.invoked)).min();
+        shrinks.chain(defragmentations.map(|it| it.invoked)).min()
+    }
+
+    /// Checks that a member whose database has reached its quota acknowledges no put. The check
+    /// ends when the database first shrinks or is defragmented.
+    fn check_quota(&self, report: &mut Report) {
+        let mut samples = self.samples.iter();
+        let above = samples.find(|it| it.quota_bytes.is_some_and(|max| it.database_bytes >= max));
+        let (Some(above), Some(last)) = (above, self.samples.last()) else { return };
+        // A database that has shrunk accepts writes again.
+        let first_shrink = self.first_shrink(above.member);
         if first_shrink.is_some_and(|at| at <= above.at) {
             return report.not_checked(
                 "the quota: the database was defragmented or shrank before it exceeded the quota",
             );
         }
         let until = first_shrink.map_or(last.at, |at| at.min(last.at));
-        for operation in of_member().filter(|it| it.invoked > above.at && it.completed <= until) {
+        let sent = self.history.sent_to(above.member);
+        for operation in sent.filter(|it| it.invoked > above.at && it.completed <= until) {
             report.count(&[Rule::QuotaExceeded], 1);
             if has_put(operation) {
                 let text = format!(
                     "has a database of {} bytes, above its quota of {}, and acknowledges \
                      {operation}",
                     above.database_bytes,
-                    above.quota_bytes.unwrap_or_default()
+                    above.quota_bytes.expect("the sample has reached its quota")
                 );
                 return self.find(Rule::QuotaExceeded, above, &text, report);
             }
@@ -164,7 +182,7 @@ impl Process<'_> {
 }
 
 /// Finds a leaked stream or watcher, or a response that was sent into a full flow-control window.
-fn excess_of_watches(sample: &ResourceSample) -> Option<(Rule, String)> {
+fn excess_of_watches(sample: &ResourceSample) -> Option<Excess> {
     let &ResourceSample {
         streams: (streams, open),
         watchers: (watchers, known),
@@ -192,7 +210,7 @@ fn excess_of_watches(sample: &ResourceSample) -> Option<(Rule, String)> {
 
 /// Finds a write that was accepted although the member was far behind with applying, or a proposal
 /// that has outlived its timeout.
-fn excess_of_proposals(sample: &ResourceSample) -> Option<(Rule, String)> {
+fn excess_of_proposals(sample: &ResourceSample) -> Option<Excess> {
     let &ResourceSample { taken_behind, longest_wait_ms, wait_limit_ms, .. } = sample;
     Some(if taken_behind > BEHIND_MAX {
         let text = format!(
@@ -212,7 +230,7 @@ fn excess_of_proposals(sample: &ResourceSample) -> Option<(Rule, String)> {
 
 /// Finds more appends in flight than etcd allows, more pending requests than clients wait for, or
 /// more expiry timers than leases.
-fn excess_of_queues(sample: &ResourceSample) -> Option<(Rule, String)> {
+fn excess_of_queues(sample: &ResourceSample) -> Option<Excess> {
     let &ResourceSample {
         appends_in_flight,
         requests: (kept, awaited),

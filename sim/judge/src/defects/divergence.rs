@@ -23,7 +23,7 @@ pub(super) struct Regression {
     behind: MemberIndex,
     at: Time,
     /// The number of revisions by which the later request is behind.
-    by: usize,
+    revisions: usize,
 }
 
 /// All regressions of a history, in the order of invocation.
@@ -41,7 +41,7 @@ fn regressions(history: &History) -> Vec<Regression> {
                 ahead: earlier.member,
                 behind: later.member,
                 at: later.completed,
-                by: (revision - served_at) as usize,
+                revisions: (revision - served_at) as usize,
             });
         }
     }
@@ -61,8 +61,22 @@ fn shares_a_key(call: &Call, write: &Call) -> bool {
     })
 }
 
+/// Whether a writing transaction was refused because of the revision of a range in it.
+fn is_refused_for_a_range(txn: &Operation) -> bool {
+    matches!(completion(txn), Completion::Refused(Refusal::Compacted | Refusal::FutureRevision))
+        && txn.call.is_mutation()
+        && ranges(&txn.call).any(|range| range.revision > 0)
+}
+
+/// How many requests, from `txn` until the time `until`, may add a revision only where `txn` was
+/// applied. A put does not count, because it adds one on every member.
+fn dependent_writes(history: &History, txn: &Operation, until: Time) -> usize {
+    let since = history.operations.iter().filter(|it| !it.precedes(txn) && it.invoked <= until);
+    since.filter(|it| it.call.is_mutation() && !matches!(it.call, Call::Put(_))).count()
+}
+
 impl<'a> Case<'a> {
-    /// The first regression that completed after the time `at`.
+    /// Of the regressions that completed after the time `at`, the one that was invoked first.
     fn regression_after(&self, at: Time) -> Option<&Regression> {
         let all = self.cache.regressions.get_or_init(|| regressions(self.history));
         all.iter().find(|it| it.at > at)
@@ -92,7 +106,8 @@ impl<'a> Case<'a> {
 
     /// Whether the finding can result from a bug that affected one of the `writes` at the time
     /// `at`. The first regression after that time must satisfy `fits`. If clients saw no
-    /// regression, the finding must be about a key of those writes.
+    /// regression, the finding must be about a key of those writes. `writes` must be in the order
+    /// of invocation.
     fn follows_from(
         &self,
         writes: &[&Operation],
@@ -117,7 +132,7 @@ impl<'a> Case<'a> {
             let fits = |regression: &Regression| {
                 let ends = self.facts().processes.ends(member);
                 let crashes = ends.filter(|ended| (at..regression.at).contains(ended)).count();
-                regression.behind == member && regression.by <= crashes
+                regression.behind == member && regression.revisions <= crashes
             };
             self.follows_from(&writes, at, fits)
                 && !writes.iter().any(|it| self.is_missing_from_the_log(it))
@@ -131,12 +146,12 @@ impl<'a> Case<'a> {
         self.crashes().filter(|(member, at)| self.was_alone(*member, *at)).any(|(_, at)| {
             let mut writes = self.writes_at(at);
             writes.retain(|it| !has_log || self.is_missing_from_the_log(it));
-            self.follows_from(&writes, at, |it| it.by <= self.writes_at(at).len())
+            self.follows_from(&writes, at, |it| it.revisions <= self.writes_at(at).len())
         })
     }
 
-    /// Whether the member may have been the only one in its cluster: each other running member may
-    /// have been removed.
+    /// Whether the member may have been the only one in its cluster: by the time of the finding,
+    /// clients had asked to remove as many members as it had running peers.
     fn was_alone(&self, member: MemberIndex, at: Time) -> bool {
         let history = self.history;
         let peers = MemberIndex::below(history.members.len())
@@ -153,7 +168,9 @@ impl<'a> Case<'a> {
             own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(
                 |defragmentation| {
                     let writes = self.writes_at(defragmentation.invoked);
-                    self.follows_from(&writes, at, |it| it.ahead == member && it.by <= writes.len())
+                    self.follows_from(&writes, at, |it| {
+                        it.ahead == member && it.revisions <= writes.len()
+                    })
                 },
             )
         })
@@ -173,31 +190,18 @@ impl<'a> Case<'a> {
     /// So the peers apply the transaction, and so does the member itself when it replays its log.
     /// Their revisions are then ahead.
     pub fn refused_transaction_was_applied(&self) -> bool {
-        use Refusal::{Compacted, FutureRevision};
         let history = self.history;
-        let refused = history.operations.iter().filter(|txn| {
-            matches!(completion(txn), Completion::Refused(Compacted | FutureRevision))
-                && txn.call.is_mutation()
-                && ranges(&txn.call).any(|range| range.revision > 0)
-        });
-        let refused: Vec<&Operation> = refused.collect();
-        refused.iter().filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
+        let refused = history.operations.iter().filter(|it| is_refused_for_a_range(it));
+        refused.filter(|txn| txn.invoked <= self.finding.at).any(|txn| {
             let fits = |regression: &Regression| {
-                // Whether a later request changes a key may depend on the refused transaction, so
-                // each such request may add a revision.
-                let since = history
-                    .operations
-                    .iter()
-                    .filter(|it| !it.precedes(txn) && it.invoked <= regression.at);
-                let dependent =
-                    since.filter(|it| it.call.is_mutation() && !matches!(it.call, Call::Put(_)));
-                regression.behind == txn.member && regression.by <= dependent.count()
+                regression.behind == txn.member
+                    && regression.revisions <= dependent_writes(history, txn, regression.at)
             };
-            let mut others = history.processes.iter().filter(|process| {
+            let mut appliers = history.processes.iter().filter(|process| {
                 process.member != txn.member
                     || (txn.invoked..=self.finding.at).contains(&process.started)
             });
-            others.any(|process| self.is_affected(process.member, self.finding.at))
+            appliers.any(|process| self.is_affected(process.member, self.finding.at))
                 && self.follows_from(&[txn], txn.invoked, fits)
                 && self.would_change_a_key(&txn.call)
                 && !self.has_other_cause(txn.invoked)

@@ -82,7 +82,8 @@ impl<'a> Case<'a> {
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
     }
 
-    /// Whether faults destroyed the data of a quorum, which explains any loss without a bug.
+    /// Whether faults destroyed the data of a quorum at or after `since`, which explains any loss
+    /// without a bug.
     pub fn is_data_destroyed(&self, since: Time) -> bool {
         self.history.has_lost_quorum_data(since, Time::NEVER)
     }
@@ -165,24 +166,26 @@ impl<'a> Case<'a> {
     /// of a member that had the entry. That voter must have restarted with a longer, overwritten
     /// tail in its WAL.
     pub fn revived_entries_decided_an_election(&self) -> bool {
-        let syncs = &self.internals.syncs;
         self.leaderships().iter().filter(|leader| leader.from <= self.finding.at).any(|leader| {
-            let earlier = || syncs.iter().take_while(|sync| sync.at <= leader.from);
-            let own = earlier().filter(|sync| sync.member == leader.member).last();
+            let earlier = || self.internals.syncs.iter().take_while(|sync| sync.at <= leader.from);
+            let last_of_leader = earlier().filter(|sync| sync.member == leader.member).last();
+            let Some(elected) = last_of_leader else { return false };
             earlier().filter(|sync| sync.vote == (leader.term, leader.identity)).any(|voter| {
                 // `last` is the term and the index of a WAL's last entry. `tail` is an earlier
                 // state of the voter's WAL that reached a higher index.
                 let tails = earlier().filter(|it| it.member == voter.member);
                 let tail = tails.filter(|it| it.last.1 > voter.last.1).last();
                 let mut starts = self.facts().processes.starts(voter.member);
-                own.is_some_and(|own| own.last < voter.last && own.commit < voter.commit)
+                elected.last < voter.last
+                    && elected.commit < voter.commit
                     && tail.is_some_and(|tail| starts.any(|at| (tail.at..voter.at).contains(&at)))
                     && self.is_affected(voter.member, voter.at)
             })
         })
     }
 
-    /// Whether the leader has accepted two changes of members while its threads were stalled.
+    /// Whether the latest leader has committed two changes of members in its term, and a stall of
+    /// its threads was felt between the last but one of them and the finding.
     pub fn slow_leader_changed_voters_twice(&self) -> bool {
         let at = self.finding.at;
         let Some(leader) = self.leaderships().iter().rfind(|it| it.from <= at) else {
@@ -197,20 +200,22 @@ impl<'a> Case<'a> {
         let log = self.internals.committed.iter();
         let mut changes =
             log.filter(|it| it.term == leader.term && it.at <= at).filter(changes_voters);
-        let Some(first) = changes.nth_back(1) else { return false };
+        let Some(last_but_one) = changes.nth_back(1) else { return false };
         let mut stalls = self.facts().faults.of_kind(FaultKind::Stall);
         self.is_affected(leader.member, at)
             && stalls.any(|stall| {
                 stall.fault.members.contains(&leader.member)
                     && stall.from <= at
-                    && first.at <= stall.felt_until
+                    && last_but_one.at <= stall.felt_until
             })
     }
 
-    /// Whether a fault delayed a leader until it was replaced, at some time between `since` and the
-    /// finding.
-    fn was_leader_replaced(&self, since: Time) -> bool {
+    /// Whether a fault delayed a leader until it was replaced, during or just before the cited
+    /// operations.
+    pub fn leader_was_replaced_before_the_read(&self) -> bool {
         use FaultKind::{Disk, Hang, Pause, Stall};
+        let Some(first) = self.cited().map(|it| it.invoked).min() else { return false };
+        let since = first.before(IN_PROGRESS);
         let mut faults = self.facts().faults.lasting.iter().filter(|lasting| {
             matches!(lasting.fault.kind, Pause | Hang | Disk | Stall)
                 && lasting.from <= self.finding.at
@@ -238,13 +243,6 @@ impl<'a> Case<'a> {
         let begun = || self.leaderships().iter().filter(|led| led.from <= until);
         let old = begun().find(|led| led.member == member && fault.from < led.until);
         old.is_some_and(|old| begun().any(|new| new.member != member && new.term > old.term))
-    }
-
-    /// Whether a fault delayed a leader until it was replaced, during or just before the cited
-    /// operations.
-    pub fn leader_was_replaced_before_the_read(&self) -> bool {
-        let first = self.cited().map(|it| it.invoked).min();
-        first.is_some_and(|first| self.was_leader_replaced(first.before(IN_PROGRESS)))
     }
 
     /// Whether a cited read began before or just after its member, by then the only voter, took
@@ -324,7 +322,8 @@ impl<'a> Case<'a> {
     /// `cause` if one is given.
     pub fn exited_with(&self, cause: Option<ExitCause>, reason: &str) -> bool {
         self.history.own_exits().any(|exit| {
-            (exit.at, &[exit.member][..]) == (self.finding.at, &self.finding.members[..])
+            exit.at == self.finding.at
+                && self.finding.members == [exit.member]
                 && self.is_affected(exit.member, exit.at)
                 && cause.is_none_or(|cause| exit.causes.contains(&cause))
                 && exit.reason.contains(reason)
@@ -336,6 +335,7 @@ impl<'a> Case<'a> {
     pub fn has_trace(&self) -> bool {
         let Finding { at, members, .. } = self.finding;
         let mut exits = self.history.own_exits().filter(|it| members.contains(&it.member));
+        // The record of a hang has stacks, but no message.
         let mut hangs = self.run.execution.deviations.iter().filter(|it| it.at == *at);
         members.iter().all(|member| self.is_affected(*member, *at))
             && (exits.any(|it| it.at == *at && self.defect.has_trace(&it.reason, &it.stacks))

@@ -71,6 +71,7 @@ fn checkpoint(entry: &Committed, id: i64) -> Option<Checkpoint> {
     Some(Checkpoint { at: entry.at, ttl_s })
 }
 
+/// A TTL as a duration. The TTLs of grants, renewals and checkpoints are not negative.
 fn seconds(ttl_s: i64) -> Duration {
     Duration::from_secs(ttl_s.unsigned_abs())
 }
@@ -79,8 +80,8 @@ impl<'a> Case<'a> {
     /// Whether a fault delayed a leader until it was replaced and the lease had expired on its own
     /// clock, and the lease ended when that leader resumed.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
-        let Some(last) = self.cited().next() else { return false };
-        let Some((id, ttl_s)) = promise(last) else { return false };
+        let Some(cited) = self.cited().next() else { return false };
+        let Some((id, ttl_s)) = promise(cited) else { return false };
         let log = &self.internals.committed;
         let expiry = log
             .iter()
@@ -88,18 +89,13 @@ impl<'a> Case<'a> {
         // The lease was revoked between these two times. Only a log shows the exact time.
         let (revoked_from, revoked_by) = match expiry {
             Some(entry) => (entry.at, entry.at),
-            None if log.is_empty() => (last.invoked, self.finding.at),
+            None if log.is_empty() => (cited.invoked, self.finding.at),
             None => return false,
         };
         let renewals = Vec::from_iter(self.earlier().filter(|it| promised_ttl(it, id).is_some()));
         let Some(first) = renewals.first() else { return false };
         let has_revoked = |member: MemberIndex, fault: &LastingFault| {
-            // The member resumed when the fault was over, or when it stepped down if that was
-            // later.
-            let led =
-                self.leaderships().iter().find(|it| it.member == member && fault.from < it.until);
-            let stepped_down = led.map(|it| it.until).filter(|it| *it != Time::NEVER);
-            let resumed = fault.felt_until.max(stepped_down.unwrap_or_default());
+            let resumed = self.resumed_at(member, fault);
             // The member has missed the renewals since the fault began, so its own deadline for the
             // lease is too early.
             let last_known =
@@ -109,7 +105,7 @@ impl<'a> Case<'a> {
             let had_expired = own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS));
             // The member's proposal cannot take longer than a request's timeout.
             let is_prompt = revoked_from <= resumed.after(request_timeout(&self.history.settings));
-            self.can_mislead(member, fault)
+            self.can_cause_late_revocation(member, fault)
                 && self.was_replaced(member, fault)
                 && had_expired
                 && is_prompt
@@ -118,6 +114,15 @@ impl<'a> Case<'a> {
         !self.is_data_destroyed(first.invoked)
             && faults
                 .any(|lasting| lasting.fault.members.iter().any(|it| has_revoked(*it, lasting)))
+    }
+
+    /// When a leader resumed after a fault: when the fault was over, or when the leader stepped
+    /// down if that was later.
+    fn resumed_at(&self, member: MemberIndex, fault: &LastingFault) -> Time {
+        match self.leaderships().iter().find(|it| it.member == member && fault.from < it.until) {
+            Some(led) if led.until != Time::NEVER => fault.felt_until.max(led.until),
+            _ => fault.felt_until,
+        }
     }
 
     /// Whether an empty entry was committed in the middle of a term, in place of a membership
@@ -144,14 +149,14 @@ impl<'a> Case<'a> {
         for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
             let ttl_s = promised_ttl(renewal, id);
             // A keep-alive without a response may have renewed the lease too.
-            let may_renew = renewal.call == Call::LeaseKeepAlive { id }
-                && (ttl_s.is_some() || renewal.reply().is_none());
-            if ttl_s.is_none() && !may_renew {
+            let is_keep_alive = renewal.call == Call::LeaseKeepAlive { id };
+            let is_unanswered_keep_alive = is_keep_alive && renewal.reply().is_none();
+            if ttl_s.is_none() && !is_unanswered_keep_alive {
                 continue;
             }
             let checkpoints = self.racing_checkpoints(renewal, id);
-            let can_race = self.may_have_affected_leader(renewal);
-            if may_renew
+            let can_race = self.leader_may_have_bug(renewal);
+            if is_keep_alive
                 && can_race
                 && self.was_overtaken_by_expiry(renewal, &lease, &checkpoints, end)
             {
@@ -176,16 +181,7 @@ impl<'a> Case<'a> {
     fn racing_checkpoints(&self, renewal: &Operation, id: i64) -> Vec<Checkpoint> {
         let &Operation { invoked, completed, .. } = renewal;
         let recently = invoked.before(request_timeout(&self.history.settings));
-        let mut shutdowns = self.facts().processes.shutdowns.iter();
-        let is_transferring = shutdowns.any(|stop| {
-            self.led_during(stop.host, renewal) && (stop.from..stop.to).contains(&completed)
-        }) || self.earlier().any(|transfer| {
-            matches!(transfer.call, Call::MoveLeader { .. })
-                && self.led_during(transfer.member, renewal)
-                && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
-                && (recently..=completed).contains(&transfer.invoked)
-        });
-        let since = if is_transferring {
+        let since = if self.is_transferring_during(renewal, recently) {
             // A leader that is transferring its leadership drops the proposal that would clear the
             // checkpoint, so even an old checkpoint stays in effect.
             Time::ZERO
@@ -201,6 +197,22 @@ impl<'a> Case<'a> {
         };
         let log = self.internals.committed.iter().filter(|it| (since..=completed).contains(&it.at));
         log.filter_map(|it| checkpoint(it, id)).collect()
+    }
+
+    /// Whether the leader may have been handing over its leadership while it served `renewal`: it
+    /// was shutting down, or a client had asked for a transfer at or after `since`.
+    fn is_transferring_during(&self, renewal: &Operation, since: Time) -> bool {
+        let mut shutdowns = self.facts().processes.shutdowns.iter();
+        let is_stopping = shutdowns.any(|stop| {
+            self.led_during(stop.host, renewal) && (stop.from..stop.to).contains(&renewal.completed)
+        });
+        is_stopping
+            || self.earlier().any(|transfer| {
+                matches!(transfer.call, Call::MoveLeader { .. })
+                    && self.led_during(transfer.member, renewal)
+                    && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
+                    && (since..=renewal.completed).contains(&transfer.invoked)
+            })
     }
 
     /// The race with the expiry: the leader finds the lease alive, the keep-alive is held up, the
@@ -248,7 +260,7 @@ impl<'a> Case<'a> {
 
     /// Whether a leader with the bug may have served the operation. That is assumed if no leader is
     /// recorded for that time.
-    fn may_have_affected_leader(&self, operation: &Operation) -> bool {
+    fn leader_may_have_bug(&self, operation: &Operation) -> bool {
         let members = MemberIndex::below(self.history.members.len());
         let mut leaders = members.filter(|member| self.led_during(*member, operation)).peekable();
         leaders.peek().is_none()
@@ -283,7 +295,7 @@ impl<'a> Case<'a> {
 
     /// Whether this fault can make the member revoke leases after it was deposed. That depends on
     /// the member's release.
-    fn can_mislead(&self, member: MemberIndex, fault: &LastingFault) -> bool {
+    fn can_cause_late_revocation(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let Some(release) = self.history.process_at(member, fault.from).and_then(|it| it.release)
         else {
             return false;
@@ -348,18 +360,18 @@ impl<'a> Case<'a> {
     /// unavailable than it has received. All received keep-alives count, because a client also
     /// cancels the stream after a response.
     pub fn renewal_was_cancelled(&self) -> bool {
-        let fits = |scrape: &Operation| {
+        let has_plausible_count = |scrape: &Operation| {
             let Some(Body::Metrics(metrics)) = scrape.body() else {
                 return false;
             };
-            let own = self.earlier().filter(|renewal| {
+            let received = self.earlier().filter(|renewal| {
                 renewal.member == scrape.member
                     && matches!(renewal.call, Call::LeaseKeepAlive { .. })
             });
             // A missing gRPC series stands for 0, as it does in the checker `monitoring`.
-            metrics.sum(UNAVAILABLE_RENEWALS).unwrap_or(0) <= own.count() as i64
+            metrics.sum(UNAVAILABLE_RENEWALS).unwrap_or(0) <= received.count() as i64
         };
-        self.renewal_outcomes().any(is_client_timeout) && self.cited().any(fits)
+        self.renewal_outcomes().any(is_client_timeout) && self.cited().any(has_plausible_count)
     }
 
     /// Whether a cited keep-alive failed with the lessor's internal error `NOT_PRIMARY`.

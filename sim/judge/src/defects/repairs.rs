@@ -64,12 +64,13 @@ impl Case<'_> {
             self.findings_in(&history, &[Checker::Linearizability, Checker::Reads])
         };
         // The search stops at the first wrong reply, so this finding may have hidden any later one.
-        let stands_for = |other: &Finding| {
+        // The cache serves only this bug, because the repair depends on the bug's releases.
+        let is_unrepaired = |other: &Finding| {
             other.checker == Checker::Linearizability.name()
                 || other.operations.iter().any(|op| self.finding.operations.contains(op))
         };
         self.cited().any(is_spoiled)
-            && !self.cache.despite_leases.get_or_init(remaining).iter().any(stands_for)
+            && !self.cache.despite_leases.get_or_init(remaining).iter().any(is_unrepaired)
     }
 
     /// Whether a member list is correct except for peer URLs whose update was refused before the
@@ -99,15 +100,17 @@ impl Case<'_> {
     /// The peer URLs that the log has ever proposed for a member.
     fn urls_of(&self, id: u64) -> BTreeSet<&Vec<String>> {
         let urls = self.internals.committed.iter().filter_map(|entry| match &entry.command {
-            Command::ConfChange { change: Some(MembershipChange::Add(it)), .. } => {
-                Some((it.id, &it.peer_urls))
+            Command::ConfChange { change: Some(MembershipChange::Add(added)), .. }
+                if added.id == id =>
+            {
+                Some(&added.peer_urls)
             }
             Command::ConfChange {
                 change: Some(MembershipChange::Update { member, peer_urls }),
                 ..
-            } => Some((*member, peer_urls)),
+            } if *member == id => Some(peer_urls),
             _ => None,
         });
-        urls.filter_map(|(member, urls)| (member == id).then_some(urls)).collect()
+        urls.collect()
     }
 }

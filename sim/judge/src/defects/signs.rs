@@ -26,6 +26,9 @@ const WRONG_DATA: Symptoms = Symptoms::Checkers(&[
     Checker::Replicas,
 ]);
 const STALE_READS: Symptoms = Rules(&[Rule::StaleRead]);
+const WRONG_READS: Symptoms = Rules(&[Rule::WrongReply, Rule::WrongLocalRead]);
+const SHORT_LEASE: Symptoms = Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]);
+const EXIT: Symptoms = Rules(&[Rule::UnexpectedExit]);
 const LOST_EVENTS: Symptoms = Rules(&[
     Rule::Resumable,
     Rule::Reliable,
@@ -41,7 +44,8 @@ const REPEATED_EVENTS: Symptoms =
 /// evidence.
 type Sign = (&'static str, Symptoms, fn(&Case<'_>) -> bool);
 
-/// The signs of each known bug that can be recognized, under its name in `DEFECTS`.
+/// The signs of each known bug that can be recognized, under its name in `DEFECTS`. A number is
+/// that of an issue or a pull request in etcd's repository.
 pub(super) const SIGNS: &[Sign] = &[
     ("13632", Rules(&[Rule::CallsMiscounted]), |case| case.renewal_was_cancelled()),
     ("13766", WRONG_DATA, |case| case.skipped_an_entry_in_a_crash()),
@@ -70,20 +74,14 @@ pub(super) const SIGNS: &[Sign] = &[
     }),
     ("21174", Rules(&[Rule::AfterCancel]), |case| case.compaction_was_reported_again()),
     ("21671", Rules(&[Rule::StatusCode]), |case| case.lessor_was_not_primary()),
-    ("22209", Rules(&[Rule::WrongReply, Rule::WrongLocalRead]), |case| {
-        case.only_lacks_leases_of_keys_only_ranges()
-    }),
+    ("22209", WRONG_READS, |case| case.only_lacks_leases_of_keys_only_ranges()),
     ("22442", Symptoms::Anything, |case| case.revived_entries_decided_an_election()),
     ("snapshot-rename", WRONG_DATA, |case| case.lost_power_after_a_snapshot()),
     ("overtaken-progress", Rules(&[Rule::OvertakenProgress]), |case| {
         case.stream_requests_progress()
     }),
-    ("checkpointed-renewal", Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]), |case| {
-        case.lost_race() == Some(Race::Checkpoint)
-    }),
-    ("overtaken-renewal", Rules(&[Rule::ExpiredEarly, Rule::TtlTooShort]), |case| {
-        case.lost_race() == Some(Race::Expiry)
-    }),
+    ("checkpointed-renewal", SHORT_LEASE, |case| case.lost_race() == Some(Race::Checkpoint)),
+    ("overtaken-renewal", SHORT_LEASE, |case| case.lost_race() == Some(Race::Expiry)),
     ("quiet-watch", Rules(&[Rule::CancelReason]), |case| case.snapshot_cancelled_the_watch()),
     ("grant-unseen", Rules(&[Rule::GrantUnseen]), |case| case.leader_had_just_begun()),
     ("stale-voters", Rules(&[Rule::CommitQuorum]), |case| case.slow_leader_changed_voters_twice()),
@@ -91,25 +89,19 @@ pub(super) const SIGNS: &[Sign] = &[
     ("refused-update", Rules(&[Rule::WrongList]), |case| {
         case.only_lists_urls_refused_before_a_restart()
     }),
-    ("unpinned-stream", Rules(&[Rule::WrongReply, Rule::WrongLocalRead]), |case| {
-        case.streamed_at_a_negative_revision()
-    }),
+    ("unpinned-stream", WRONG_READS, |case| case.streamed_at_a_negative_revision()),
     ("requeued-lock", Rules(&[Rule::WrongOwner]), |case| case.lock_was_won_with_a_newer_key()),
     ("waiter-token", Rules(&[Rule::FalseError]), |case| case.waited_beside_an_invalid_token()),
     ("previous", Rules(&[Rule::PrevKv]), |case| case.first_events_lack_previous_values()),
-    ("removed", Rules(&[Rule::UnexpectedExit]), |case| {
-        case.exited_with(None, "failed to find local ID in cluster members")
-            && case.follows_a_removal()
+    ("removed", EXIT, |case| {
+        (case.exited_with(None, "failed to find local ID in cluster members")
+            && case.follows_a_removal())
             || case.exited_with(Some(ExitCause::Removal), "nil pointer dereference, in bbolt")
     }),
-    ("snapshot-assertion", Rules(&[Rule::UnexpectedExit]), |case| {
-        case.database_was_ahead_of_its_snapshot()
-    }),
-    ("request-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
-    ("compactor-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
-    ("campaign-crash", Rules(&[Rule::UnexpectedExit]), |case| case.has_trace()),
+    ("snapshot-assertion", EXIT, |case| case.database_was_ahead_of_its_snapshot()),
+    ("request-crash", EXIT, |case| case.has_trace()),
+    ("compactor-crash", EXIT, |case| case.has_trace()),
+    ("campaign-crash", EXIT, |case| case.has_trace()),
     ("stop-hangs", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
-    ("unread-meta", Rules(&[Rule::UnexpectedExit]), |case| {
-        case.exited_with(Some(ExitCause::IoError), "invalid database")
-    }),
+    ("unread-meta", EXIT, |case| case.exited_with(Some(ExitCause::IoError), "invalid database")),
 ];

@@ -25,13 +25,14 @@ impl<'a> Case<'a> {
     }
 
     /// Whether a response that arrived at the time of the finding satisfies `test`.
-    fn has_message(&self, test: impl Fn(&Watched) -> bool) -> bool {
+    fn has_response(&self, test: impl Fn(&Watched) -> bool) -> bool {
         self.received().filter(|it| it.at == self.finding.at).any(test)
     }
 
     /// Whether the finding's watch, or another watch on the same stream, satisfies `test`.
     fn stream_has(&self, test: fn(&Watch) -> bool) -> bool {
         let Some((operation, watch)) = self.watch() else { return false };
+        // Stream 0 stands for a stream of the watch's own.
         let shares = |other: &Watch| watch.stream != 0 && other.stream == watch.stream;
         let mut beside = self.earlier().filter(|it| it.member == operation.member);
         test(watch)
@@ -51,19 +52,25 @@ impl<'a> Case<'a> {
     /// and the finding.
     fn was_watch_disturbed(&self, since: Time) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
-        let end = Some(operation.member);
+        let link_end = Some(operation.member);
         self.facts().faults.lasting.iter().any(
             |LastingFault { fault, from, felt_until, .. }| {
                 let is_hit = fault.members.contains(&operation.member)
-                    || fault.links.iter().any(|&(one, other)| one == end || other == end);
+                    || fault.links.iter().any(|&(one, other)| one == link_end || other == link_end);
                 is_hit && *from <= self.finding.at && since <= *felt_until
             },
         )
     }
 
+    /// Whether the watch's stream is read slowly, or a fault has disturbed it at or after `since`.
+    fn may_have_lagged(&self, since: Time) -> bool {
+        self.stream_has(|watch| watch.drain_bytes_per_s > 0) || self.was_watch_disturbed(since)
+    }
+
     /// Whether the watch's member installed a snapshot while the watch was open. A member may log
-    /// the snapshot only after its watchers have noticed. Where snapshots are not recorded, a fault
-    /// must have let the member fall behind.
+    /// the snapshot only after its watchers have noticed. Snapshots are known only where the
+    /// internals were inferred from real servers. Elsewhere, a fault must have let the member fall
+    /// behind.
     pub fn watch_saw_a_snapshot(&self) -> bool {
         let Some((operation, _)) = self.watch() else { return false };
         if !self.internals.is_inferred {
@@ -89,7 +96,7 @@ impl<'a> Case<'a> {
         watches >= self.history.settings.watchers_per_sync as usize
             && late.next().is_some_and(|first| first.message.compact_revision > 0)
             && late.all(|it| it.message.canceled && it.message.events.is_empty())
-            && self.has_message(|it| it.message.compact_revision > 0)
+            && self.has_response(|it| it.message.compact_revision > 0)
     }
 
     /// Whether the watch has received two events for the same key and revision.
@@ -102,16 +109,16 @@ impl<'a> Case<'a> {
     /// got such an event after a snapshot.
     pub fn future_watch_began_early(&self) -> bool {
         let Some((_, &Watch { start_revision: start, .. })) = self.watch() else { return false };
-        let has_event = |response: &Watched| {
+        let has_early_event = |response: &Watched| {
             response.message.events.iter().any(|it| it.kv.mod_revision < start)
         };
         self.received().next().is_some_and(|created| created.message.revision + 1 < start)
-            && (self.has_message(|it| it.message.progress && it.message.revision + 1 < start)
-                || self.has_message(has_event) && self.watch_saw_a_snapshot())
+            && (self.has_response(|it| it.message.progress && it.message.revision + 1 < start)
+                || (self.has_response(has_early_event) && self.watch_saw_a_snapshot()))
     }
 
     /// The first revision that the watch had to deliver.
-    fn start(&self) -> Option<i64> {
+    fn first_revision(&self) -> Option<i64> {
         let (_, watch) = self.watch()?;
         match watch.start_revision {
             0 => Some(self.received().next()?.message.revision + 1),
@@ -122,16 +129,17 @@ impl<'a> Case<'a> {
     /// Whether the watch may have fallen behind, because of a slow reader or a fault, and a
     /// compaction then passed its start revision.
     pub fn starved_watch_was_compacted(&self) -> bool {
-        let Some(((operation, _), start)) = self.watch().zip(self.start()) else { return false };
-        (self.stream_has(|watch| watch.drain_bytes_per_s > 0)
-            || self.was_watch_disturbed(operation.invoked))
+        let Some(((operation, _), start)) = self.watch().zip(self.first_revision()) else {
+            return false;
+        };
+        self.may_have_lagged(operation.invoked)
             && self.compactions().any(|(at, revision)| at >= operation.invoked && revision > start)
     }
 
     /// Whether the watch's next revision was a deletion that had been compacted, and the watch
     /// never received that deletion.
     pub fn watch_missed_a_compacted_deletion(&self) -> bool {
-        let Some(start) = self.start() else { return false };
+        let Some(start) = self.first_revision() else { return false };
         self.compacted_deletions().any(|(_, revision)| {
             (revision == start || self.events().any(|it| it.kv.mod_revision + 1 == revision))
                 && !self.events().any(|it| it.is_delete && it.kv.mod_revision == revision)
@@ -147,19 +155,16 @@ impl<'a> Case<'a> {
         // The cancellation may arrive late only if the client reads slowly, or a fault delayed it.
         let is_prompt = !self.internals.is_inferred
             || self.installs(operation.member).any(|at| around.contains(&at))
-            || self.stream_has(|watch| watch.drain_bytes_per_s > 0)
-            || self.was_watch_disturbed(recently);
+            || self.may_have_lagged(recently);
+        let cancellation = |compact_revision| WatchMessage {
+            canceled: true,
+            compact_revision,
+            ..WatchMessage::default()
+        };
         is_prompt
             && self.watch_saw_a_snapshot()
-            && self.has_message(|response| {
-                self.compactions().any(|(_, compact_revision)| {
-                    response.message
-                        == WatchMessage {
-                            canceled: true,
-                            compact_revision,
-                            ..WatchMessage::default()
-                        }
-                })
+            && self.has_response(|response| {
+                self.compactions().any(|(_, revision)| response.message == cancellation(revision))
             })
     }
 
@@ -171,18 +176,18 @@ impl<'a> Case<'a> {
         let has_previous =
             |response: &&Watched| response.message.events.iter().any(|it| it.prev_kv.is_some());
         let first_previous = self.received().find(has_previous).map_or(Time::NEVER, |it| it.at);
-        // A request that was sent after the confirmation ran at `newest` or later, so writes above
-        // that revision must have previous values.
+        // A request that was sent after the confirmation ran at `confirmed` or later, so writes
+        // above that revision must have previous values.
         let later = self
             .history
             .operations
             .iter()
             .filter(|it| created.at <= it.invoked && it.call.is_linearizable());
-        let newest = later.filter_map(revision_before).min().unwrap_or(i64::MAX);
-        self.has_message(|response| {
+        let confirmed = later.filter_map(revision_before).min().unwrap_or(i64::MAX);
+        self.has_response(|response| {
             response.at <= first_previous
                 && !has_previous(&response)
-                && response.message.events.last().is_some_and(|it| it.kv.mod_revision <= newest)
+                && response.message.events.last().is_some_and(|it| it.kv.mod_revision <= confirmed)
         })
     }
 }

@@ -20,30 +20,31 @@ const ACCEPTED_KEPT_MAX: usize = 5;
 
 /// Returns the record with its findings, labels, reports and verdict. These depend only on the
 /// record's `policy`, `environment`, `execution`, `history` and `internals`, and replace any
-/// earlier results. `own` has the checkers that a library user has added, each with its name.
+/// earlier results. `custom` has the checkers that a library user has added, each with its name.
 #[must_use]
-pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
+pub fn judge(mut run: RunRecord, custom: &[(&str, Check)]) -> RunRecord {
+    // The calls between applications are judged as operations too.
     if run.history.between_apps.is_some() {
         run.history.append_served();
         run.operations = run.history.operations.len() as u64;
     }
     let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
-    let mut checks = if has_begun { reports(&run, own) } else { Vec::new() };
+    let mut checks = if has_begun { run_checkers(&run, custom) } else { Vec::new() };
 
     // Set aside what does not count: the findings that an accepted bug of etcd explains, and the
     // failures that a refusal of the sandbox may have caused.
     let cache = Cache::default();
     let excuse = Excuse::of(&run);
-    let counts =
+    let is_unexcused =
         |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
-    let observed = run.execution.deviations.iter().filter(counts).map(Deviation::finding);
+    let observed = run.execution.deviations.iter().filter(is_unexcused).map(Deviation::finding);
     let mut observed = Vec::from_iter(observed);
     let lists = checks.iter_mut().map(|report| &mut report.findings).chain([&mut observed]);
     run.labels = take_accepted(&run, &cache, lists);
     for report in &mut checks {
         report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
     }
-    let accepted = accept_unknown(&run.policy, &mut checks);
+    let accepted_unknowns = accept_unknown(&run.policy, &mut checks);
     run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
     (run.checked, run.not_checked) = coverage(&run);
@@ -54,7 +55,7 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
         observed.into_iter().partition(|it| is_expected_or_allowed(&run.policy, it));
     take_consequences(&mut run);
     let warnings = take_warnings(&mut run);
-    let of_ending = findings_of_ending(&run, excuse.is_some());
+    let of_ending = findings_of_ending(&run, excuse.as_ref());
     run.findings.extend(of_ending);
     (run.verdict, run.reason) = verdict_before_findings(&run, excuse);
     diagnosis::rank(&mut run);
@@ -64,20 +65,24 @@ pub fn judge(mut run: RunRecord, own: &[(&str, Check)]) -> RunRecord {
     let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
     run.labels.splice(..0, labels);
 
-    // Collect the remarks. Those on what was left untested matter only if the run passes.
+    run.remarks = warnings;
+    add_remarks(&mut run, accepted_unknowns);
+    run
+}
+
+/// Adds the remarks that follow the warnings, and decides whether the run is vacuous. Remarks on
+/// what was left untested, such as `accepted_unknowns`, matter only if the run passes.
+fn add_remarks(run: &mut RunRecord, accepted_unknowns: Vec<String>) {
     run.is_vacuous = false;
-    run.remarks.clear();
     if run.verdict.is_green() {
-        let vacuity = vacuity(&run);
+        let vacuity = vacuity(run);
         run.is_vacuous = vacuity.is_some();
-        run.remarks = run.execution.omissions.clone();
-        run.remarks.extend(vacuity.or(unchecked_history(&run)));
-        run.remarks.extend(accepted);
+        run.remarks.extend_from_slice(&run.execution.omissions);
+        run.remarks.extend(vacuity.or(unchecked_history(run)));
+        run.remarks.extend(accepted_unknowns);
     }
     run.remarks.extend(run.checks.iter().flat_map(|report| report.remarks.iter().cloned()));
-    run.remarks.extend(refusals::remark(&run));
-    run.remarks.splice(..0, warnings);
-    run
+    run.remarks.extend(refusals::remark(run));
 }
 
 /// Counts the consequences of an expected finding as expected too. A consequence is a finding about
@@ -107,18 +112,18 @@ fn take_consequences(run: &mut RunRecord) {
         };
         let cited = cause.operations.iter().map(|op| history.operation(*op).invoked);
         let since = cited.fold(cause.at, Time::min);
-        let is_of_cluster = !matches!(checker, Checker::Process | Checker::App);
+        let is_about_cluster = !matches!(checker, Checker::Process | Checker::App);
         // Rules are ordered with causes first. So a finding of an earlier rule is a separate
         // problem, unless a quorum has lost its disks.
-        let follows = cause_rule <= rule || history.has_lost_quorum_data(since, finding.at);
+        let is_in_order = cause_rule <= rule || history.has_lost_quorum_data(since, finding.at);
         let spoils_data = matches!(cause_checker, Linearizability | Raft | Replicas | Headers)
             || cause_rule == Rule::SharedCluster;
         let is_same_cluster =
             cluster(cause).zip(cluster(finding)).is_none_or(|(one, other)| one == other);
-        is_of_cluster
+        is_about_cluster
             && since <= finding.at
             && is_same_cluster
-            && follows
+            && is_in_order
             && (spoils_data || cause_checker == checker)
     };
     expected.extend(
@@ -145,7 +150,7 @@ fn take_warnings(run: &mut RunRecord) -> Vec<String> {
 }
 
 /// Runs the scenario's checkers. Exits and the claims of applications are checked in every run.
-fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
+fn run_checkers(run: &RunRecord, custom: &[(&str, Check)]) -> Vec<CheckReport> {
     let Policy { checkers: names, withheld, .. } = &run.policy;
     let mut checkers = Checker::ALL.to_vec();
     checkers
@@ -156,7 +161,7 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
     let internals = (run.internals != Internals::default()).then_some(&run.internals);
     let mut reports = check::unabridged(&run.history, internals, &selection);
     let named = |name: &str| CheckReport { checker: name.to_owned(), ..CheckReport::default() };
-    for (name, check) in own.iter().filter(|(name, _)| run.policy.checks(name)) {
+    for (name, check) in custom.iter().filter(|(name, _)| run.policy.checks(name)) {
         let mut report = named(name);
         check(&run.history, internals, &mut report);
         reports.push(report);
@@ -173,7 +178,8 @@ fn reports(run: &RunRecord, own: &[(&str, Check)]) -> Vec<CheckReport> {
 }
 
 /// Removes from the lists the findings that accepted bugs of etcd explain, and returns their
-/// labels. Each finding is decided separately, so the lists must not have been abridged.
+/// labels, at most `ACCEPTED_KEPT_MAX` for each bug. Each finding is decided separately, so the
+/// lists must not have been abridged.
 fn take_accepted<'a>(
     run: &RunRecord,
     cache: &Cache,
@@ -210,9 +216,9 @@ fn is_expected_or_allowed(policy: &Policy, finding: &Finding) -> bool {
 }
 
 /// The findings for an error of the harness, and for each `expect finding` or `expect checked` that
-/// failed in a completed scenario. No scenario can allow these findings. If a failure
-/// `is_excused` by the sandbox, the expectations are not checked, and the run cannot pass.
-fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
+/// failed in a completed scenario. No scenario can allow these findings. If a refusal of the
+/// sandbox is an `excuse` for a failure, the expectations are not checked, and the run cannot pass.
+fn findings_of_ending(run: &RunRecord, excuse: Option<&Excuse>) -> Vec<Finding> {
     let at = run.history.ended;
     let mut findings = Vec::new();
     match &run.execution.ending {
@@ -220,7 +226,7 @@ fn findings_of_ending(run: &RunRecord, is_excused: bool) -> Vec<Finding> {
         Ending::HarnessError(what) => {
             findings.push(Finding::of(Rule::HarnessScript, what.clone(), at));
         }
-        Ending::Completed if is_excused => {}
+        Ending::Completed if excuse.is_some() => {}
         Ending::Completed => {
             for name in &run.policy.expected {
                 if !run.expected.iter().any(|finding| finding.fulfils(name)) {

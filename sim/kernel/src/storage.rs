@@ -234,7 +234,7 @@ impl<M, T> Kernel<M, T> {
         assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let host = &mut self.hosts[id.0];
         if let Some(old) = host.storage.remembered.take() {
-            host.storage.disk.take_content(&old);
+            host.storage.disk.copy_content_from(&old);
             host.effects.add(FaultEffect::Damage);
         }
     }

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::pages::{Pages, Taken};
-use super::power::Survival;
+use super::power::{Persistence, Survival};
 use super::timing::Shift;
 use crate::seed::{Draw, Stream};
 
@@ -60,13 +60,15 @@ struct FileSync {
 }
 
 /// A file. All times are nanoseconds of virtual time. `now` is when an operation is issued, and
-/// `end` is when the device completes it.
+/// `end` is when the device completes it. The operations on one file must end in the order in
+/// which they are issued. That is not checked, and two lanes that overlap on one file can break it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pages: Pages,
     journal: Vec<Change>,
     /// The bytes that the journal's writes have overwritten.
     undo: Vec<u8>,
+    /// Each of these covers at least as many entries as the one before it.
     syncs: Vec<FileSync>,
     latent: Vec<Latent>,
     /// The offset of the last write, unless a crash or an error may have undone it.
@@ -168,9 +170,7 @@ impl Inode {
         self.prune(now);
         self.last_write = Some(offset);
         let touched = sectors(offset, data.len());
-        if !self.latent.is_empty() {
-            self.latent.retain(|latent| !touched.contains(&latent.sector));
-        }
+        self.latent.retain(|latent| !touched.contains(&latent.sector));
         if delivery != Delivery::Faithful {
             for sector in touched.clone() {
                 self.keep_latent(sector, sector, end);
@@ -298,10 +298,9 @@ impl Inode {
         }
     }
 
-    /// Simulates a power loss at `at`.
-    pub fn lose_power(&mut self, at: u64, survival: Survival, rng: &mut Stream) {
-        self.roll_back(at);
-        let durable = self.durable_len();
+    /// Simulates a power loss. The file must have been rolled back to the time of that loss.
+    pub fn lose_power(&mut self, survival: Survival, rng: &mut Stream) {
+        let durable = self.synced_len();
         for change in (durable..self.journal.len()).rev() {
             self.undo_change(change);
         }
@@ -314,10 +313,8 @@ impl Inode {
             let size = SECTOR.min(self.len().saturating_sub(offset)) as usize;
             self.pages.write(offset, &latent.content[..size]);
         }
-        self.journal.clear();
         self.undo.clear();
         self.syncs.clear();
-        self.close_handles();
     }
 
     /// Forgets all handles and the lock, as when the process ends.
@@ -326,12 +323,14 @@ impl Inode {
         self.handles = 0;
     }
 
-    /// Reapplies the surviving changes. The journal must have been undone.
-    fn keep_subset(&mut self, survival: Survival, rng: &mut Stream) {
-        let persistences: Vec<_> =
-            self.journal.iter().map(|change| survival.persistence(change.end, rng)).collect();
-        // The last surviving write to each sector. Earlier writes to that sector survive with it.
-        let mut kept: BTreeMap<u64, usize> = BTreeMap::new();
+    /// Draws which sectors of the journal's writes survive. Returns the position of the last
+    /// surviving write to each sector. Earlier writes to that sector survive with it.
+    fn draw_survivors(
+        &self,
+        persistences: &[Persistence],
+        rng: &mut Stream,
+    ) -> BTreeMap<u64, usize> {
+        let mut kept = BTreeMap::new();
         for (at, change) in self.journal.iter().enumerate() {
             let ChangeKind::Write { offset, len, .. } = change.kind else { continue };
             let touched = sectors(offset, len);
@@ -339,6 +338,14 @@ impl Inode {
             let surviving = touched.zip(survivors).filter(|(_, survives)| *survives);
             kept.extend(surviving.map(|(sector, _)| (sector, at)));
         }
+        kept
+    }
+
+    /// Reapplies the surviving changes, and empties the journal. The journal must have been undone.
+    fn keep_subset(&mut self, survival: Survival, rng: &mut Stream) {
+        let persistences: Vec<_> =
+            self.journal.iter().map(|change| survival.persistence(change.end, rng)).collect();
+        let kept = self.draw_survivors(&persistences, rng);
         // The changes before this position in the journal keep their effect on the file's length.
         let lengths_kept = survival.surviving_lengths(&persistences, rng);
         let mut journal = std::mem::take(&mut self.journal);
@@ -373,26 +380,21 @@ impl Inode {
             }
         }
         // Drop surviving sectors that lie beyond the surviving length.
-        let len = self.len();
-        self.pages.set_len(len);
+        self.pages.set_len(self.len());
     }
 
-    /// Overwrites bytes on the medium and in the page cache, bypassing the journal.
+    /// Overwrites bytes on the medium and in the page cache, bypassing the journal. They must lie
+    /// within the file.
     pub fn overwrite(&mut self, offset: u64, data: &[u8]) {
         self.pages.write(offset, data);
     }
 
     /// The end times of the changes that a power loss may undo.
     pub fn volatile_ends(&self) -> impl Iterator<Item = u64> {
-        self.journal[self.durable_len()..].iter().map(|change| change.end)
+        self.journal[self.synced_len()..].iter().map(|change| change.end)
     }
 
-    /// How many entries at the start of the journal are covered by a sync.
-    fn durable_len(&self) -> usize {
-        self.syncs.iter().map(|sync| sync.covered).max().unwrap_or(0)
-    }
-
-    /// How many entries at the start of the journal the latest sync covers.
+    /// How many entries at the start of the journal are covered by a sync, which may be in flight.
     fn synced_len(&self) -> usize {
         self.syncs.last().map_or(0, |sync| sync.covered)
     }

@@ -38,12 +38,13 @@ pub use pages::Pages;
 pub use timing::{DiskTimes, Kind as OperationKind, LANES, OperationTime};
 
 use crate::clock::Time;
-use crate::seed::{Draw, Stream};
-use names::InodeNumber;
+use crate::seed::{Draw, Stream, Streams};
+use names::{InodeNumber, ROOT};
 pub use state::FaultCounts;
 use state::State;
 
-/// A disk fault. It either fires once or lasts until `Disk::recover`.
+/// A disk fault. It either fires once or lasts until `Disk::recover`. Injecting it again replaces
+/// it, so two pending errors of one kind count as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     /// Syncs take this long until recovery.
@@ -168,7 +169,7 @@ impl Disk {
     #[must_use]
     pub fn fork(&self, seed: u64) -> Disk {
         let mut state = lock(&self.state).clone();
-        state.reseed(seed);
+        state.fault_rng = Streams::new(seed).stream("disk");
         Disk { state: Arc::new(Mutex::new(state)), ..*self }
     }
 
@@ -295,13 +296,15 @@ impl Disk {
         lock(&self.state).faults.hung_since.is_some()
     }
 
-    /// Ends lasting faults. Returns how long a hang has delayed the operations in flight, or 0 if
-    /// the device was not hung.
+    /// Ends lasting faults, and disarms pending I/O errors. `LostWrite`, `MisdirectedWrite` and
+    /// `NamesOnly` stay armed. Returns how long a hang has delayed the operations in flight, or 0
+    /// if the device was not hung.
     pub fn recover(&self, now: Time) -> Duration {
         Duration::from_nanos(lock(&self.state).recover(now.0))
     }
 
-    /// Watches for the nth operation of these kinds from now on; `None` stops watching.
+    /// Watches for the nth operation of these kinds from now on, counting from 1. `None` or 0 stops
+    /// watching.
     pub fn await_operation(&self, awaited: Option<(&'static [OperationKind], u32)>) {
         let user = &mut lock(&self.state).users[self.user];
         user.awaited = awaited.filter(|(_, count)| *count > 0);
@@ -315,14 +318,14 @@ impl Disk {
 
     /// Copies the content of `other`, including unsynced changes. Invalidates all handles. `other`
     /// must be a different disk, because both are locked at once.
-    pub fn take_content(&self, other: &Disk) {
-        lock(&self.state).take_content(&lock(&other.state));
+    pub fn copy_content_from(&self, other: &Disk) {
+        lock(&self.state).copy_content_from(&lock(&other.state));
     }
 
-    /// Like `take_content`, but also makes the content durable.
-    pub fn take_copy(&self, other: &Disk) {
-        self.take_content(other);
-        self.copy_without("", &[]);
+    /// Like `copy_content_from`, but also makes the content durable.
+    pub fn copy_durably_from(&self, other: &Disk) {
+        self.copy_content_from(other);
+        lock(&self.state).copy_without(ROOT, &[]);
     }
 
     /// Replaces the disk by an empty one without faults. Invalidates all handles.
@@ -367,7 +370,8 @@ impl Disk {
         state.find_file(path).map_or(0, |node| state.file(node).read(offset, buffer))
     }
 
-    /// Reads exactly `length` bytes of an inode, which need not have a name. Not a disk operation.
+    /// Reads exactly `length` bytes of an inode, which need not have a name. `None` if the file is
+    /// gone or too short. Not a disk operation.
     pub fn peek_inode(&self, inode: u64, offset: u64, length: u64) -> Option<Vec<u8>> {
         let state = lock(&self.state);
         let file = state.files.get(&(inode as InodeNumber))?;
@@ -380,6 +384,7 @@ impl Disk {
     }
 
     /// Damages a file, if it exists: these bytes replace its own, in the cache and on the medium.
+    /// They must lie within the file.
     pub fn overwrite(&self, path: &str, offset: u64, bytes: &[u8]) {
         let mut state = lock(&self.state);
         if let Ok(node) = state.find_file(path) {
@@ -424,9 +429,9 @@ impl Disk {
     /// If the path is missing, or is a directory.
     pub fn read_file(&self, path: &str) -> io::Result<Vec<u8>> {
         let state = lock(&self.state);
-        let node = state.find_file(path)?;
-        let mut bytes = vec![0; state.file(node).len() as usize];
-        state.file(node).read(0, &mut bytes);
+        let file = state.file(state.find_file(path)?);
+        let mut bytes = vec![0; file.len() as usize];
+        file.read(0, &mut bytes);
         Ok(bytes)
     }
 

@@ -14,7 +14,8 @@ const REQUEST_BYTES_MAX: u64 = 256 << 10;
 /// The latency of a sync is measured with small writes, so it includes the time for these bytes: a
 /// page of data and one of metadata.
 const SMALL_SYNC_BYTES: u64 = 2 * PAGE_BYTES;
-/// A disk that was idle may use the IOPS of this much time at once.
+/// The length of a slice of `blk-throttle`. A volume that was idle may also use the IOPS of this
+/// much time at once.
 const SLICE_NS: u64 = 100_000_000;
 
 /// A share of 100 %, in the unit of `SyncTime::Percentiles`.
@@ -191,22 +192,22 @@ pub(super) fn time_for(amount: u64, per_second: Option<u64>) -> u64 {
     per_second.map_or(0, |rate| (u128::from(amount) * 1_000_000_000 / u128::from(rate)) as u64)
 }
 
-/// The allowance that all of a disk's syncs share.
+/// How much of the limits on IOPS and bandwidth a disk's syncs have used up. They all share them.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Throttle {
+pub(super) struct Allowance {
     /// The time at which the rate limit has covered all requests so far.
     paid_at: u64,
     /// The time at which the device has transferred all bytes so far.
     written_at: u64,
-    /// See `DiskUsage`.
+    /// This counter and the following ones are described in `DiskUsage`.
     pub iops_ns: u64,
     pub bandwidth_ns: u64,
     pub bytes: u64,
     pub syncs: u64,
 }
 
-impl Throttle {
-    /// When a writeback that is ready at `now` has passed these limits.
+impl Allowance {
+    /// Charges a writeback that is ready at `now`, and returns when it has passed the `limits`.
     pub fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
         // `sync_requests` already includes one request for the file's pages.
         let iops_ns = time_for(sent.requests + limits.sync_requests() - 1, limits.iops);
@@ -254,10 +255,10 @@ mod tests {
         let waits_ms = |throttle, requests_per_sync| {
             let limits =
                 DiskModel { iops: Some(200), throttle, requests_per_sync, ..DiskModel::default() };
-            let mut throttle = Throttle::default();
+            let mut allowance = Allowance::default();
             let now = 5_000_000_000;
             let sent = Writeback::of([(0, 100)].into_iter());
-            let waits = Vec::from_iter((0..110).map(|_| throttle.admit(now, sent, &limits) - now));
+            let waits = Vec::from_iter((0..110).map(|_| allowance.admit(now, sent, &limits) - now));
             [9, 10, 11, 109].map(|sync| waits[sync] / 1_000_000)
         };
         assert_eq!(waits_ms(None, None), [0, 10, 20, 1_000]);
@@ -269,10 +270,10 @@ mod tests {
     #[test]
     fn bytes_take_time_on_an_idle_disk_and_hold_up_the_sync_of_another_file() {
         let limits = DiskModel { bandwidth: Some(100 << 20), ..DiskModel::default() };
-        let mut throttle = Throttle::default();
+        let mut allowance = Allowance::default();
         let mut waits_ms = |now_ms: u64, bytes| {
             let sent = Writeback::of([(0, bytes)].into_iter());
-            throttle.admit(now_ms * 1_000_000, sent, &limits).div_ceil(1_000_000) - now_ms
+            allowance.admit(now_ms * 1_000_000, sent, &limits).div_ceil(1_000_000) - now_ms
         };
         assert_eq!(waits_ms(1_000, 2_300), 0);
         assert_eq!(waits_ms(2_000, 1 << 20), 10);

@@ -118,7 +118,7 @@ impl Names {
         self.apply(vec![self.edit((dir, name), after)], end);
     }
 
-    /// Moves a name.
+    /// Moves a name, which must exist, and replaces whatever is at `to`.
     pub fn rename(&mut self, from: Entry<'_>, to: Entry<'_>, end: u64) {
         let removal = self.edit(from, None);
         let creation = self.edit(to, removal.before);
@@ -215,9 +215,9 @@ impl Names {
         volatile.map(|change| change.end)
     }
 
-    /// Simulates a power loss at `at`. With a journal, no removal overtakes another.
-    pub fn lose_power(&mut self, at: u64, has_journal: bool, survival: Survival, rng: &mut Stream) {
-        self.roll_back(at);
+    /// Simulates a power loss. The names must have been rolled back to the time of that loss. With
+    /// a journal, no removal overtakes another.
+    pub fn lose_power(&mut self, has_journal: bool, survival: Survival, rng: &mut Stream) {
         let mut changes = std::mem::take(&mut self.changes);
         changes.retain(|change| change.durable == NEVER);
         for change in changes.iter().rev() {

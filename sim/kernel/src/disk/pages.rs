@@ -116,6 +116,7 @@ impl Pages {
     pub(super) fn write(&mut self, offset: u64, data: &[u8]) {
         for Part { page, in_page, in_buffer } in parts(offset, data.len()) {
             let part = &data[in_buffer];
+            // Only a part that fills its page can equal a page of the base.
             if self.base_page(page).is_some_and(|base| base == part) {
                 *self.page_mut(page) = Page::Base;
             } else if part.len() == PAGE && part[1..] == part[..PAGE - 1] {

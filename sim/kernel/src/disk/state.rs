@@ -15,7 +15,7 @@ use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
 use super::{Attributes, Lines};
 use crate::clock::seconds;
-use crate::seed::{Draw, Stream, Streams};
+use crate::seed::{Draw, Stream};
 
 /// The factor by which operations in flight speed up when a slow device recovers. It is a chosen
 /// value: the queue does not know how long they would have taken without the fault.
@@ -100,7 +100,7 @@ pub(super) struct State {
     pub syncs: u64,
     /// The hash of all operations so far.
     pub trace: u64,
-    /// The member index and the sink for the human-readable trace.
+    /// The label of this disk and the sink for the human-readable trace.
     pub trace_sink: Option<(usize, Lines)>,
 }
 
@@ -129,8 +129,8 @@ impl State {
         }
     }
 
-    /// Empties the disk and ends its faults. Keeps its configuration, its fault counts and its
-    /// trace.
+    /// Empties the disk and ends its faults. Keeps its speed, its journal and write-back
+    /// settings, its fault counts and its trace. New files no longer share pages with `base`.
     pub fn wipe(&mut self, rng: Stream) {
         let model = self.queue.model.take();
         *self = State {
@@ -145,17 +145,12 @@ impl State {
             ..State::new(self.queue.times, rng)
         };
         self.queue.model = model;
-        self.queue.serve(self.users.len());
-    }
-
-    /// Replaces the stream from which faults and power losses are drawn.
-    pub fn reseed(&mut self, seed: u64) {
-        self.fault_rng = Streams::new(seed).stream("disk");
+        self.queue.set_user_count(self.users.len());
     }
 
     pub fn add_user(&mut self) -> usize {
         self.users.push(User::default());
-        self.queue.serve(self.users.len());
+        self.queue.set_user_count(self.users.len());
         self.users.len() - 1
     }
 
@@ -191,10 +186,10 @@ impl State {
         }
         let trace = operands.iter().copied().fold(mix(self.trace, code as u64), mix);
         self.trace = mix(mix(trace, end), digest(content));
-        if let Some((index, lines)) = &self.trace_sink {
+        if let Some((label, lines)) = &self.trace_sink {
             let what = code.describe(operands, content);
             lines.push(format!(
-                "{} {index} disk {what} until {}",
+                "{} {label} disk {what} until {}",
                 seconds(begun),
                 seconds(end).trim_start()
             ));
@@ -259,7 +254,7 @@ impl State {
     }
 
     /// Queues the creation of a file's name. Returns its directory, the name and the end time.
-    fn new_name<'a>(&mut self, path: &'a str) -> io::Result<(InodeNumber, &'a str, u64)> {
+    fn issue_creation<'a>(&mut self, path: &'a str) -> io::Result<(InodeNumber, &'a str, u64)> {
         let (dir, name) = self.names.find_parent(path)?;
         if self.names.get(dir, name).is_some() {
             return Err(ErrorKind::AlreadyExists.into());
@@ -269,7 +264,7 @@ impl State {
     }
 
     pub fn create(&mut self, path: &str) -> io::Result<InodeNumber> {
-        let (dir, name, end) = self.new_name(path)?;
+        let (dir, name, end) = self.issue_creation(path)?;
         self.free_unreachable();
         let node = self.new_node();
         self.files.insert(node, Inode::over(self.base.clone()));
@@ -315,11 +310,12 @@ impl State {
 
     pub fn link(&mut self, from: &str, to: &str) -> io::Result<()> {
         let node = self.find_file(from)?;
-        let (dir, name, end) = self.new_name(to)?;
+        let (dir, name, end) = self.issue_creation(to)?;
         self.names.set(dir, name, Some(node), end);
         Ok(())
     }
 
+    /// Syncs every file with unsynced changes, and then all names. It stops at the first error.
     pub fn sync_all(&mut self) -> io::Result<()> {
         let dirty = self.files.iter().filter(|(_, file)| file.volatile_ends().next().is_some());
         for node in Vec::from_iter(dirty.map(|(node, _)| *node)) {
@@ -437,6 +433,7 @@ impl State {
         self.end_read(size)
     }
 
+    /// The result of a read of `size` bytes. It uses up a pending `ReadError`.
     fn end_read(&mut self, size: usize) -> io::Result<usize> {
         if std::mem::take(&mut self.faults.next_read) {
             return self.fail();
@@ -470,6 +467,7 @@ impl State {
             return Delivery::Faithful;
         }
         match self.file(node).len().max(offset).div_ceil(SECTOR) {
+            // An empty file has no other sector in which the write could land.
             0 => Delivery::Lost,
             sectors => Delivery::Misdirected { to_sector: self.fault_rng.below(sectors) },
         }
@@ -523,7 +521,8 @@ impl State {
         }
     }
 
-    /// Frees nodes that have no name or handle, and cannot regain a name in a rollback.
+    /// Frees nodes that have no name or handle, and cannot regain a name in a rollback. The search
+    /// is made only if a change of names has become durable since the last call.
     fn free_unreachable(&mut self) {
         if !self.names.prune(self.queue.now()) {
             return;
@@ -543,6 +542,8 @@ impl State {
         self.faults.hung_since.map_or(at, |since| at.min(since))
     }
 
+    /// Invalidates all handles, and empties the queue. A hang continues from `at`, because the
+    /// operations that it delayed are gone.
     fn end_process(&mut self, at: u64) {
         self.epoch += 1;
         self.queue.clear(at);
@@ -552,6 +553,7 @@ impl State {
         }
     }
 
+    /// See `Disk::kill`.
     pub fn kill(&mut self, at: u64) {
         let done = self.progress_until(at);
         self.names.roll_back(done);
@@ -561,6 +563,7 @@ impl State {
         self.end_process(at);
     }
 
+    /// See `Disk::power_loss`. What the journal or the flusher would have written by then is kept.
     pub fn lose_power(&mut self, at: u64) {
         let done = self.progress_until(at);
         self.kill(at);
@@ -580,14 +583,15 @@ impl State {
         // kind of loss.
         let changes: u64 = self.users.iter().map(|user| user.changes).sum();
         let mut rng = self.fault_rng.beside(changes + 1);
+        // Only `NamesOnly` gives names and data different styles of loss.
         let [names, data] = if std::mem::take(&mut self.faults.names_only) {
             [Survival::Everything, Survival::Nothing]
         } else {
             [Survival::draw(&ends, &mut rng); 2]
         };
-        self.names.lose_power(done, self.has_journal, names, &mut rng);
+        self.names.lose_power(self.has_journal, names, &mut rng);
         for file in self.files.values_mut() {
-            file.lose_power(done, data, &mut rng);
+            file.lose_power(data, &mut rng);
         }
     }
 
@@ -608,7 +612,7 @@ impl State {
         }
         if was_slow {
             // Operations in flight were scheduled entirely at the slow speed.
-            self.shift_all(Shift::Sooner { since: now, times: RECOVERY_SPEEDUP });
+            self.shift_all(Shift::Sooner { since: now, factor: RECOVERY_SPEEDUP });
         }
         hung_ns
     }
@@ -654,7 +658,7 @@ impl State {
 
     /// Copies the files and directories of `other`, but not its clock or counters. No process may
     /// have this disk open.
-    pub fn take_content(&mut self, other: &State) {
+    pub fn copy_content_from(&mut self, other: &State) {
         self.names = other.names.clone();
         self.files.clone_from(&other.files);
         self.attributes.clone_from(&other.attributes);

@@ -382,7 +382,7 @@ fn content_can_be_restored_from_a_fork() {
     file.write_at(0, b"new").expect("there is room");
     disk.create("b").expect("there is room");
     disk.kill(disk.completion());
-    disk.take_content(&aside);
+    disk.copy_content_from(&aside);
     assert_eq!(disk.read_file("a").expect("it is there"), b"old");
     assert!(disk.read_file("b").is_err());
     let again = disk.mount();

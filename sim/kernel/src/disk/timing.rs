@@ -1,6 +1,6 @@
 //! Disk latencies and the device queue.
 
-use super::model::{DiskModel, DiskUsage, SyncTime, Throttle, Throttling, Writeback, time_for};
+use super::model::{Allowance, DiskModel, DiskUsage, SyncTime, Throttling, Writeback, time_for};
 use crate::seed::{Draw, Stream};
 
 /// The duration of one kind of operation: uniform within bounds, with an optional tail, plus a
@@ -113,9 +113,9 @@ pub(super) struct Queue {
     /// Requests per second.
     pub iops_fault: Option<u64>,
     pub model: Option<DiskModel>,
-    throttle: Throttle,
-    /// The syncs that lanes have queued for later: when each is issued, and `throttle` before it.
-    later_syncs: Vec<(u64, Throttle)>,
+    allowance: Allowance,
+    /// The syncs that lanes have queued for later: when each is issued, and `allowance` before it.
+    later_syncs: Vec<(u64, Allowance)>,
     rng: Stream,
     now: u64,
     /// `LANES` for each user of the disk.
@@ -138,8 +138,8 @@ pub(super) struct Slot {
 pub(super) enum Shift {
     /// Delays them by `by`.
     Later { since: u64, by: u64 },
-    /// Divides their remaining time by `times`.
-    Sooner { since: u64, times: u64 },
+    /// Divides their remaining time by `factor`.
+    Sooner { since: u64, factor: u64 },
 }
 
 impl Shift {
@@ -148,8 +148,8 @@ impl Shift {
         match self {
             _ if *moment == u64::MAX => {}
             Shift::Later { since, by } if *moment > since => *moment += by,
-            Shift::Sooner { since, times } if *moment > since => {
-                *moment = since + (*moment - since).div_ceil(times);
+            Shift::Sooner { since, factor } if *moment > since => {
+                *moment = since + (*moment - since).div_ceil(factor);
             }
             Shift::Later { .. } | Shift::Sooner { .. } => {}
         }
@@ -164,7 +164,7 @@ impl Queue {
             bandwidth_fault: None,
             iops_fault: None,
             model: None,
-            throttle: Throttle::default(),
+            allowance: Allowance::default(),
             later_syncs: Vec::new(),
             rng,
             now: 0,
@@ -183,7 +183,7 @@ impl Queue {
     }
 
     /// Creates the lanes for this number of users.
-    pub fn serve(&mut self, users: usize) {
+    pub fn set_user_count(&mut self, users: usize) {
         self.lanes.resize(users * LANES, Lane::default());
     }
 
@@ -227,9 +227,10 @@ impl Queue {
         self.times.read.max_ns + limited_ns.max(self.times.read.transfer_ns(bytes))
     }
 
-    /// Charges a sync that is issued now to the limits on IOPS and bandwidth, and returns how many
-    /// nanoseconds it waits for them.
+    /// Charges the current lane's next sync to the limits on IOPS and bandwidth, and returns how
+    /// many nanoseconds it waits for them. `writeback` is called only if the disk has a limit.
     pub fn charge_sync(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
+        // `sync` is no limit, and copying it could allocate.
         let mut limits = self
             .model
             .as_ref()
@@ -247,21 +248,22 @@ impl Queue {
         // sync must wait only for those that are issued before it.
         self.later_syncs.retain(|(at, _)| *at > self.now);
         let next = self.later_syncs.iter().find(|(at, _)| *at > issued);
-        let mut at_issue = next.map_or(self.throttle, |(_, before)| *before);
-        self.later_syncs.push((issued, self.throttle));
+        let mut at_issue = next.map_or(self.allowance, |(_, before)| *before);
+        self.later_syncs.push((issued, self.allowance));
         let sent = writeback();
-        // The real throttle is charged, so that future syncs wait for this one. The wait itself
+        // The real allowance is charged, so that future syncs wait for this one. The wait itself
         // comes from the copy, which does not include the syncs that are issued later.
-        self.throttle.admit(issued, sent, &limits);
+        self.allowance.admit(issued, sent, &limits);
         at_issue.admit(issued, sent, &limits) - issued
     }
 
+    /// See `Disk::usage`.
     pub fn usage(&self) -> DiskUsage {
         let sync_ns = match (self.sync_fault, &self.model) {
             (None, Some(DiskModel { sync: Some(usual), .. })) => usual.median_ns(),
             (fault, _) => SyncTime::Between(fault.unwrap_or(self.times.sync)).median_ns(),
         };
-        let Throttle { iops_ns, bandwidth_ns, bytes, syncs, .. } = self.throttle;
+        let Allowance { iops_ns, bandwidth_ns, bytes, syncs, .. } = self.allowance;
         DiskUsage { sync_ns, iops_ns, bandwidth_ns, bytes, syncs }
     }
 
@@ -316,6 +318,7 @@ impl Queue {
         Slot { begun, end, delays }
     }
 
+    /// Moves the end times of the operations in all lanes.
     pub fn shift(&mut self, shift: Shift) {
         for lane in &mut self.lanes {
             let moments = [&mut lane.busy_until, &mut lane.last_end];
@@ -325,13 +328,13 @@ impl Queue {
         }
     }
 
-    /// Empties the queue, and resets the throttle and its counters.
+    /// Empties the queue, and resets the allowance and its counters.
     pub fn clear(&mut self, now: u64) {
         self.now = self.now.max(now);
         let now = self.now;
         self.lanes.fill(Lane { busy_until: now, last_end: now, ends: vec![] });
         self.lane = 0;
-        self.throttle = Throttle::default();
+        self.allowance = Allowance::default();
         self.later_syncs.clear();
     }
 
@@ -341,7 +344,7 @@ impl Queue {
         let was_narrow = self.bandwidth_fault.take().is_some();
         let was_limited = self.iops_fault.take().is_some();
         if was_limited {
-            self.throttle = Throttle::default();
+            self.allowance = Allowance::default();
             self.later_syncs.clear();
         }
         had_slow_syncs || was_narrow || was_limited

@@ -73,12 +73,13 @@ pub enum ClockFault {
         /// Milliseconds; negative for a jump back.
         by_ms: i64,
     },
-    /// Both clocks run this much faster, in parts per million, but at most by half.
+    /// Both clocks run this much faster than virtual time, in parts per million, but at most by
+    /// half. This replaces any earlier drift, and ends a freeze.
     Drift {
         /// Negative: slower.
         ppm: i32,
     },
-    /// The wall clock alone runs this much faster.
+    /// Like `Drift`, for the wall clock alone.
     DriftWall {
         /// Negative: slower.
         ppm: i32,
@@ -98,7 +99,7 @@ const MILLION: i128 = 1_000_000;
 const DRIFT_PPM_MAX: i32 = 500_000;
 
 /// The drift of a frozen clock.
-const STILL_PPM: i32 = -1_000_000;
+const FROZEN_PPM: i32 = -1_000_000;
 
 /// A host's clocks. No method may be given a virtual time before the last change of rate.
 #[derive(Clone, Debug)]
@@ -106,27 +107,27 @@ pub(crate) struct Clocks {
     /// Virtual time of the last change of rate.
     since: u64,
     /// The monotonic clock's reading at `since`.
-    reading: u64,
+    monotonic: u64,
     /// The wall clock's reading at `since`.
     wall: i64,
     /// Parts per million by which the monotonic clock runs faster.
-    drift_ppm: i32,
+    monotonic_ppm: i32,
     /// Parts per million by which the wall clock runs faster.
     wall_ppm: i32,
 }
 
 /// The time elapsed from `since` to `time` on a clock that drifts by `ppm`.
-fn passed(since: u64, time: u64, ppm: i32) -> u64 {
-    let passed = time - since;
+fn elapsed(since: u64, time: u64, ppm: i32) -> u64 {
+    let virtual_ns = time - since;
     if ppm == 0 {
-        return passed;
+        return virtual_ns;
     }
-    (i128::from(passed) * (MILLION + i128::from(ppm)) / MILLION) as u64
+    (i128::from(virtual_ns) * (MILLION + i128::from(ppm)) / MILLION) as u64
 }
 
 impl Default for Clocks {
     fn default() -> Clocks {
-        Clocks { since: 0, reading: 0, wall: EPOCH_NS, drift_ppm: 0, wall_ppm: 0 }
+        Clocks { since: 0, monotonic: 0, wall: EPOCH_NS, monotonic_ppm: 0, wall_ppm: 0 }
     }
 }
 
@@ -137,32 +138,32 @@ impl Clocks {
     }
 
     fn wall(&self, time: u64) -> i64 {
-        self.wall.saturating_add(passed(self.since, time, self.wall_ppm) as i64)
+        self.wall.saturating_add(elapsed(self.since, time, self.wall_ppm) as i64)
     }
 
     fn monotonic(&self, time: u64) -> u64 {
-        self.reading + passed(self.since, time, self.drift_ppm)
+        self.monotonic + elapsed(self.since, time, self.monotonic_ppm)
     }
 
     /// The first virtual time at which the monotonic clock reaches `reading`: `now` if it already
     /// has, `Time::NEVER` if it is frozen.
     pub fn when(&self, reading: u64, now: u64) -> Time {
-        let ahead = reading.saturating_sub(self.reading);
+        let ahead = reading.saturating_sub(self.monotonic);
         if ahead == 0 {
             return Time(now);
         }
-        if self.drift_ppm == STILL_PPM {
+        if self.monotonic_ppm == FROZEN_PPM {
             return Time::NEVER;
         }
-        let passed = if self.drift_ppm == 0 {
+        let virtual_ns = if self.monotonic_ppm == 0 {
             ahead
         } else {
-            let rate = MILLION + i128::from(self.drift_ppm);
+            let rate = MILLION + i128::from(self.monotonic_ppm);
             // Round up, so that the clock has really reached the reading.
-            let passed = (i128::from(ahead) * MILLION + rate - 1) / rate;
-            u64::try_from(passed).unwrap_or(u64::MAX)
+            let rounded_up = (i128::from(ahead) * MILLION + rate - 1) / rate;
+            u64::try_from(rounded_up).unwrap_or(u64::MAX)
         };
-        Time(self.since.saturating_add(passed).max(now))
+        Time(self.since.saturating_add(virtual_ns).max(now))
     }
 
     /// By how much the wall clock is ahead of virtual time, or behind it.
@@ -179,19 +180,19 @@ impl Clocks {
                 self.wall = self.wall.saturating_add(by_ms.saturating_mul(1_000_000))
             }
             ClockFault::Drift { ppm } => self.set_drifts(time, clamp(ppm), clamp(ppm)),
-            ClockFault::DriftWall { ppm } => self.set_drifts(time, self.drift_ppm, clamp(ppm)),
-            ClockFault::Freeze => self.set_drifts(time, STILL_PPM, STILL_PPM),
-            ClockFault::FreezeWall => self.set_drifts(time, self.drift_ppm, STILL_PPM),
+            ClockFault::DriftWall { ppm } => self.set_drifts(time, self.monotonic_ppm, clamp(ppm)),
+            ClockFault::Freeze => self.set_drifts(time, FROZEN_PPM, FROZEN_PPM),
+            ClockFault::FreezeWall => self.set_drifts(time, self.monotonic_ppm, FROZEN_PPM),
         }
     }
 
     /// Changes the rates of both clocks from `time` on, without changing their readings at that
     /// time.
-    fn set_drifts(&mut self, time: u64, drift_ppm: i32, wall_ppm: i32) {
-        self.reading = self.monotonic(time);
+    fn set_drifts(&mut self, time: u64, monotonic_ppm: i32, wall_ppm: i32) {
+        self.monotonic = self.monotonic(time);
         self.wall = self.wall(time);
         self.since = time;
-        self.drift_ppm = drift_ppm;
+        self.monotonic_ppm = monotonic_ppm;
         self.wall_ppm = wall_ppm;
     }
 }
@@ -206,7 +207,7 @@ mod tests {
             let mut clocks = Clocks::default();
             clocks.apply(12_345, ClockFault::Drift { ppm });
             for ahead in [0, 1, 999, 1_000_003, 100_000_000] {
-                let reading = clocks.reading + ahead;
+                let reading = clocks.monotonic + ahead;
                 let Time(at) = clocks.when(reading, 12_345);
                 assert!(clocks.at(at).monotonic.0 >= reading);
                 assert!(at == 12_345 || clocks.at(at - 1).monotonic.0 < reading);

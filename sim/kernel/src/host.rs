@@ -96,6 +96,10 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Starts a process on a host that has none, and powers the host on.
+    ///
+    /// # Panics
+    ///
+    /// If the host has a process.
     pub fn spawn(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         assert!(host.process.is_none(), "{} runs one process at a time", host.name);
@@ -120,6 +124,10 @@ impl<M, T> Kernel<M, T> {
     /// If another process shares the disk, the operations in flight complete too, because the other
     /// process may have seen their effects. The killed process's files then stay open until their
     /// handles are dropped.
+    ///
+    /// # Panics
+    ///
+    /// If the host has no process.
     pub fn kill(&mut self, id: HostId) {
         let host = &mut self.hosts[id.0];
         assert!(host.process.is_some(), "{} runs a process", host.name);
@@ -161,7 +169,8 @@ impl<M, T> Kernel<M, T> {
         self.hosts[id.0].step_ns = time.as_nanos() as u64;
     }
 
-    /// Changes a host's clocks. The deadlines of its processes follow them.
+    /// Changes a machine's clocks. The deadlines of its processes follow them. `id` must not be a
+    /// sidecar, whose own clocks nothing reads.
     pub fn skew_clocks(&mut self, id: HostId, fault: ClockFault) {
         self.hosts[id.0].clocks.apply(self.now, fault);
         for process in self.processes_with(id) {
@@ -227,6 +236,7 @@ impl<M, T> Kernel<M, T> {
     pub fn set_deadline(&mut self, id: HostId, deadline: Option<Monotonic>) {
         let process = self.hosts[id.0].process();
         let before = std::mem::replace(&mut process.deadline, deadline);
+        // A later deadline needs no entry yet: the entry for the earlier one will queue it.
         if deadline.is_some_and(|deadline| before.is_none_or(|before| deadline < before)) {
             self.arm(id);
         }
@@ -289,6 +299,8 @@ impl<M, T> Kernel<M, T> {
         self.make_runnable(id);
     }
 
+    /// Queues a `Scheduled::Runnable` for when the process is free, if events wait for it, it is
+    /// not paused, and none is queued yet.
     fn make_runnable(&mut self, id: HostId) {
         let process = self.hosts[id.0].process();
         if process.runnable_at.is_none() && !process.is_paused && !process.waiting.is_empty() {
@@ -312,6 +324,7 @@ impl<M, T> Kernel<M, T> {
         event
     }
 
+    /// Takes the oldest waiting event, and drops those before it whose sockets have been closed.
     fn take_waiting(&mut self, id: HostId) -> Option<Event<M, T>> {
         loop {
             let event = self.hosts[id.0].process().waiting.pop_front()?;

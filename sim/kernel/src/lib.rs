@@ -167,6 +167,10 @@ impl<M, T> Kernel<M, T> {
 
     /// Adds a host with an empty disk. Its name selects its random streams. `links` gives the
     /// quality of the healthy link to each host, itself included.
+    ///
+    /// # Panics
+    ///
+    /// If another host has this name.
     pub fn add_host(&mut self, name: &str, links: impl Fn(HostId) -> LinkQuality) -> HostId {
         assert!(self.hosts.iter().all(|host| host.name != name), "two hosts are named {name}");
         let mut stream = self.streams.stream(&format!("disk/{name}"));
@@ -204,7 +208,8 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Advances time to the next event that a process has to handle, but not past `until`.
-    /// If there is no such event, time advances to `until`, and the result is `None`.
+    /// If there is no such event, time advances to `until`, and the result is `None`. So
+    /// after `None` for `Time::NEVER`, the simulation cannot continue.
     ///
     /// # Panics
     ///

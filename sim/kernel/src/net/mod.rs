@@ -91,6 +91,10 @@ impl<M, T> Kernel<M, T> {
     /// # Errors
     ///
     /// If there is a listener at the address already.
+    ///
+    /// # Panics
+    ///
+    /// If the host has no process.
     pub fn listen(&mut self, host: HostId, address: &str, token: u32) -> Result<(), AddressInUse> {
         assert!(self.has_process(host), "only processes listen");
         if self.network.bindings.get(address).is_some_and(|binding| binding.listener.is_some()) {
@@ -101,7 +105,8 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Sends a datagram to the process that listens at `address`, which gets it as a task. A
-    /// partitioned link drops it, and a lossy link may.
+    /// partitioned link drops it, and a lossy link may. `task` is called for each copy that
+    /// arrives. The datagram uses no bandwidth, and is dropped if nothing listens.
     pub fn send_datagram(&mut self, from: HostId, address: &str, task: impl Fn() -> T) {
         let Some(Binding { host, listener: Some(_) }) = self.network.resolve(address) else {
             return;
@@ -129,7 +134,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Replaces the addresses of a machine, which its sidecars share.
+    /// Replaces the addresses of a machine, which its sidecars share. For a `host` that is a
+    /// sidecar, the call has no effect.
     ///
     /// # Panics
     ///
@@ -145,7 +151,8 @@ impl<M, T> Kernel<M, T> {
     }
 }
 
-/// Faults of links. Each concerns the direction `from` → `to`.
+/// Faults of links. Each concerns the direction `from` → `to`. Both must be machines, because a
+/// sidecar uses the links of its machine.
 impl<M, T> Kernel<M, T> {
     /// Partitions a link. Segments wait at the sender, and no connection can be made in either
     /// direction.

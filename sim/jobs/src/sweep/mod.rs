@@ -271,16 +271,17 @@ fn run(
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
-    let fixed: Vec<Job<'_>> = suite.fixed().filter(|_| shard.is_first()).collect();
+    let fixed: Vec<Job<'_>> = suite.fixed_jobs().filter(|_| shard.is_first()).collect();
     // Before any run has been skipped, every seed has the same number of runs.
-    let per_seed = (suite.with_seed(0).len() + usize::from(suite.generates)) as u64;
+    let per_seed = (suite.jobs_with_seed(0).len() + usize::from(suite.generates)) as u64;
     let all = shard
         .count(seeds)
         .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
     let runs = all.map(|all| all.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
     let goal = Goal { runs, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
-    let given = own_seeds().map(|seed| suite.with_seed(seed)).take_while(|jobs| !jobs.is_empty());
+    let given =
+        own_seeds().map(|seed| suite.jobs_with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
     let fixed = fixed.into_iter().filter(left).map(Task::Given);
     let tasks = fixed.chain(interleave(given.flatten().filter(left), generated));

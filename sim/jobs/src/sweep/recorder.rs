@@ -211,7 +211,7 @@ impl SweepRecorder {
     /// Applies the demands to the runs, and writes the reports. A merged sweep fails if shards are
     /// missing or unfinished.
     pub fn conclude(mut self, campaign: &Campaign) -> Swept {
-        let test = |scenario: &str| self.head.test(scenario);
+        let test = |scenario: &str| self.head.test_name(scenario);
         let mut exit_code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
         let mut title = "detsim sweep".to_owned();
         if interrupt::is_requested() {

@@ -14,7 +14,7 @@ use detsim::run::planned_seed;
 use detsim_campaign::library::cluster::CAVEAT;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
-use detsim_campaign::{About, Campaign, Demands, Loaded, OutputDirectory, Usage, binary, shown};
+use detsim_campaign::{About, Campaign, Demands, OutputDirectory, Usage, binary, shown};
 use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
@@ -90,31 +90,29 @@ impl Head {
             }
             let text = digest(scenario.text().as_bytes());
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
+            if scenario.is_generator() {
+                // Each caveat begins with the scenario's name, exactly once.
+                let prefix = format!("{}: ", scenario.name);
+                for caveat in scenario.story.iter().filter_map(|line| line.strip_prefix(CAVEAT)) {
+                    self.caveats.push(format!("{prefix}{}", caveat.trim_start_matches(&prefix)));
+                }
+            }
         }
         if suite.generates {
             // Generated scenarios have no text of their own, and no `seed` line.
             self.scenarios.insert(super::NAME.to_owned(), (0, None));
-        }
-        if suite.generates && !suite.choice.servers().is_empty() {
-            self.left_out = suite.swarm.left_out();
-        }
-        for Loaded { name, story, .. } in
-            suite.scenarios.iter().filter(|scenario| scenario.is_generator())
-        {
-            let caveats = story.iter().filter_map(|line| line.strip_prefix(CAVEAT));
-            let caveats = caveats.map(|caveat| caveat.trim_start_matches(&format!("{name}: ")));
-            self.caveats.extend(caveats.map(|caveat| format!("{name}: {caveat}")));
+            if !suite.choice.servers().is_empty() {
+                self.left_out = suite.swarm.left_out();
+            }
         }
         self.reproduce.clone_from(&suite.swarm.reproduce);
-        Head {
-            world: suite.choice.label(),
-            environment: suite.choice.environment().cloned(),
-            ..self
-        }
+        self.world = suite.choice.label();
+        self.environment = suite.choice.environment().cloned();
+        self
     }
 
     /// The name of a scenario together with its kind of server, like `Choice::test_name`.
-    pub fn test(&self, scenario: &str) -> String {
+    pub fn test_name(&self, scenario: &str) -> String {
         test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
     }
 
@@ -122,9 +120,9 @@ impl Head {
         self.own_worlds.get(scenario).map_or(&self.environment, |(_, own)| own).as_ref()
     }
 
-    /// The real servers of a [`Head::test`], if it has any.
+    /// The real servers of the test with this [`Head::test_name`], if it has any.
     pub fn environment_of_test(&self, test: &str) -> Option<&Environment> {
-        self.environment_of(self.scenarios.keys().find(|name| self.test(name) == test)?)
+        self.environment_of(self.scenarios.keys().find(|name| self.test_name(name) == test)?)
     }
 
     /// A digest of a scenario's text, or 0 for a scenario that has no file.
@@ -138,7 +136,7 @@ impl Head {
     }
 
     /// Says why a sweep with this header cannot be continued with the header `now`. `None` if they
-    /// are compatible.
+    /// are compatible. The shards and the demands are not compared.
     fn difference(&self, now: &Head) -> Option<String> {
         if self.format != now.format || self.binary != now.binary {
             return Some("it was started by another build of this program".to_owned());
@@ -150,10 +148,6 @@ impl Head {
         }
         let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());
         let accepted = |head: &Head| head.accept.clone().unwrap_or_else(|| "unset".to_owned());
-        let moved = |name: &String| match (self.test(name), now.test(name)) {
-            (then, now) if then != now => Some(format!("it ran {then}, not {now}")),
-            _ => now.environment_of(name)?.change_since(self.environment_of(name)?),
-        };
         let options = [
             ("--reproduce", &reproduced(self), &reproduced(now)),
             ("the world of", &self.world, &now.world),
@@ -168,7 +162,17 @@ impl Head {
         }
         let environments = now.environment.as_ref().zip(self.environment.as_ref());
         let change = environments.and_then(|(now, then)| now.change_since(then));
-        change.or_else(|| self.scenarios.keys().find_map(moved))
+        change.or_else(|| self.scenarios.keys().find_map(|name| self.world_difference(now, name)))
+    }
+
+    /// Says how the world or the servers of one scenario differ in the header `now`.
+    fn world_difference(&self, now: &Head, scenario: &str) -> Option<String> {
+        let old_test = self.test_name(scenario);
+        let new_test = now.test_name(scenario);
+        if old_test != new_test {
+            return Some(format!("it ran {old_test}, not {new_test}"));
+        }
+        now.environment_of(scenario)?.change_since(self.environment_of(scenario)?)
     }
 }
 
@@ -191,7 +195,7 @@ pub struct Merged {
 impl StateFile {
     /// Creates a new state file.
     pub(crate) fn begin(directory: &OutputDirectory, head: &Head) -> Result<StateFile, Usage> {
-        StateFile::open(directory.put(NAME, line(head))?)
+        StateFile::open(directory.put(NAME, json_line(head))?)
     }
 
     fn open(path: PathBuf) -> Result<StateFile, Usage> {
@@ -199,16 +203,17 @@ impl StateFile {
         Ok(StateFile { file, path })
     }
 
-    /// Reopens a compatible sweep's file and returns its finished seeds.
+    /// Reopens a sweep's file and returns its finished seeds. Fails if the file cannot be read, or
+    /// if the sweep had another build, shard, options or scenarios than `head`.
     pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
         let path = directory.join(NAME);
         let mut done = Distinct::default();
         let Contents { head: then, lines, .. } =
             read(&path, |run| done.add(run)).about("--resume")?;
         // `difference` ignores the shard, because the sweeps of a merge have different ones.
-        let other = (then.shard != head.shard)
+        let other_shard = (then.shard != head.shard)
             .then(|| format!("it was started as shard {}, not {}", then.shard, head.shard));
-        if let Some(difference) = then.difference(head).or(other) {
+        if let Some(difference) = then.difference(head).or(other_shard) {
             let path = shown(&path);
             return Err(Usage(format!(
                 "{path} cannot be resumed: {difference}. Use the same options, or begin a new \
@@ -222,9 +227,10 @@ impl StateFile {
     }
 
     /// Creates a state file from several compatible sweeps. A missing or unfinished shard is no
-    /// error, but is listed in [`Merged::gaps`].
+    /// error, but is listed in [`Merged::gaps`]. Fails if a directory holds no sweep, or one that
+    /// is incompatible with the first.
     pub(crate) fn merge(directories: &[PathBuf], into: &OutputDirectory) -> Result<Merged, Usage> {
-        let mut parts = Vec::new();
+        let mut shards = Vec::new();
         let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
         let mut runs = Distinct::default();
@@ -238,7 +244,7 @@ impl StateFile {
                 )));
             }
             let contents = read(&path, |run| runs.add(run))?;
-            parts.push(contents.head.shard);
+            shards.push(contents.head.shard);
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished =
                 contents.is_finished && !directory.join(Campaign::UNFINISHED).exists();
@@ -261,7 +267,7 @@ impl StateFile {
         for (path, lines) in logs {
             state.copy_from(&path, lines).in_file(&state.path)?;
         }
-        gaps.extend(Shard::missing(&parts).iter().map(|part| format!("shard {part} is missing")));
+        gaps.extend(Shard::missing(&shards).iter().map(|it| format!("shard {it} is missing")));
         if gaps.is_empty() {
             state.finish()?;
         }
@@ -287,7 +293,7 @@ impl StateFile {
 
     /// Appends a finished seed.
     pub(crate) fn add(&mut self, swept: &SeedResult) -> Result<(), Usage> {
-        self.file.write_all(line(swept).as_bytes()).in_file(&self.path)
+        self.file.write_all(json_line(swept).as_bytes()).in_file(&self.path)
     }
 }
 
@@ -328,20 +334,16 @@ struct Contents {
 }
 
 /// Reads a state file, and calls `visit` with each run. It reads one line at a time, because the
-/// file grows by 350 MB per core-hour.
+/// file grows by 350 MB per core-hour. The first line that is not a complete run ends the runs,
+/// and is no error.
 fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Contents, Usage> {
     let mut file = BufReader::new(File::open(path).in_file(path)?);
-    let mut next = || {
-        let mut line = Vec::new();
-        file.read_until(b'\n', &mut line).in_file(path)?;
-        Ok(if line.ends_with(b"\n") { line } else { Vec::new() })
-    };
-    let first = next()?;
+    let first = complete_line(&mut file).in_file(path)?;
     let head =
         serde_json::from_slice(&first).about(format!("{} is not a sweep log", shown(path)))?;
     let mut lines = first.len() as u64..first.len() as u64;
     loop {
-        let line = next()?;
+        let line = complete_line(&mut file).in_file(path)?;
         // Nothing after a torn line can be trusted.
         let Ok(swept) = serde_json::from_slice(&line) else {
             return Ok(Contents { head, lines, is_finished: line == FINISHED.as_bytes() });
@@ -351,7 +353,14 @@ fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Contents, Usag
     }
 }
 
-fn line(value: &impl Serialize) -> String {
+/// Reads the next line with its line break. It is empty at the end of the file, or if it is torn.
+fn complete_line(file: &mut impl BufRead) -> io::Result<Vec<u8>> {
+    let mut line = Vec::new();
+    file.read_until(b'\n', &mut line)?;
+    Ok(if line.ends_with(b"\n") { line } else { Vec::new() })
+}
+
+fn json_line(value: &impl Serialize) -> String {
     serde_json::to_string(value).expect("headers and results are plain data") + "\n"
 }
 

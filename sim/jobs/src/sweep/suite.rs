@@ -9,7 +9,7 @@ use detsim_campaign::job::{baseline, draw_with};
 use detsim_campaign::library::{Form, cluster};
 use detsim_campaign::paths::tidy_path;
 use detsim_campaign::workers::lock;
-use detsim_campaign::{Choice, Context, Demands, Job, Loaded, Usage};
+use detsim_campaign::{About, Choice, Context, Demands, Job, Loaded, Usage};
 use detsim_record::{Policy, Verdict};
 
 use super::base::Base;
@@ -63,29 +63,22 @@ impl Suite {
             options.scenarios.iter().filter(|name| *name != NAME).cloned().collect();
         let of_apps = options.apps.profile(context.registry)?;
         let names_swarm = named.len() < options.scenarios.len();
-        let generates = names_swarm || named.is_empty() && of_apps.is_none();
+        let generates = names_swarm || (named.is_empty() && of_apps.is_none());
         let mut scenarios =
             if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
         scenarios.extend(of_apps);
         // A failure's name must not depend on how its file's path was typed.
-        scenarios.iter_mut().for_each(|scenario| scenario.name = tidy_path(&scenario.name));
+        for scenario in &mut scenarios {
+            scenario.name = tidy_path(&scenario.name);
+        }
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
         let demands = Demands::of_selection(&context.criteria, &scenarios, &named)?;
         let choice = context.choose_each(&scenarios, generates)?;
-        let swarm_of = |choice: &Choice| {
-            let swarm = choice.swarm()?;
-            let reproduce = options.reproduce.clone();
-            Ok::<_, Usage>(Swarm {
-                faults: options.faults.unwrap_or(swarm.faults),
-                reproduce,
-                ..swarm
-            })
-        };
-        let swarm = swarm_of(&choice)?;
+        let swarm = swarm_of(&choice, options)?;
         let mut swarms = BTreeMap::new();
         for profile in scenarios.iter().filter(|scenario| scenario.is_generator()) {
-            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name))?);
+            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name), options)?);
         }
         for scenario in &mut scenarios {
             let Some(swarm) = swarms.get(&scenario.name) else { continue };
@@ -94,21 +87,30 @@ impl Suite {
             }
         }
         if let Some(names) = &options.reproduce {
-            require_known(names, &choice, generates || !swarms.is_empty())?;
+            if !generates && swarms.is_empty() {
+                return Err(Usage(
+                    "--reproduce: this flag applies only to generated scenarios; in a scenario \
+                     file, use `option reproduce=`"
+                        .to_owned(),
+                ));
+            }
+            require_known_bugs(names, &choice).about("--reproduce")?;
         }
-        let own = scenarios.iter().filter_map(|scenario| match &scenario.form {
+        let named_profiles = scenarios.iter().filter_map(|scenario| match &scenario.form {
             Form::Profile(profile) => Some(&**profile),
             _ => None,
         });
-        let profiles = own.chain(generates.then(|| swarm.scale.profiles()).into_iter().flatten());
+        let built_in = generates.then(|| swarm.scale.profiles()).into_iter().flatten();
+        let profiles = named_profiles.chain(built_in);
         let entered =
             Vec::from_iter(profiles.filter_map(|profile| profile.subject.enters.as_deref()));
         let meter = Meter::new(&options.code, &choice, &entered)?;
         let base =
             options.code.base.as_ref().map(|base| Base::new(context, base, &choice)).transpose()?;
         let ignored = cluster::ignored(&named);
-        ignored.iter().for_each(|warning| context.monitor.note(warning));
-        let skips = Mutex::default();
+        for warning in &ignored {
+            context.monitor.note(warning);
+        }
         Ok(Suite {
             generates,
             scenarios,
@@ -119,7 +121,7 @@ impl Suite {
             meter,
             base,
             swarms,
-            skips,
+            skips: Mutex::default(),
         })
     }
 
@@ -130,7 +132,7 @@ impl Suite {
     }
 
     /// The runs of the scenarios that have a `seed` line.
-    pub fn fixed(&self) -> impl Iterator<Item = Job<'_>> + Send {
+    pub fn fixed_jobs(&self) -> impl Iterator<Item = Job<'_>> + Send {
         let scenarios = self.scenarios.iter();
         scenarios
             .filter_map(|scenario| Some(Job { scenario, seed: planned_seed(&scenario.script)? }))
@@ -138,13 +140,13 @@ impl Suite {
 
     /// The runs with this seed of all scenarios that have no `seed` line. A scenario that is always
     /// skipped is left out.
-    pub fn with_seed(&self, seed: u64) -> Vec<Job<'_>> {
+    pub fn jobs_with_seed(&self, seed: u64) -> Vec<Job<'_>> {
         let skips = lock(&self.skips);
         let may_run = |name: &str| !matches!(skips.get(name), Some(Skips::All(SKIPS_MAX..)));
-        let is_open = |scenario: &&Loaded| {
+        let takes_seeds = |scenario: &&Loaded| {
             planned_seed(&scenario.script).is_none() && may_run(&scenario.name)
         };
-        self.scenarios.iter().filter(is_open).map(|scenario| Job { scenario, seed }).collect()
+        self.scenarios.iter().filter(takes_seeds).map(|scenario| Job { scenario, seed }).collect()
     }
 
     /// Counts a run's verdict towards [`SKIPS_MAX`]. The seed chooses options and flags, so one
@@ -156,11 +158,19 @@ impl Suite {
         if verdict != Verdict::Skipped {
             *so_far = Skips::NotAll;
         } else if let Skips::All(count) = so_far {
-            let is_certain = scenario.template().is_none()
+            // No seed can help a scenario without a template that needs what its world lacks.
+            let skips_every_seed = scenario.template().is_none()
                 && scenario.needs().into_iter().any(|need| !world.has(need));
-            *count = if is_certain { SKIPS_MAX } else { *count + 1 };
+            *count = if skips_every_seed { SKIPS_MAX } else { *count + 1 };
         }
     }
+}
+
+/// The generator of scenarios for a world, with the options `--faults` and `--reproduce` applied.
+fn swarm_of(choice: &Choice, options: &Options) -> Result<Swarm, Usage> {
+    let swarm = choice.swarm()?;
+    let faults = options.faults.unwrap_or(swarm.faults);
+    Ok(Swarm { faults, reproduce: options.reproduce.clone(), ..swarm })
 }
 
 /// Runs a profile's applications without faults, and tells the user what they did. If they fail
@@ -180,29 +190,20 @@ fn try_without_faults(
     })
 }
 
-/// Fails unless `--reproduce` can have an effect with each of its names.
-fn require_known(names: &str, choice: &Choice, generates: bool) -> Result<(), Usage> {
+/// Fails unless each of the comma-separated `names` is `all` or a known bug of the servers.
+fn require_known_bugs(names: &str, choice: &Choice) -> Result<(), String> {
     let releases: Vec<_> = choice.servers().iter().filter_map(|server| server.release).collect();
     let defects = detsim::defects::of_releases(&releases).into_iter();
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();
-    let refuse = |what: &str| Err(Usage(format!("--reproduce: {what}")));
-    if !generates {
-        return refuse(
-            "this flag applies only to generated scenarios; in a scenario file, use `option \
-             reproduce=`",
-        );
-    }
     if known.is_empty() {
-        return refuse(
-            "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`",
+        return Err(
+            "only releases of etcd have known bugs; add an option such as `--server etcd=3.7`"
+                .to_owned(),
         );
     }
     if let Some(name) = names.split(',').find(|name| *name != Policy::ALL && !known.contains(name))
     {
-        return refuse(&format!(
-            "expected all, {}; found `{name}`",
-            Vec::from_iter(known).join(", ")
-        ));
+        return Err(format!("expected all, {}; found `{name}`", Vec::from_iter(known).join(", ")));
     }
     Ok(())
 }

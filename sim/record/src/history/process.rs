@@ -84,6 +84,11 @@ impl ServerProcess {
         self.flag(name)?.parse().ok().filter(|number| *number > 0)
     }
 
+    /// Whether it issues JSON web tokens, which are signed instead of stored.
+    pub fn signs_tokens(&self) -> bool {
+        self.flag("auth-token").is_some_and(|kind| kind.starts_with("jwt"))
+    }
+
     /// Whether it compacts the history of keys by itself when it leads.
     pub fn compacts_automatically(&self) -> bool {
         let retention = self.flag("auto-compaction-retention");

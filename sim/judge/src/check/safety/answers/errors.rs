@@ -74,7 +74,7 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
 /// cause for it, a client has raised it, a restored snapshot contains it, or the log shows it.
 pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Alarm) -> bool {
     let raises = |call: &Call| matches!(call, Call::AlarmRaise(it) if it.alarm == alarm);
-    let mut entries =
+    let mut unrequested =
         known.log.iter().flat_map(|log| &log.internals.committed).filter(|it| it.op.is_none());
     // A list of alarms goes through the log, so it cannot be stale.
     let is_disarmed = |raise: &Operation| {
@@ -103,13 +103,12 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
         || known.snapshots().flat_map(|it| &it.alarms).any(|it| it.alarm == alarm)
         // A member raised the alarm by itself. The checker `replicas` decides whether it was right
         // to.
-        || entries.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
+        || unrequested.any(|it| matches!(&it.command, Command::Client(call) if raises(call)))
 }
 
 /// Checks an error about authentication: authentication must have been enabled at some time, and a
 /// token that is reported as invalid must have had a reason to become so.
 fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
-    let history = known.history;
     // Requests about users and roles can fail in these ways while authentication is off.
     let is_nameless =
         |change: &AuthCall| matches!(change, AuthCall::UserAdd { user, .. } if user.is_empty());
@@ -121,37 +120,37 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
         known.may_follow(operation, enables) || known.snapshots().any(|it| it.is_guarded),
         "authentication was never enabled"
     );
+    if text == INVALID_TOKEN { check_invalid_token(known, operation) } else { Ok(()) }
+}
+
+/// Checks that the operation's token may have been invalid, if that token is known.
+fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
+    let Known { history, health, .. } = *known;
     // The tokens of applications are not recorded, and a shared stream keeps its first token.
-    let is_own = history.app_of(operation.client).is_none()
-        && !matches!(&operation.call, Call::Watch(it) if it.stream > 0);
-    if !is_own || text != INVALID_TOKEN {
+    if history.app_of(operation.client).is_some()
+        || matches!(&operation.call, Call::Watch(it) if it.stream > 0)
+    {
         return Ok(());
     }
     let Some(login) = login_of(history, operation) else { return Ok(()) };
 
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
     // checked.
-    let is_signed = history
-        .process_of(operation)
-        .and_then(|it| it.flag("auth-token"))
-        .is_some_and(|it| it.starts_with("jwt"));
+    let process = history.process_of(operation);
+    let is_signed = process.is_some_and(|it| it.signs_tokens());
     // A member waits until it has applied the login that issued a token. If that wait times out,
     // the member reports the token as invalid.
     let Operation { member, invoked, completed, .. } = *operation;
-    let has_waited = completed.since(invoked) >= known.health.bounds.patience(&Call::Status)
-        && known.health.excuse(member, Needs::Quorum, invoked, completed).is_some();
+    let has_waited = completed.since(invoked) >= health.bounds.patience(&Call::Status)
+        && known.is_excused(member, invoked, completed);
     // etcd's token contains the index of the entry before the login. So another member may stop
     // waiting one entry too early.
+    let caught_up =
+        health.healthy_for(member, Needs::Quorum, login.completed, health.bounds.election());
     let is_unseen = login.member != member
-        && history.process_of(operation).is_some_and(|it| it.release.is_some())
+        && process.is_some_and(|it| it.release.is_some())
         && known.floors.before(operation).current_at <= login.completion()
-        && invoked
-            < known.health.healthy_for(
-                member,
-                Needs::Quorum,
-                login.completed,
-                known.health.bounds.election(),
-            );
+        && invoked < caught_up;
     // The age is rounded up to whole seconds.
     let may_have_expired =
         completed.since(login.invoked).as_secs() + 1 >= history.settings.auth_token_ttl_s;
@@ -172,10 +171,10 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
 /// wrong.
 fn may_lose_tokens(known: &Known<'_>, member: MemberIndex, from: Time, to: Time) -> bool {
     if known.health.internals.is_none() {
-        return known.health.excuse(member, Needs::Quorum, from, to).is_some();
+        return known.is_excused(member, from, to);
     }
     let mut clocks = known.history.facts().faults.of_kind(FaultKind::Clock);
-    known.health.load_time(member, from, to.after(TIMER_DELAY)).is_some()
+    known.health.start_or_install_time(member, from, to.after(TIMER_DELAY)).is_some()
         || clocks.any(|it| it.fault.members.contains(&member) && it.from <= to && from <= it.to)
 }
 
@@ -192,24 +191,18 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
             .revision
     };
     let floor = known.floors.before(operation).revision.max(known.log.map_or(0, applied));
-    // Older releases refuse a hash at the compacted revision itself (etcd #16048).
-    let release = known.history.process_of(operation).and_then(|it| it.release);
-    let hashes_compacted = release.is_none_or(|it| (it.minor, it.patch) >= (5, 11));
     // A lock waits, and a stream keeps reading, at the revision that was the newest when the call
     // began.
     let needed = match &operation.call {
-        &Call::HashKv { revision } => {
-            revision.saturating_add(i64::from(refusal == Refusal::Compacted && hashes_compacted))
-        }
+        &Call::HashKv { revision } => revision,
         Call::Range(range) if range.streamed && range.revision > 0 => range.revision,
-        // A read at the compacted revision itself is possible.
-        Call::Range(range) if range.streamed => floor + i64::from(refusal == Refusal::Compacted),
+        Call::Range(range) if range.streamed => floor,
         Call::Concurrency(_) => floor,
         _ => return Ok(()),
     };
     match refusal {
         Refusal::Compacted => require!(
-            needed <= compacted && operation.call != Call::HashKv { revision: 0 },
+            may_be_compacted(known, operation, needed, compacted),
             "the revision that the request needed was not compacted"
         ),
         // The longest branch of these services' transactions has two operations.
@@ -223,4 +216,18 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
         _ => {}
     }
     Ok(())
+}
+
+/// Whether a compaction to the revision `compacted` can fail a call that reads at `needed`.
+fn may_be_compacted(known: &Known<'_>, operation: &Operation, needed: i64, compacted: i64) -> bool {
+    // Older releases refuse a hash at the compacted revision itself (etcd #16048).
+    let release = known.history.process_of(operation).and_then(|it| it.release);
+    let hashes_compacted = release.is_none_or(|it| (it.minor, it.patch) >= (5, 11));
+    match &operation.call {
+        Call::HashKv { revision: 0 } => false,
+        Call::HashKv { .. } if hashes_compacted => needed < compacted,
+        // A read at the compacted revision itself is possible.
+        Call::Range(range) if range.revision <= 0 => needed < compacted,
+        _ => needed <= compacted,
+    }
 }

@@ -14,7 +14,6 @@ use detsim_spec::model::Span;
 use super::errors::may_have_alarm;
 use super::members::{check_member_list, check_moved_leader, check_named_leader};
 use super::{Fit, Known, require};
-use crate::check::health::Needs;
 use crate::check::support::concurrency::requested;
 
 /// A member accepts no proposals while it has this many committed entries left to apply
@@ -123,7 +122,7 @@ fn check_header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit 
         "the response's header lacks the cluster ID, the member ID or the term"
     );
     require!(
-        known.may_be(operation.member, (cluster_id, member_id)),
+        known.may_have_identity(operation.member, (cluster_id, member_id)),
         "the response's header names member {member_id:x} of cluster {cluster_id:x}, but that \
          server has never had these IDs"
     );
@@ -159,9 +158,8 @@ pub(super) fn check_newest_revision(known: &Known<'_>, operation: &Operation, sh
 
 /// Checks that a revision can have existed by the end of the operation.
 fn check_revision_exists(known: &Known<'_>, operation: &Operation, revision: i64) -> Fit {
-    let since = known.timeline.map(|timeline| timeline.earliest_time(revision));
     require!(
-        since.is_none_or(|earliest| earliest.is_some_and(|at| at <= operation.completed)),
+        known.timeline.is_none_or(|it| it.may_exist_by(revision, operation.completed)),
         "the response has revision {revision}, which did not exist at that time"
     );
     Ok(())
@@ -228,7 +226,7 @@ fn check_lease_list(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fi
             "the response lists lease {id}, which was never granted"
         );
         let (grants, revokes): (Vec<_>, Vec<_>) = known
-            .of_lease(id, operation)
+            .grants_and_revokes(id, operation)
             .partition(|it| matches!(it.call, Call::LeaseGrant { .. }));
         // A revocation is final if the member had applied it, and it follows every grant of the ID.
         let is_final = |revoke: &&Operation| {
@@ -247,17 +245,17 @@ fn check_lease_list(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fi
 /// Checks the commit index and the applied index in a response to Status.
 fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied: u64) -> Fit {
     let floor = known.floors.before(operation);
-    let (least, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
+    let (reached, most) = known.log.map_or((0, u64::MAX), |log| log.own_indexes(operation));
     // After etcd has installed a snapshot, its status keeps the old applied index until the next
     // entry is applied.
     let is_of_snapshot = known.log.is_some_and(|log| {
         log.internals.installs.iter().any(|&(member, at)| {
-            member == operation.member && at <= operation.completed && least <= log.written(at)
+            member == operation.member && at <= operation.completed && reached <= log.written(at)
         })
     });
-    let least = if is_of_snapshot { 0 } else { least };
     // A member answers a write before it counts its entry as applied.
-    let least = least.saturating_sub(1).max(floor.applied_index).max(1);
+    let counted = if is_of_snapshot { 0 } else { reached.saturating_sub(1) };
+    let least = counted.max(floor.applied_index).max(1);
     require!(
         (least..=most).contains(&applied),
         "the response has applied index {applied}, but the member's applied index was at least \
@@ -265,12 +263,12 @@ fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied:
     );
     // The recorded log lacks the entries that are committed but not yet applied by any member, so
     // the commit index may be beyond it.
-    let least = least.max(floor.commit_index);
-    let most = most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX);
+    let least_commit = least.max(floor.commit_index);
+    let most_commit = most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX);
     require!(
-        (least..=most).contains(&commit),
+        (least_commit..=most_commit).contains(&commit),
         "the response has commit index {commit}, but the member's commit index was at least \
-         {least} and at most {most}"
+         {least_commit} and at most {most_commit}"
     );
     Ok(())
 }
@@ -286,26 +284,27 @@ fn check_hash_revisions(
     let minor = known.history.process_of(operation).and_then(|it| it.minor());
     match asked {
         // Before 3.6, etcd omits the hashed revision. 3.6 omits it if the request names none.
-        _ if hashed == 0 && minor.is_some_and(|it| it < 6 || it == 6 && asked == 0) => {}
+        _ if hashed == 0 && minor.is_some_and(|it| it < 6 || (it == 6 && asked == 0)) => {}
         0 => check_newest_revision(known, operation, hashed)?,
         _ => require!(hashed == asked, "the response has the hash of another revision, {hashed}"),
     }
     // A compaction stores the hash of its own revision together with the previous compact revision.
     // So only the hash of a later revision must have the current compact revision.
-    let is_fresh =
-        known.timeline.is_some_and(|it| it.compact_revision_by(operation.completed) < asked);
+    let highest = known.timeline.map(|it| it.compact_revision_by(operation.completed));
+    let is_fresh = highest.is_some_and(|it| it < asked);
     let floor = known.floors.before(operation).compact_revision;
     require!(
         !is_fresh || floor <= compacted.max(0),
         "the response has compact revision {compacted}, but the member had already compacted \
          revision {floor}"
     );
-    let has_happened = known.timeline.is_none_or(|timeline| {
-        compacted <= timeline.compact_revision_by(operation.completed)
-            && (compacted < 0 || known.log.is_none() || timeline.compacted(compacted).is_some())
-    });
+    // A store that was never compacted reports -1. Only a log shows every compaction.
+    let is_in_range = compacted >= -1 && highest.is_none_or(|it| compacted <= it);
+    let is_missing_from_log = compacted >= 0
+        && known.log.is_some()
+        && known.timeline.is_some_and(|it| it.compacted(compacted).is_none());
     require!(
-        compacted >= -1 && has_happened,
+        is_in_range && !is_missing_from_log,
         "the response has compact revision {compacted}, but there was no such compaction"
     );
     Ok(())
@@ -339,6 +338,7 @@ fn check_alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry])
     if operation.call != Call::AlarmList {
         return Ok(());
     }
+    // A list must have every alarm that was raised before it, unless it may have been disarmed.
     for raise in known.changes.iter().filter(|it| it.reply().is_some() && it.precedes(operation)) {
         let Call::AlarmRaise(alarm) = raise.call else { continue };
         require!(
@@ -403,9 +403,9 @@ fn check_time_to_live(
     granted_ttl_s: i64,
     keys: &[Blob],
 ) -> Fit {
-    let lists = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
+    let wants_keys = matches!(operation.call, Call::LeaseTimeToLive { keys: true, .. });
     require!(
-        keys.is_empty() || lists && granted_ttl_s != 0,
+        keys.is_empty() || (wants_keys && granted_ttl_s != 0),
         "the response lists keys, although the request asked for none or the lease is gone"
     );
     require!(are_distinct(keys), "the response lists a key twice");
@@ -413,7 +413,7 @@ fn check_time_to_live(
         granted_ttl_s != 0 || ttl_s == -1,
         "the response has a TTL of {ttl_s} s for a lease that is gone, instead of -1"
     );
-    if lists && ttl_s > 0 && known.log.is_none() {
+    if wants_keys && ttl_s > 0 && known.log.is_none() {
         check_attached_keys(known, operation, id, keys)?;
     }
     check_granted_ttl(known, operation, id, granted_ttl_s)
@@ -435,7 +435,7 @@ fn check_attached_keys(known: &Known<'_>, operation: &Operation, id: i64, keys: 
         require!(
             timeline.get_at(key, applied).is_none_or(|it| it.lease != id)
                 || next.is_some_and(|it| timeline.earliest_time(it.kv.mod_revision) <= Some(to))
-                || known.health.excuse(operation.member, Needs::Quorum, from, to).is_some(),
+                || known.is_excused(operation.member, from, to),
             "the response lacks the key {key:?}, which is attached to the lease"
         );
     }

@@ -9,7 +9,7 @@ use detsim_record::{
 };
 use detsim_spec::outcomes::had_no_effect;
 
-use crate::check::health::Health;
+use crate::check::health::{Health, Needs};
 use crate::check::safety::linearizability::Timeline;
 use crate::check::safety::monitoring::roles;
 use crate::check::stores::may_have_ttl;
@@ -24,7 +24,8 @@ pub(in crate::check) struct Known<'a> {
     pub(super) log: Option<&'a Progress<'a>>,
     pub(super) floors: &'a Floors<'a>,
     pub(super) health: &'a Health<'a>,
-    /// The requests about members, alarms and users that may have changed something.
+    /// The requests that may have changed something other than a key's value or a lease, such as
+    /// members, alarms and users.
     pub(super) changes: Vec<&'a Operation>,
     /// The grants and revocations that may have taken effect, by lease ID. Grants whose ID is not
     /// known are under 0.
@@ -116,11 +117,18 @@ impl<'a> Known<'a> {
         // Once a process has served a linearizable request, it can no longer act on its states from
         // before that request.
         let current_at = self.floors.before(operation).current_at.at;
-        all.truncate(all.partition_point(|it| current_at <= it.at) + 1);
+        let later_states = all.partition_point(|it| current_at <= it.at);
+        // The one state before those was in force when that request was sent.
+        all.truncate(later_states + 1);
         all
     }
 
-    /// The timeline, if no change up to the revision is a guess.
+    /// Whether a member may have been unable to serve with a quorum at some time in `from..=to`.
+    pub(super) fn is_excused(&self, member: MemberIndex, from: Time, to: Time) -> bool {
+        self.health.excuse(member, Needs::Quorum, from, to).is_some()
+    }
+
+    /// The timeline, if no change up to the revision is a guess. Pass `i64::MAX` for the whole run.
     pub(super) fn timeline_up_to(&self, revision: i64) -> Option<&'a Timeline> {
         self.timeline.filter(|timeline| timeline.is_certain_at(revision))
     }
@@ -168,7 +176,7 @@ impl<'a> Known<'a> {
     }
 
     /// The grants and revocations of a lease that began before the end of an operation.
-    pub(super) fn of_lease(
+    pub(super) fn grants_and_revokes(
         &self,
         id: i64,
         operation: &Operation,
@@ -178,7 +186,8 @@ impl<'a> Known<'a> {
 
     /// The TTLs in seconds with which a lease may have been granted by the end of an operation.
     pub(super) fn granted_ttls(&self, id: i64, operation: &Operation) -> impl Iterator<Item = i64> {
-        let requests = self.of_lease(id, operation).chain(self.of_lease(0, operation));
+        let requests =
+            self.grants_and_revokes(id, operation).chain(self.grants_and_revokes(0, operation));
         let asked = requests.filter_map(|it| match it.call {
             Call::LeaseGrant { ttl_s, .. } => Some(ttl_s),
             _ => None,
@@ -195,11 +204,12 @@ impl<'a> Known<'a> {
 
     /// The content of the snapshots that the run has restored.
     pub(super) fn snapshots(&self) -> impl Iterator<Item = &'a Imported> {
-        let first = self.log.and_then(|log| match &log.entry(1)?.command {
+        // The log of a restored cluster begins with the snapshot's content.
+        let imported = self.log.and_then(|log| match &log.entry(1)?.command {
             Command::Imported(it) => Some(&**it),
             _ => None,
         });
-        self.history.restored.iter().filter_map(|it| it.content.as_ref()).chain(first)
+        self.history.restored.iter().filter_map(|it| it.content.as_ref()).chain(imported)
     }
 
     /// Whether a learner may have been added by the end of the operation.
@@ -209,23 +219,24 @@ impl<'a> Known<'a> {
 
     /// Whether the member that got a request may be one that was added as a learner.
     pub(super) fn may_be_learner(&self, operation: &Operation) -> bool {
-        let own = self.hosts.get(&operation.member);
-        let is_own = |add: &Operation| match add.body().zip(own) {
-            Some((Body::Members { added: Some(id), .. }, own)) => {
-                own.iter().any(|(_, member_id)| member_id == id)
+        let identities = self.hosts.get(&operation.member);
+        // An addition may be of this member, unless both IDs are known and differ.
+        let may_be_own = |addition: &Operation| match addition.body().zip(identities) {
+            Some((Body::Members { added: Some(id), .. }, identities)) => {
+                identities.iter().any(|(_, member_id)| member_id == id)
             }
             _ => true,
         };
         self.changes.iter().any(|addition| {
             matches!(addition.call, Call::MemberAdd { is_learner: true, .. })
                 && !operation.precedes(addition)
-                && is_own(addition)
+                && may_be_own(addition)
         })
     }
 
     /// Whether a server on a host has had this cluster ID and member ID, as far as that is
     /// recorded.
-    pub(super) fn may_be(&self, host: MemberIndex, identity: (u64, u64)) -> bool {
+    pub(super) fn may_have_identity(&self, host: MemberIndex, identity: (u64, u64)) -> bool {
         self.hosts.get(&host).is_none_or(|all| all.contains(&identity))
     }
 

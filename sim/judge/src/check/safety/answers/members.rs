@@ -5,7 +5,6 @@ use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 use super::fields::are_distinct;
 use super::{Fit, Known, require};
-use crate::check::health::Needs;
 
 /// Checks a member list against its request and against the run's first list. With a raft log, the
 /// checker `membership` also compares it with the exact state.
@@ -68,21 +67,22 @@ pub(super) fn check_member_list(
 /// Checks the leader in a response to Status. `leader` is 0 if the member knows no leader.
 pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
-    let is_healthy = || known.health.excuse(member, Needs::Quorum, invoked, completed).is_none();
     let roles = known.roles(operation);
     // A real follower's log does not show each time that it forgets its leader.
     let is_exact = known.health.internals.is_some_and(|it| !it.is_inferred)
         || roles.iter().all(|it| it.role == RaftRole::Leader);
-    let fits = match roles.first() {
-        Some(_) if roles.iter().any(|it| it.leader == leader) => true,
-        Some(_) if is_exact => false,
-        _ if leader == 0 => !is_healthy(),
+    let fits = if roles.iter().any(|it| it.leader == leader) {
+        true
+    } else if is_exact && !roles.is_empty() {
+        false
+    } else if leader == 0 {
+        known.is_excused(member, invoked, completed)
+    } else if let Some(newest) = roles.first() {
         // etcd's logger may drop the line that names the leader. But a term has only one leader, so
         // look it up by the term.
-        Some(state) => {
-            known.health.leaderships.iter().any(|it| (it.term, it.identity) == (state.term, leader))
-        }
-        None => known.identities.as_ref().is_none_or(|all| all.contains(&leader)),
+        known.health.leaderships.iter().any(|it| (it.term, it.identity) == (newest.term, leader))
+    } else {
+        known.identities.as_ref().is_none_or(|all| all.contains(&leader))
     };
     require!(
         fits,
@@ -90,48 +90,57 @@ pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leade
          at the time"
     );
     if roles.is_empty() && leader != 0 {
-        check_same_leader(known, operation, leader)
-    } else {
-        Ok(())
+        check_same_leader(known, operation, leader)?;
+        check_after_transfers(known, operation, leader)?;
     }
+    Ok(())
 }
 
-/// Checks that the target of a successful leadership transfer has become the leader.
+/// Checks that the target of a successful leadership transfer has become the leader. Nothing is
+/// checked if no leaders are recorded.
 pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fit {
     let Call::MoveLeader { target } = operation.call else { return Ok(()) };
-    let all = &known.health.leaderships;
+    let leaderships = &known.health.leaderships;
     require!(
-        all.is_empty()
-            || all.iter().any(|it| it.identity == target && it.from <= operation.completed),
+        leaderships.is_empty()
+            || leaderships.iter().any(|it| it.identity == target && it.from <= operation.completed),
         "the transfer succeeded, but member {target:x} has not become the leader"
     );
     Ok(())
 }
 
-/// Compares the leader in a status with earlier responses of the same term. This is for runs that
-/// do not record raft states.
+/// The cluster ID and the term in the header of an operation's reply.
+fn term(operation: &Operation) -> Option<(u64, u64)> {
+    operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
+}
+
+/// Compares the leader in a status with the previous status, if that has the same term. This is for
+/// runs that do not record raft states.
 fn check_same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
-    let term = |operation: &Operation| {
-        operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
-    };
     let earlier = &known.statuses[..known.statuses.partition_point(|it| it.id < operation.id)];
     if let Some(last) = earlier.last().filter(|it| term(it) == term(operation))
         && let Some(&Body::Status { leader: named @ 1.., .. }) = last.body()
     {
         // During an election, a header's term lags behind the leader.
         let until = last.completed.max(operation.completed);
-        let is_excused = |operation: &Operation| {
-            known.health.excuse(operation.member, Needs::Quorum, last.invoked, until).is_some()
-        };
         require!(
-            named == leader || is_excused(last) || is_excused(operation),
+            named == leader
+                || known.is_excused(last.member, last.invoked, until)
+                || known.is_excused(operation.member, last.invoked, until),
             "the response names {leader:x} as the leader, but the response to op {} names \
              {named:x} in the same term",
             last.id.0
         );
     }
-    // A successful transfer begins a new term. So a response that still has a term from before the
-    // transfer is stale.
+    Ok(())
+}
+
+/// Checks that a status does not have a term from before a successful transfer, which begins a new
+/// term. This is for runs that do not record raft states, and applies only before the first fault.
+fn check_after_transfers(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
+    if known.history.facts().disturbances().any(|at| at <= operation.completed) {
+        return Ok(());
+    }
     let settled = operation.invoked.before(known.health.bounds.election());
     for transfer in known.changes.iter().filter(|it| it.reply().is_some() && it.completed < settled)
     {
@@ -139,7 +148,6 @@ fn check_same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> F
         let mut before = known.history.operations.iter().take_while(|it| it.id < transfer.id);
         require!(
             target == leader
-                || known.history.facts().disturbances().any(|at| at <= operation.completed)
                 || !before.any(|it| it.precedes(transfer) && term(it) == term(operation)),
             "the response still has the leader and the term from before op {} transferred the \
              leadership",
@@ -157,13 +165,13 @@ pub(super) fn check_quorum_refusal(known: &Known<'_>, operation: &Operation) -> 
     let processes = &known.history.processes;
     let since = operation.invoked.before(health.bounds.healthy_interval());
     let until = operation.invoked.before(CLOCK_RESOLUTION);
-    let is_whole = known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
-        && (health.knows_voters() || known.identities.is_some())
-        && known.history.facts().disturbances().all(|at| operation.completed < at)
-        && processes.iter().all(|process| {
-            process.started < since
-                && health.excuse(process.member, Needs::Quorum, since, until).is_none()
-        });
-    require!(!is_whole, "all members had been healthy for long enough");
+    let is_all_healthy =
+        known.founders().is_some_and(|it| it.len() > 1 && it.len() == processes.len())
+            && (health.knows_voters() || known.identities.is_some())
+            && known.history.facts().disturbances().all(|at| operation.completed < at)
+            && processes.iter().all(|process| {
+                process.started < since && !known.is_excused(process.member, since, until)
+            });
+    require!(!is_all_healthy, "all members had been healthy for long enough");
     Ok(())
 }

@@ -9,7 +9,6 @@ use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Tim
 use detsim_spec::model::{Model, Span};
 
 use super::{Fit, Known, require};
-use crate::check::health::Needs;
 use crate::check::support::concurrency::{Entrants, oldest, requested};
 
 /// For each contender's key and create revision, the revision at which that contender became the
@@ -30,15 +29,14 @@ impl<'a> Waits<'a> {
     }
 
     /// Checks a call that has failed. `None` unless the call waited on a healthy member for longer
-    /// than that member may take to notify it.
+    /// than that member may take to notify it. The calls of applications are not checked.
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
         let call = requested(operation)?;
-        let health = self.known.health;
         let Operation { member, invoked, completed, .. } = *operation;
-        let due = completed.before(health.bounds.silence());
+        let due = completed.before(self.known.health.bounds.silence());
         if due <= invoked
             || self.known.history.app_of(operation.client).is_some()
-            || health.excuse(member, Needs::Quorum, invoked, completed).is_some()
+            || self.known.is_excused(member, invoked, completed)
         {
             return None;
         }
@@ -58,23 +56,23 @@ impl<'a> Waits<'a> {
         let Some(timeline) = self.known.timeline else { return Ok(()) };
         let model = &timeline.model;
         let key = contender.key();
-        let first = self.known.revision_by(operation.invoked);
-        let last = self.known.revision_by(due);
+        let at_invocation = self.known.revision_by(operation.invoked);
+        let at_due = self.known.revision_by(due);
         require!(
             self.known.log.is_none()
-                || model.get_at(&key, first).is_some()
-                || model.changes_in(Span::One(&key), first, i64::MAX).next().is_some(),
+                || model.get_at(&key, at_invocation).is_some()
+                || model.changes_in(Span::One(&key), at_invocation, i64::MAX).next().is_some(),
             "the caller's key {key:?} was never created"
         );
         let entrants = self.entrants.get_or_init(|| Entrants::of(self.known.history));
         let name = &contender.name;
-        let turns = self.turns.entry(name.clone()).or_insert_with(|| turns(model, name));
-        for (&(_, created), &turn) in turns.range((&key, first)..(&key, i64::MAX)) {
+        let turns = self.turns.entry(name.clone()).or_insert_with(|| replay_queue(model, name));
+        for (&(_, created), &turn) in turns.range((&key, at_invocation)..(&key, i64::MAX)) {
             // Calls with the same lease share a key, so the key may be that of an earlier call.
             let is_own = timeline.earliest_time(created) >= Some(operation.invoked)
                 || entrants.is_first(operation, &key);
             require!(
-                !is_own || last < turn || !timeline.is_certain_at(turn),
+                !is_own || at_due < turn || !timeline.is_certain_at(turn),
                 "the caller's key {key:?} had been first in the queue since revision {turn}"
             );
         }
@@ -84,7 +82,7 @@ impl<'a> Waits<'a> {
 
 /// Replays the changes of a lock's or election's keys, and notes when each key reached the head of
 /// the queue.
-fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
+fn replay_queue<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
     let range = oldest(name);
     let mut created = BTreeMap::new();
     let mut queue = BTreeSet::new();
@@ -106,6 +104,7 @@ fn turns<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
 
 /// Checks the claim that an election has no leader. The claim is false if one key led the election
 /// from the operation's invocation until `until`, and the member already knew that key.
+/// Nothing is checked unless the whole timeline is certain.
 pub(super) fn check_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
     let timeline = known.timeline_up_to(i64::MAX);
     let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
@@ -116,17 +115,17 @@ pub(super) fn check_no_leader(known: &Known<'_>, operation: &Operation, until: T
         return Ok(());
     };
     for leader in &found.kvs {
-        let deleted = timeline
+        let deletion = timeline
             .model
             .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
             .find(|it| it.is_delete);
-        let deleted = deleted.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
+        let deleted_at = deletion.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
         // Without a log, the history may not show that the leader's lease expired after the last
         // known revision.
         let may_expire =
             known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
         require!(
-            may_expire || deleted.is_some_and(|at| at <= until),
+            may_expire || deleted_at.is_some_and(|at| at <= until),
             "the election had the leader {:?} for the whole time",
             leader.key
         );

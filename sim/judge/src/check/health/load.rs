@@ -13,12 +13,12 @@ use super::{Health, Scope, Window};
 pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     // Each request weighs at least this much, so that one limit covers both bytes and requests.
     let weight_min = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
-    let work =
+    let with_deadline =
         health.history.operations.iter().filter(|it| health.bounds.response(&it.call).is_some());
-    let weighted = work.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(weight_min)));
+    let weighted =
+        with_deadline.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(weight_min)));
     let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
-    let hardware = health.history.hardware;
-    let slow = match hardware.fits(health.bounds.election()) {
+    let slow = match health.history.hardware.fits(health.bounds.election()) {
         Ok(()) => health.backlogs(),
         // Hardware that is too slow for the election timeout excuses the whole run.
         Err(_) => &[(Time::ZERO, Time::NEVER)],
@@ -34,7 +34,7 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
 
 /// The periods in which the slowest `usual` link or disk is so busy with the run's values that it
 /// delays heartbeats. A written value is counted once for each member.
-fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
+fn find_backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
     let Some(bytes_per_s) = health.history.hardware.bandwidth else { return Vec::new() };
     let History { operations, watched, members, .. } = health.history;
     let transfer_time =
@@ -71,7 +71,7 @@ fn backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
 impl Health<'_> {
     /// The periods in which a slow `usual` link or disk had a backlog.
     pub(in crate::check) fn backlogs(&self) -> &[(Time, Time)] {
-        self.backlogs.get_or_init(|| backlogs(self))
+        self.backlogs.get_or_init(|| find_backlogs(self))
     }
 
     /// The windows in which a member had more calls open than its `--max-concurrent-streams`
@@ -79,13 +79,15 @@ impl Health<'_> {
     pub(in crate::check) fn full_streams(&self) -> &[Window] {
         let history = self.history;
         self.full_streams.get_or_init(|| {
-            let limited = history.processes.iter().filter_map(|process| {
-                let limit = process.number("max-concurrent-streams")? as usize;
-                let own =
+            let mut windows = Vec::new();
+            for process in &history.processes {
+                let Some(limit) = process.number("max-concurrent-streams") else { continue };
+                let calls =
                     history.operations.iter().filter(|it| history.process_of(it) == Some(process));
-                Some(in_flight(own.map(|it| (it, 1)), limit + 1, Scope::Member(process.member)))
-            });
-            limited.flatten().collect()
+                let scope = Scope::Member(process.member);
+                windows.extend(in_flight(calls.map(|it| (it, 1)), limit as usize + 1, scope));
+            }
+            windows
         })
     }
 }

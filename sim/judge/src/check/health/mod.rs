@@ -44,7 +44,7 @@ pub struct Health<'a> {
     rotten: Vec<Window>,
     /// The recovery periods in order, including the one at the end of the run.
     recovery_periods: Vec<QuietPeriod>,
-    /// For each member, when it had which working leader. The spans cover the whole run without
+    /// For each member, when it had which working leader. The spans follow each other without
     /// gaps. Empty without internals.
     spans: Vec<Vec<Span>>,
     /// The voters in each member's configuration, in time order. Empty without internals.
@@ -143,8 +143,9 @@ impl<'a> Health<'a> {
         let spans = if self.knows_voters() { self.spans_from(member, invoked) } else { &[] };
         for span in spans.iter().take_while(|span| span.since <= until) {
             let may_be_lost = invoked < span.reliable_since && call.is_proposal();
-            let lost = if may_be_lost { self.bounds.lost_proposal() } else { Duration::ZERO };
-            let due = span.since.after(self.bounds.catch_up()).max(invoked).after(allowed + lost);
+            let extra = if may_be_lost { self.bounds.lost_proposal() } else { Duration::ZERO };
+            let caught_up = span.since.after(self.bounds.catch_up());
+            let due = caught_up.max(invoked).after(allowed + extra);
             match span.term {
                 Err(waiver) => cause = cause.or(Some(waiver)),
                 // If the proposal of a membership change is lost, the call hangs until its client
@@ -187,8 +188,8 @@ impl<'a> Health<'a> {
 
     /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`.
     pub(super) fn bit_rot(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
-        let mut own = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
-        own.find(|window| window.from < to && from <= window.until).map(Window::waiver)
+        let mut windows = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
+        windows.find(|window| window.from < to && from <= window.until).map(Window::waiver)
     }
 
     /// The first window in which the operation's connection was lost, at or after its invocation.
@@ -209,7 +210,12 @@ impl<'a> Health<'a> {
 
     /// A time in `from..=to` at which a member started or installed a snapshot. `None` if it did
     /// neither, or if internals were not recorded.
-    pub(super) fn load_time(&self, member: MemberIndex, from: Time, to: Time) -> Option<Time> {
+    pub(super) fn start_or_install_time(
+        &self,
+        member: MemberIndex,
+        from: Time,
+        to: Time,
+    ) -> Option<Time> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|(_, at)| at)
@@ -247,8 +253,9 @@ impl<'a> Health<'a> {
     /// The waiver for a leader whose followers have followed it only from `since` on. It is
     /// `Starting` if there was no fault before then, and `NoQuorum` otherwise.
     pub(super) fn without_quorum(&self, since: Time) -> Waiver {
-        let is_new = self.history.facts().disturbances().all(|at| since < at);
-        if is_new { Exemption::Starting } else { Exemption::NoQuorum }.since(since)
+        let is_before_faults = self.history.facts().disturbances().all(|at| since < at);
+        let exemption = if is_before_faults { Exemption::Starting } else { Exemption::NoQuorum };
+        exemption.since(since)
     }
 
     /// Whether the record shows who the voters were at any time.
@@ -265,12 +272,13 @@ impl<'a> Health<'a> {
     /// Why the member has not had one working leader for all of `from..=to`; `None` if it has.
     /// Without internals no leader is known, so the result is always a waiver.
     pub(super) fn impairment(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
-        let mut spans = self.spans_from(member, from).iter().take_while(|span| span.since <= to);
-        // A span that ends in the interval means a fault, or else that the leader has changed.
-        match spans.clone().next() {
-            Some(span) if span.term.is_ok() && span.since <= from && to < span.until => None,
-            _ => spans.find_map(|span| span.term.err()).or(Some(self.no_leader(to))),
+        let spans = self.spans_from(member, from);
+        if spans.first().is_some_and(|it| it.term.is_ok() && it.since <= from && to < it.until) {
+            return None;
         }
+        // A span that ends in the interval means a fault, or else that the leader has changed.
+        let mut overlapping = spans.iter().take_while(|span| span.since <= to);
+        overlapping.find_map(|span| span.term.err()).or(Some(self.no_leader(to)))
     }
 
     /// One item for each voter of `leader` just before `at`: since when the voter has followed that
@@ -286,11 +294,12 @@ impl<'a> Health<'a> {
         let Some(led) = led.filter(|state| state.role == RaftRole::Leader) else {
             return Vec::new();
         };
-        let own = self.configurations.iter().rfind(|it| it.member == leader && it.since < at);
-        let Some(own) = own.filter(|it| it.voters.contains(&led.identity)) else {
+        let configured =
+            self.configurations.iter().rfind(|it| it.member == leader && it.since < at);
+        let Some(configured) = configured.filter(|it| it.voters.contains(&led.identity)) else {
             return Vec::new();
         };
-        let mut voters = own.voters.clone();
+        let mut voters = configured.voters.clone();
         voters.sort_by_key(|voter| *voter != led.identity);
         voters
             .into_iter()

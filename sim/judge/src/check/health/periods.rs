@@ -11,9 +11,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{
-    Call, Exemption, FaultKind, History, MemberIndex, Operation, PerMember, Time, Waiver,
-};
+use detsim_record::{Exemption, FaultKind, History, MemberIndex, PerMember, Time, Waiver};
 use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 use super::{Health, Scope, Span, Window, load, service};
@@ -49,6 +47,13 @@ pub(super) struct Excuses {
     overloads: Vec<Excuse>,
 }
 
+/// The lists of [`Excuses`] that count for one kind of obligation.
+#[derive(Default)]
+struct Applicable<'a> {
+    faults: &'a [Excuse],
+    overloads: &'a [Excuse],
+}
+
 impl Health<'_> {
     /// Why a member was not healthy at some time in `from..=to`; `None` if it was.
     pub(in crate::check) fn excuse(
@@ -58,9 +63,9 @@ impl Health<'_> {
         from: Time,
         to: Time,
     ) -> Option<Waiver> {
-        let first =
-            |all| not_ended(all, from).first().filter(|it| it.from <= to).map(|it| it.waiver);
-        self.excuses(member, needs).into_iter().find_map(first)
+        let Applicable { faults, overloads } = self.excuses(member, needs);
+        let first = |all| not_ended(all, from).first().filter(|excuse| excuse.from <= to);
+        first(faults).or_else(|| first(overloads)).map(|excuse| excuse.waiver)
     }
 
     /// The earliest time by which a member has been healthy for `length` without a fault, counting
@@ -72,54 +77,15 @@ impl Health<'_> {
         mut from: Time,
         length: Duration,
     ) -> Time {
-        let [faults, overloads] = self.excuses(member, needs);
+        let Applicable { faults, overloads } = self.excuses(member, needs);
         // A fault restarts the count, but overload only pauses it.
-        let end = |from: Time| {
-            let mut end = from.after(length);
-            let mut counted = from;
-            for overload in not_ended(overloads, from) {
-                if end < overload.from {
-                    break;
-                }
-                end = end.after(overload.until.since(overload.from.max(counted)));
-                counted = overload.until;
-            }
-            end
-        };
-        for excuse in not_ended(faults, from) {
-            if end(from) < excuse.from {
+        for fault in not_ended(faults, from) {
+            if end_despite_overloads(overloads, from, length) < fault.from {
                 break;
             }
-            from = excuse.until;
+            from = fault.until;
         }
-        end(from)
-    }
-
-    /// Why the shared stream that a watch has joined may already have been dead: since the stream's
-    /// last response, its member was down or the member's link to the clients had a fault.
-    pub(in crate::check) fn dead_stream(&self, watch: &Operation) -> Option<Waiver> {
-        let History { operations, watched, .. } = self.history;
-        let stream = |operation: &Operation| match &operation.call {
-            Call::Watch(own) if own.stream > 0 => {
-                Some((operation.member, own.stream, own.require_leader))
-            }
-            _ => None,
-        };
-        let own = Some(stream(watch)?);
-        let earlier = &watched[..watched.partition_point(|it| it.at <= watch.completed)];
-        // A later watch may have opened the stream again, on another connection.
-        let mut earlier = earlier.iter().filter(|it| it.op <= watch.id);
-        let last = earlier.rfind(|it| stream(self.history.operation(it.op)) == own).map(|it| it.at);
-        let since =
-            last.or_else(|| Some(operations.iter().find(|it| stream(it) == own)?.invoked))?;
-        if watch.invoked < since {
-            return None;
-        }
-        let breaks = |window: &&Window| {
-            window.disconnects(watch.member)
-                || window.scope == Scope::link(Some(watch.member), None)
-        };
-        self.during(since, watch.invoked).find(breaks).map(Window::waiver)
+        end_despite_overloads(overloads, from, length)
     }
 
     /// Computes the excuses of each member.
@@ -151,15 +117,38 @@ impl Health<'_> {
         served.iter().map(excuses_of).collect()
     }
 
-    /// A member's two lists of excuses: first those for faults, then those for overload.
-    fn excuses(&self, member: MemberIndex, needs: Needs) -> [&[Excuse]; 2] {
+    /// The excuses that count for an obligation of a member.
+    fn excuses(&self, member: MemberIndex, needs: Needs) -> Applicable<'_> {
         let all = self.excuses.get_or_init(|| self.all_excuses());
-        let Some(Excuses { own, faults, overloads }) = all.at(member) else { return [&[], &[]] };
+        let Some(Excuses { own, faults, overloads }) = all.at(member) else {
+            return Applicable::default();
+        };
         match needs {
-            Needs::Member => [own, &[]],
-            Needs::Quorum | Needs::Leader => [faults, overloads],
+            Needs::Member => Applicable { faults: own, overloads: &[] },
+            Needs::Quorum | Needs::Leader => Applicable { faults, overloads },
         }
     }
+}
+
+/// When `length` has passed since `from`, if the time during `overloads` does not count.
+fn end_despite_overloads(overloads: &[Excuse], from: Time, length: Duration) -> Time {
+    let mut end = from.after(length);
+    let mut counted = from;
+    for overload in not_ended(overloads, from) {
+        if end < overload.from {
+            break;
+        }
+        end = end.after(overload.until.since(overload.from.max(counted)));
+        counted = overload.until;
+    }
+    end
+}
+
+/// Sorts excuses, and drops each that lies within an earlier one, so that the ends ascend too.
+fn ascending(mut excuses: Vec<Excuse>) -> Vec<Excuse> {
+    excuses.sort_by_key(|it| it.from);
+    excuses.dedup_by(|next, last| next.until <= last.until);
+    excuses
 }
 
 /// The excuses that have not ended before `from`.
@@ -178,15 +167,11 @@ impl Excuses {
         };
         let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
-
-        // Drop each excuse that lies within an earlier one, so that the ends ascend too.
-        let [own, faults, overloads] =
-            [own.clone(), [own, others].concat(), overloads].map(|mut all| {
-                all.sort_by_key(|it| it.from);
-                all.dedup_by(|next, last| next.until <= last.until);
-                all
-            });
-        Excuses { own, faults, overloads }
+        Excuses {
+            faults: ascending([own.clone(), others].concat()),
+            own: ascending(own),
+            overloads: ascending(overloads),
+        }
     }
 }
 
@@ -311,18 +296,18 @@ fn without_leader(
     let mut all = Vec::new();
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
-        let (waiver, until) = match span.term {
+        let waiver = match span.term {
             // One leader may follow another without a gap.
-            Ok(_) => (cause.filter(|_| !is_excused), span.since),
+            Ok(_) => cause.filter(|_| !is_excused),
             // No fault explains that a member has no leader before its first start.
             Err(Waiver { exemption: Exemption::NoLeader, .. }) if Some(span.since) < started => {
-                (None, span.until)
+                None
             }
-            Err(Waiver { exemption: Exemption::Starting, .. }) if cause.is_some() => {
-                (cause, span.until)
-            }
-            Err(waiver) => ((is_excused || cause.is_some()).then_some(waiver), span.until),
+            Err(Waiver { exemption: Exemption::Starting, .. }) if cause.is_some() => cause,
+            Err(waiver) => (is_excused || cause.is_some()).then_some(waiver),
         };
+        // Of a span with a working leader, only the change of the leader is excused.
+        let until = if span.term.is_ok() { span.since } else { span.until };
         is_excused = waiver.is_some() && span.term.is_err();
         let Some(waiver) = waiver else { continue };
         // Leave out the part of a long leaderless span in which an election is overdue.
@@ -375,7 +360,7 @@ fn during_any_fault(
     let recovered = |at: Time| at.after(history.recovery_within(at));
 
     // Once any member serves, there is a quorum that this member can follow.
-    let serves = |at: Time| {
+    let serving_by = |at: Time| {
         cluster
             .iter()
             .map(|it| recovered(it.first_answer(at)))
@@ -384,16 +369,15 @@ fn during_any_fault(
     let must_recover = keeps_its_quorum(history, causes);
     let of_cause = |cause: &Window| {
         let until = match cause.exemption {
-            Exemption::Starting => serves(Time::ZERO),
+            Exemption::Starting => serving_by(Time::ZERO),
             // The change may have removed this member, or made it unreachable.
             Exemption::MembershipChange => {
                 served.first_answer(cause.until).max(recovered(cause.until))
             }
             // With an intact quorum, the excuse lasts between one and two recovery times.
-            _ if must_recover => {
-                serves(cause.until).clamp(recovered(cause.until), recovered(recovered(cause.until)))
-            }
-            _ => serves(cause.until).max(recovered(cause.until)),
+            _ if must_recover => serving_by(cause.until)
+                .clamp(recovered(cause.until), recovered(recovered(cause.until))),
+            _ => serving_by(cause.until).max(recovered(cause.until)),
         };
         // Every excuse ends at the deadline of a recovery period, even if a member that the quorum
         // does not need stays down.
@@ -407,11 +391,17 @@ fn during_any_fault(
             waiver: cause.waiver(),
         }
     };
-    let mut all = Vec::from_iter(causes.iter().filter(|it| !it.is_load()).map(of_cause));
-    // A higher term in a response shows an election since the previous response.
+    let of_causes = causes.iter().filter(|it| !it.is_load()).map(of_cause);
+    of_causes.chain(during_elections(health, served)).collect()
+}
+
+/// The excuses for the elections that clients saw. A higher term in a response shows an election
+/// since the previous request.
+fn during_elections(health: &Health<'_>, served: &Served) -> Vec<Excuse> {
+    let mut all = Vec::new();
     let mut term = 0;
     let mut last = Time::ZERO;
-    for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
+    for operation in health.history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };
         if term > 0 && reply.header.raft_term > term {
             let waiver = health.grant(Exemption::NoLeader, operation.completed);
@@ -427,9 +417,13 @@ fn during_any_fault(
 fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
     let mut drifts =
         health.history.facts().faults.of_kind(FaultKind::Clock).filter(|it| it.from == window.from);
-    window.exemption == Exemption::BitRot
-        || window.exemption == Exemption::ClockDrift
-            && drifts.all(|it| it.fault.rate_ppm.is_none_or(|ppm| ppm.abs() <= DRIFT_PPM_MAX))
+    match window.exemption {
+        Exemption::BitRot => true,
+        Exemption::ClockDrift => {
+            drifts.all(|it| it.fault.rate_ppm.is_none_or(|ppm| ppm.abs() <= DRIFT_PPM_MAX))
+        }
+        _ => false,
+    }
 }
 
 /// Everything that can make a correct member fail a request, in order. This adds disk errors, reset
@@ -456,7 +450,7 @@ fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
         transfer.until = request.completed.after(lingers);
     }
     all.extend(load::overloads(health));
-    all.retain(|it| health.is_of_cluster(it) && !health.withheld.contains(&it.exemption));
+    all.retain(|it| health.is_of_cluster(it) && health.grants(it.exemption));
     all.sort_by_key(|it| it.from);
     all
 }

@@ -31,7 +31,7 @@ pub struct Span {
 /// An event that may change which members can serve.
 enum Change<'a> {
     Raft(&'a RaftState),
-    Voters(MemberIndex, &'a [u64]),
+    Voters(&'a Voters),
     Exited(MemberIndex),
     PowerLost(MemberIndex),
     Begins(&'a Window),
@@ -63,8 +63,8 @@ pub(super) fn configurations(history: &History, internals: &Internals) -> Vec<Vo
     internals.facts.iter().filter_map(shown).collect()
 }
 
-/// For each member, spans that cover the run from its beginning without gaps. The last span never
-/// ends.
+/// For each member, spans without gaps. The last span never ends. The first begins with the run,
+/// unless the exemption `Starting` is turned off: it then begins with the first change.
 pub(super) fn spans(
     health: &Health<'_>,
     windows: &[Window],
@@ -77,12 +77,12 @@ pub(super) fn spans(
         raft: vec![None; members],
         voters: vec![&[]; members],
         redialed: vec![Time::ZERO; members],
-        latest: None,
+        last_cause: None,
     };
-    let mut spans: Vec<Vec<Span>> = vec![Vec::new(); members];
+    let mut by_member: Vec<Vec<Span>> = vec![Vec::new(); members];
     for (at, change) in changes(health, windows, internals) {
-        cluster.change(at, &change);
-        for (member, spans) in MemberIndex::enumerate(&mut spans) {
+        cluster.apply(at, change);
+        for (member, spans) in MemberIndex::enumerate(&mut by_member) {
             let term = cluster.term_of(member);
             // Extend the member's current span if nothing has changed for it, or else close that
             // span.
@@ -95,7 +95,7 @@ pub(super) fn spans(
             spans.push(Span { since: at, until: Time::NEVER, reliable_since, term });
         }
     }
-    spans
+    by_member
 }
 
 /// All changes in time order.
@@ -104,19 +104,16 @@ fn changes<'a>(
     windows: &'a [Window],
     internals: &'a Internals,
 ) -> Vec<(Time, Change<'a>)> {
-    let mut changes: Vec<(Time, Change<'_>)> = Vec::new();
-    let windows = || windows.iter().filter(|window| window.impairs());
-    changes.extend(windows().map(|window| (window.from, Change::Begins(window))));
+    let mut changes = Vec::new();
+    let impairing = windows.iter().filter(|window| window.impairs());
+    changes.extend(impairing.clone().map(|window| (window.from, Change::Begins(window))));
     // A process's last raft state has the same timestamp as its exit, and must sort first.
     changes.extend(internals.raft.iter().map(|state| (state.at, Change::Raft(state))));
     let Processes { downtimes, power_losses, .. } = &health.history.facts().processes;
     changes.extend(power_losses.iter().map(|&(at, host)| (at, Change::PowerLost(host))));
     changes.extend(downtimes.iter().map(|down| (down.from, Change::Exited(down.host))));
-    let voters = |configuration: &'a Voters| {
-        (configuration.since, Change::Voters(configuration.member, &configuration.voters))
-    };
-    changes.extend(health.configurations.iter().map(voters));
-    changes.extend(windows().map(|window| (window.until, Change::Ends(window))));
+    changes.extend(health.configurations.iter().map(|it| (it.since, Change::Voters(it))));
+    changes.extend(impairing.map(|window| (window.until, Change::Ends(window))));
     changes.retain(|(at, _)| *at != Time::NEVER);
     // The sort is stable, so changes at the same time stay in the order in which they were added.
     changes.sort_by_cached_key(|(at, _)| *at);
@@ -136,19 +133,19 @@ struct Cluster<'a> {
     redialed: Vec<Time>,
     /// The waiver of the window that began last. It counts as the cause if a leader or a quorum is
     /// missing.
-    latest: Option<Waiver>,
+    last_cause: Option<Waiver>,
 }
 
 impl<'a> Cluster<'a> {
-    fn change(&mut self, at: Time, change: &Change<'a>) {
-        match *change {
+    fn apply(&mut self, at: Time, change: Change<'a>) {
+        match change {
             Change::Raft(state) => self.raft[state.member] = Some(state),
-            Change::Voters(member, voters) => self.voters[member] = voters,
+            Change::Voters(configured) => self.voters[configured.member] = &configured.voters,
             Change::Exited(member) => self.raft[member] = None,
             Change::PowerLost(member) => self.redialed[member] = at.after(REDIAL),
             Change::Begins(window) => {
                 if self.health.is_of_cluster(window) {
-                    self.latest = Some(window.waiver());
+                    self.last_cause = Some(window.waiver());
                 }
                 self.impaired.entry(window.scope).or_default().push(window.waiver());
             }
@@ -169,11 +166,11 @@ impl<'a> Cluster<'a> {
     /// Returns a waiver for the exemption as an error. If the exemption is turned off, returns term
     /// 0 instead, so that the member must serve.
     fn exempt(&self, exemption: Exemption) -> Result<u64, Waiver> {
-        match self.latest {
+        match self.last_cause {
             // While the cluster is still starting, blame that and not the missing leader or quorum.
             Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
             _ if !self.health.grants(exemption) => Ok(0),
-            latest => Err(exemption.since(latest.map_or(Time::ZERO, |it| it.since))),
+            cause => Err(exemption.since(cause.map_or(Time::ZERO, |it| it.since))),
         }
     }
 
@@ -192,6 +189,7 @@ impl<'a> Cluster<'a> {
                 && self.unimpaired(&path(state.member)).is_ok()
         });
         if followers.count() <= voters.len() / 2 {
+            // If that exemption is turned off, the member must serve in the leader's term.
             self.exempt(Exemption::NoQuorum)?;
         }
         Ok(leader.term)

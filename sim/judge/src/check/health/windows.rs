@@ -74,18 +74,18 @@ impl Window {
 pub(super) fn all(history: &History, internals: Option<&Internals>) -> Vec<Window> {
     let mut windows = Vec::new();
     for member in history.members.indices() {
-        downtimes(history, internals, member, &mut windows);
+        add_downtimes(history, internals, member, &mut windows);
     }
-    lasting(history, &mut windows);
-    instantaneous(history, &mut windows);
-    requests(history, &mut windows);
+    add_lasting_faults(history, &mut windows);
+    add_broken_connections(history, &mut windows);
+    add_operator_requests(history, &mut windows);
     windows.sort_by_key(|window| window.from);
     windows
 }
 
 /// Adds the windows in which a member is down. A window begins with the request to stop or the
 /// crash. It ends when the member is ready, or when it is started if readiness is not recorded.
-fn downtimes(
+fn add_downtimes(
     history: &History,
     internals: Option<&Internals>,
     member: MemberIndex,
@@ -94,29 +94,27 @@ fn downtimes(
     let mut add = |exemption, from, until| {
         windows.push(Window::new(exemption, Scope::Member(member), from, until));
     };
-    let ready = |started: Time| {
+    let ready_after = |started: Time| {
         let Some(internals) = internals else { return started };
         let mut own = internals.ready.iter().filter(|ready| ready.member == member);
         own.find(|ready| started <= ready.at).map_or(Time::NEVER, |ready| ready.at)
     };
     let processes = &history.facts().processes;
-    add(
-        Exemption::Starting,
-        Time::ZERO,
-        ready(processes.starts(member).next().unwrap_or(Time::NEVER)),
-    );
-    let stop = stop(Duration::from_millis(history.settings.election_timeout_ms));
+    let first_start = processes.starts(member).next().unwrap_or(Time::NEVER);
+    add(Exemption::Starting, Time::ZERO, ready_after(first_start));
+    // A shutdown is an excuse only for as long as it may take.
+    let allowed = stop(Duration::from_millis(history.settings.election_timeout_ms));
     for shutdown in processes.shutdowns.iter().filter(|shutdown| shutdown.host == member) {
-        add(Exemption::MemberDown, shutdown.from, shutdown.to.min(shutdown.from.after(stop)));
+        add(Exemption::MemberDown, shutdown.from, shutdown.to.min(shutdown.from.after(allowed)));
     }
     for downtime in processes.downtimes.iter().filter(|downtime| downtime.host == member) {
-        add(Exemption::MemberDown, downtime.from, ready(downtime.to));
+        add(Exemption::MemberDown, downtime.from, ready_after(downtime.to));
     }
 }
 
 /// Adds the windows of faults that have a duration. Most windows outlast their fault, because its
 /// effects linger.
-fn lasting(history: &History, windows: &mut Vec<Window>) {
+fn add_lasting_faults(history: &History, windows: &mut Vec<Window>) {
     // For each partition so far: when the first partition that it overlaps began, and its own end.
     let mut partitions: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
@@ -156,7 +154,7 @@ fn lasting(history: &History, windows: &mut Vec<Window>) {
 }
 
 /// Adds the windows of broken connections.
-fn instantaneous(history: &History, windows: &mut Vec<Window>) {
+fn add_broken_connections(history: &History, windows: &mut Vec<Window>) {
     let facts = history.facts();
     let mut add = |exemption, (one, other), at: Time, lingers: Duration| {
         windows.push(Window::new(exemption, Scope::link(one, other), at, at.after(lingers)));
@@ -166,17 +164,17 @@ fn instantaneous(history: &History, windows: &mut Vec<Window>) {
         add(Exemption::DeadConnection, (None, Some(member)), at, Duration::ZERO);
     }
     for &InstantFault { ref fault, at } in &facts.faults.instant {
+        let lingers = match fault.kind {
+            FaultKind::Connection => READ_INDEX_RETRY,
+            FaultKind::HalfOpen => REDIAL,
+            _ => continue,
+        };
         for &link in &fault.links {
-            match (fault.kind, link) {
-                (FaultKind::Connection, (Some(_), Some(_))) => {
-                    add(Exemption::ConnectionLoss, link, at, READ_INDEX_RETRY);
-                }
-                (FaultKind::HalfOpen, (Some(_), Some(_))) => {
-                    add(Exemption::ConnectionLoss, link, at, REDIAL);
-                }
-                // A client that sees its connection close fails its requests at once and dials
-                // again, so nothing hangs.
-                _ => {}
+            // A client that sees its connection close fails its requests at once and dials again,
+            // so nothing hangs. The loop above covers the clients that do not see it.
+            let is_between_hosts = matches!(link, (Some(_), Some(_)));
+            if is_between_hosts {
+                add(Exemption::ConnectionLoss, link, at, lingers);
             }
         }
     }
@@ -185,7 +183,7 @@ fn instantaneous(history: &History, windows: &mut Vec<Window>) {
 /// Adds the windows of operators' requests. A leadership transfer gets one instantaneous window at
 /// each end, because a window over its whole duration would excuse the transfer from its own
 /// deadline.
-fn requests(history: &History, windows: &mut Vec<Window>) {
+fn add_operator_requests(history: &History, windows: &mut Vec<Window>) {
     for operation in &history.operations {
         let mut add = |exemption, from, until| {
             let window = Window::new(exemption, Scope::Cluster, from, until);

@@ -1,6 +1,6 @@
 //! The table of excuses for a late or failed response. Each row is a function that tests for one
-//! cause. It returns the exemption with the time of the recorded event that shows the cause, and it
-//! stops applying at a fixed bound. A row applies only to the rules that list its exemption.
+//! cause. It returns the exemption with the time of the recorded event that shows the cause. A row
+//! applies only to the rules that list its exemption.
 
 use std::time::Duration;
 
@@ -19,15 +19,15 @@ use crate::check::support::concurrency::requested;
 use crate::check::support::replay::compactions;
 use Exemption::{
     BusyHarness, ClientTimeout, CompactedObserver, FutureRevision, LeaderTransfer,
-    MembershipChange, OvertakenProposal, Quota, SlowHardware, SlowReader, StreamLimit,
+    MembershipChange, OvertakenProposal, Quota, SlowHardware, SlowReader, Starting, StreamLimit,
     WatcherLimit,
 };
 
 /// A row of the table.
-type Excuse = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
+type Row = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
 
 /// The report counts the exemption of the first row that applies.
-const EXCUSES: [Excuse; 21] = [
+const EXCUSES: [Row; 21] = [
     impairment,
     impaired_leader,
     impaired_answer,
@@ -53,7 +53,7 @@ const EXCUSES: [Excuse; 21] = [
 
 /// Why an obligation need not have been met, if there is a reason.
 pub(in crate::check) fn excuse(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
-    EXCUSES.iter().filter_map(|excuse| excuse(health, obligation)).find(|waiver| {
+    EXCUSES.iter().filter_map(|row| row(health, obligation)).find(|waiver| {
         obligation.rule.exemptions().any(|own| own == waiver.exemption)
             && health.grants(waiver.exemption)
     })
@@ -62,17 +62,9 @@ pub(in crate::check) fn excuse(health: &Health<'_>, obligation: &Obligation<'_>)
 /// Excuses a member that was not healthy for long enough, because of a fault or overload. This
 /// excuse never lasts beyond the deadline for recovery.
 fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
-    let &Obligation { operation, needs, from, until, allowed, grace, .. } = obligation;
+    let &Obligation { operation, needs, from, until, allowed, .. } = obligation;
     let member = operation.member;
-    let is_overdue = match allowed {
-        None => is_after_recovery(health, operation),
-        Some(allowed) => health.recovery_periods().iter().any(|period| {
-            let within = health.history.recovery_within(period.until).max(allowed) + grace;
-            let due = from.max(period.healed).after(within);
-            period.survivors.contains(&member) && due < until.min(period.until)
-        }),
-    };
-    if is_overdue || health.history.external.is_some() {
+    if is_overdue(health, obligation) || health.history.external.is_some() {
         return None;
     }
     match allowed {
@@ -80,6 +72,17 @@ fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver
         Some(allowed) if health.healthy_for(member, needs, from, allowed) < until => None,
         _ => health.excuse(member, needs, from, until),
     }
+}
+
+/// Whether an obligation was still unmet after its member had to have recovered from all faults.
+fn is_overdue(health: &Health<'_>, obligation: &Obligation<'_>) -> bool {
+    let &Obligation { operation, from, until, allowed, grace, .. } = obligation;
+    let Some(allowed) = allowed else { return is_after_recovery(health, operation) };
+    health.recovery_periods().iter().any(|period| {
+        let within = health.history.recovery_within(period.until).max(allowed) + grace;
+        let due = from.max(period.healed).after(within);
+        period.survivors.contains(&operation.member) && due < until.min(period.until)
+    })
 }
 
 /// Excuses a keep-alive or a request for a TTL while the leader is not healthy. etcd forwards these
@@ -148,20 +151,44 @@ fn lost_connection(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     let ended = health
         .disconnection(operation)
         .filter(|window| obligation.rule == Rule::Hangs && window.from <= until);
+    let waiver = ended.map(Window::waiver).or_else(|| health.dead_connection(operation, until));
+    if waiver.is_some() || !has_error(obligation, Meaning::Connection) {
+        return waiver;
+    }
     // The requests that ended at the same instant shared the connection. The oldest of them shows
     // since when it was open.
-    let oldest = health
-        .history
-        .sent_to(operation.member)
-        .find(|other| other.completed == operation.completed);
-    let oldest = oldest.filter(|_| has_error(obligation, Meaning::Connection)).unwrap_or(operation);
-    let dead = || [operation, oldest].iter().find_map(|it| health.dead_connection(it, until));
-    ended.map(Window::waiver).or_else(dead)
+    let mut requests = health.history.sent_to(operation.member);
+    let oldest = requests.find(|other| other.completed == operation.completed)?;
+    health.dead_connection(oldest, until)
 }
 
-/// Excuses a watch that joined a shared stream which had died since its last response.
+/// Excuses a watch that joined a shared stream which may already have been dead: since the stream's
+/// last response, its member was down or the member's link to the clients had a fault.
 fn dead_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
-    health.dead_stream(obligation.operation)
+    let watch = obligation.operation;
+    let History { operations, watched, .. } = health.history;
+    let stream = |operation: &Operation| match &operation.call {
+        Call::Watch(own) if own.stream > 0 => {
+            Some((operation.member, own.stream, own.require_leader))
+        }
+        _ => None,
+    };
+    let joined = Some(stream(watch)?);
+    let earlier = &watched[..watched.partition_point(|it| it.at <= watch.completed)];
+    // A later watch may have opened the stream again, on another connection.
+    let mut earlier = earlier.iter().filter(|it| it.op <= watch.id);
+    let last_response = earlier.rfind(|it| stream(health.history.operation(it.op)) == joined);
+    let since = match last_response {
+        Some(response) => response.at,
+        None => operations.iter().find(|it| stream(it) == joined)?.invoked,
+    };
+    if watch.invoked < since {
+        return None;
+    }
+    let breaks = |window: &&Window| {
+        window.disconnects(watch.member) || window.scope == Scope::link(Some(watch.member), None)
+    };
+    health.during(since, watch.invoked).find(breaks).map(Window::waiver)
 }
 
 /// Excuses a watch that was sent while its member was down. TCP doubles its wait between attempts
@@ -171,8 +198,8 @@ fn slow_redial(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waive
     let Obligation { operation, from, until, allowed, .. } = *obligation;
     let down = health.disconnection(operation).filter(|window| window.from <= from)?;
     let redial = down.until.since(down.from) + Duration::from_secs(1);
-    (from == operation.invoked && until <= down.until.after(redial + allowed?))
-        .then_some(down.waiver())
+    let due = down.until.after(redial + allowed?);
+    (from == operation.invoked && until <= due).then_some(down.waiver())
 }
 
 /// Excuses a connection error before any client has reached the process. Clients back off before
@@ -189,15 +216,17 @@ fn unreached_process(health: &Health<'_>, obligation: &Obligation<'_>) -> Option
             && earlier.precedes(operation)
             && health.history.process_of(earlier) == Some(process)
     });
-    (!is_reached).then_some(Exemption::Starting.since(process.started))
+    (!is_reached).then_some(Starting.since(process.started))
 }
 
 /// Excuses a timeout if the client gave up sooner than a healthy member has to answer.
 fn impatient_client(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Obligation { operation, .. } = obligation;
     let bounds = &health.bounds;
+    if !has_given_up(health.history, operation) {
+        return None;
+    }
     let patience = match operation.call {
-        _ if !has_given_up(health.history, operation) => return None,
         _ if is_after_recovery(health, operation) => bounds.patience(&operation.call),
         Call::LeaseKeepAlive { id } if is_alive(health.history, id, operation) => {
             bounds.lease_removal().max(bounds.election()) + bounds.connection_busy()
@@ -224,13 +253,15 @@ pub(super) fn has_given_up(history: &History, operation: &Operation) -> bool {
 
 /// Whether a lease's last acknowledged TTL had some time left when an operation was invoked.
 fn is_alive(history: &History, id: i64, operation: &Operation) -> bool {
-    let earlier = history.operations[..operation.id.0 as usize].iter().rev();
-    let mut renewals =
-        earlier.filter(|it| it.precedes(operation)).filter_map(|it| Some((it, it.renewal()?)));
-    let last = renewals.find(|(_, (renewed, _))| *renewed == id);
-    last.is_some_and(|(renewal, (_, ttl))| {
-        operation.invoked.after(TIMER_DELAY) < renewal.invoked.after(ttl)
-    })
+    for earlier in history.operations[..operation.id.0 as usize].iter().rev() {
+        if let Some((renewed, ttl)) = earlier.renewal()
+            && renewed == id
+            && earlier.precedes(operation)
+        {
+            return operation.invoked.after(TIMER_DELAY) < earlier.invoked.after(ttl);
+        }
+    }
+    false
 }
 
 /// Excuses a timeout if detsim's clients were short of processor time while they waited.
@@ -269,12 +300,13 @@ pub(in crate::check) fn competing_change(
     operation: &Operation,
 ) -> Option<Waiver> {
     let Operation { id, ref call, invoked, .. } = *operation;
+    if !call.is_membership_change() {
+        return None;
+    }
     let election = health.bounds.election();
     let near = health.during(invoked.before(election), invoked.after(election));
     let others = near.filter(|window| window.operation.is_some_and(|other| other != id));
-    others
-        .map(Window::waiver)
-        .find(|it| it.exemption == MembershipChange && call.is_membership_change())
+    others.map(Window::waiver).find(|it| it.exemption == MembershipChange)
 }
 
 /// Excuses a membership change that was sent to a member that was not healthy. If its proposal is
@@ -317,8 +349,11 @@ fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Optio
     if !call.is_proposal() || !outcome.as_ref().is_some_and(is_timeout) {
         return None;
     }
-    let installed =
-        health.load_time(member, invoked, completed.min(invoked.after(bounds.round())))?;
+    let installed = health.start_or_install_time(
+        member,
+        invoked,
+        completed.min(invoked.after(bounds.round())),
+    )?;
     (lateness(obligation) <= bounds.lost_proposal()).then_some(OvertakenProposal.since(installed))
 }
 

@@ -23,23 +23,24 @@ const PUT_OVERHEAD: u64 = 256;
 pub(in crate::check) struct SpaceEstimate {
     /// The bytes of all puts, which apply until space has been reclaimed.
     all: u64,
-    /// When space was reclaimed, and the bytes that remain.
-    left: Option<(Time, u64)>,
+    reclaimed: Option<Reclaimed>,
+}
+
+/// The result of a compaction and of the defragmentation of every member.
+struct Reclaimed {
+    /// When the last member was defragmented, and no alarm remained.
+    since: Time,
+    /// The bytes of the puts that the compaction has not removed, including all later ones.
+    bytes_left: u64,
 }
 
 impl SpaceEstimate {
     /// Without `internals`, no space counts as reclaimed, because installed snapshots are unknown.
     pub fn of(history: &History, internals: Option<&Internals>) -> SpaceEstimate {
-        let left = internals.and_then(|internals| reclaimed(history, internals));
-        let left = left.map(|(since, revision)| {
-            let replaced = replaced(history, revision);
-            // The compaction has removed each put that a later write had replaced by then.
-            let is_gone = |put: &Operation, key: &Blob| {
-                put.reply().is_some() && put.completed <= replaced[key]
-            };
-            (since, bytes_of_puts(history, is_gone))
-        });
-        SpaceEstimate { all: bytes_of_puts(history, |_, _| false), left }
+        SpaceEstimate {
+            all: bytes_of_puts(history, &BTreeMap::new()),
+            reclaimed: internals.and_then(|internals| reclaimed(history, internals)),
+        }
     }
 
     /// Whether the alarm NOSPACE may rightly be active during an operation.
@@ -53,8 +54,8 @@ impl SpaceEstimate {
 
     /// The largest possible database size for a request invoked at `at`.
     fn bytes_at(&self, at: Time) -> u64 {
-        match self.left {
-            Some((since, left)) if since <= at => left,
+        match self.reclaimed {
+            Some(Reclaimed { since, bytes_left }) if since <= at => bytes_left,
             _ => self.all,
         }
     }
@@ -66,7 +67,7 @@ fn largest_refused(history: &History, operation: &Operation) -> u64 {
     let refused =
         history.operations.iter().filter(|it| it.outcome.as_ref().is_some_and(is_no_space_error));
     let is_disarmed = |other: &Operation| {
-        disarmed(history, other.completed).is_some_and(|at| at < operation.invoked)
+        all_disarmed(history, other.completed).is_some_and(|at| at < operation.invoked)
     };
     let cost = |put: &Put| PUT_OVERHEAD + put_bytes(put) as u64;
     let mut largest = 0;
@@ -103,8 +104,9 @@ fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
     })
 }
 
-/// The space taken by all puts, except those for which `is_gone` holds.
-fn bytes_of_puts(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool) -> u64 {
+/// The space taken by all puts that may have taken effect. A put is left out if it was acknowledged
+/// by the time at which its key was `replaced`, because a compaction has removed it.
+fn bytes_of_puts(history: &History, replaced: &BTreeMap<&Blob, Time>) -> u64 {
     let mut bytes: u64 = 0;
     for operation in &history.operations {
         let is_refused = operation.outcome.as_ref().is_some_and(is_no_space_error);
@@ -112,7 +114,9 @@ fn bytes_of_puts(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool)
             continue;
         }
         for put in puts(&operation.call) {
-            if !is_gone(operation, &put.key) {
+            let is_gone = operation.reply().is_some()
+                && replaced.get(&put.key).is_some_and(|at| operation.completed <= *at);
+            if !is_gone {
                 bytes = bytes.saturating_add(row_bytes(put_bytes(put)));
             }
         }
@@ -121,17 +125,17 @@ fn bytes_of_puts(history: &History, is_gone: impl Fn(&Operation, &Blob) -> bool)
 }
 
 /// For each key that may have been put, the invocation time of the last write that replaced its
-/// value at or below `revision`. Transactions are ignored.
-fn replaced(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
+/// value at or below `revision`, or `Time::ZERO` if none did. A transaction does not count as such
+/// a write, which only makes the estimate larger.
+fn last_replacements(history: &History, revision: i64) -> BTreeMap<&Blob, Time> {
     let mut replaced = BTreeMap::new();
     for operation in &history.operations {
         for put in puts(&operation.call) {
             replaced.entry(&put.key).or_insert(Time::ZERO);
         }
     }
-    for operation in answered(history) {
+    for operation in answered(history).filter(|it| it.revision() <= Some(revision)) {
         let span = match &operation.call {
-            _ if operation.revision() > Some(revision) => continue,
             Call::Put(put) => Span::One(&put.key),
             Call::DeleteRange(delete) => Span::new(&delete.key, &delete.range_end),
             _ => continue,
@@ -149,32 +153,37 @@ fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
     history.operations.iter().filter(|it| it.reply().is_some())
 }
 
-/// Finds the last physical compaction after which every member was defragmented. Returns when its
-/// space was reclaimed, and its revision. `None` if there is no such compaction, an alarm may have
-/// remained, or a member installed a snapshot meanwhile.
-fn reclaimed(history: &History, internals: &Internals) -> Option<(Time, i64)> {
-    let compactions = answered(history).rev().filter_map(|operation| match operation.call {
-        Call::Compact { revision, physical: true } => Some((operation.completed, revision)),
-        _ => None,
-    });
-    for (compacted, revision) in compactions {
-        let rewritten = |member: MemberIndex| {
-            let mut later = answered(history).filter(|it| it.invoked >= compacted);
-            later.find(|it| it.member == member && it.call == Call::Defragment)
-        };
-        let ends = history.members.indices().map(|it| Some(rewritten(it)?.completed));
-        if let Some(ends) = ends.collect::<Option<Vec<Time>>>() {
-            let last = ends.into_iter().max()?;
-            let since = disarmed(history, last)?;
-            return (!has_installed(internals, compacted, since)).then_some((since, revision));
+/// The result of the last physical compaction after which every member was defragmented. `None` if
+/// there is no such compaction, an alarm may have remained, or a member installed a snapshot
+/// meanwhile.
+fn reclaimed(history: &History, internals: &Internals) -> Option<Reclaimed> {
+    for compaction in answered(history).rev() {
+        let Call::Compact { revision, physical: true } = compaction.call else { continue };
+        let Some(defragmented) = all_defragmented(history, compaction.completed) else { continue };
+        let since = all_disarmed(history, defragmented)?;
+        if has_installed(internals, compaction.completed, since) {
+            return None;
         }
+        let bytes_left = bytes_of_puts(history, &last_replacements(history, revision));
+        return Some(Reclaimed { since, bytes_left });
     }
     None
 }
 
+/// When every member had completed a defragmentation that was requested at or after `from`.
+fn all_defragmented(history: &History, from: Time) -> Option<Time> {
+    let mut last = None;
+    for member in history.members.indices() {
+        let mut later = answered(history).filter(|it| it.invoked >= from);
+        let request = later.find(|it| it.member == member && it.call == Call::Defragment)?;
+        last = last.max(Some(request.completed));
+    }
+    last
+}
+
 /// When every NOSPACE alarm raised before `after` had been disarmed. The first list of alarms from
 /// then on says which were active. `None` if there is no such list, or if an alarm remains.
-fn disarmed(history: &History, after: Time) -> Option<Time> {
+fn all_disarmed(history: &History, after: Time) -> Option<Time> {
     let mut active: Option<Vec<AlarmEntry>> = None;
     for operation in answered(history).filter(|it| it.invoked >= after) {
         match (&operation.call, operation.body(), &mut active) {

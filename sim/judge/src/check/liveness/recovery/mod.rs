@@ -44,52 +44,39 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     service::check(health, &mut report);
-    let skip = |report: &mut Report, why: &str| {
-        for rule in OF_PERIODS {
-            report.exempt(rule, health.unhealed());
-        }
-        report.not_checked(why);
-    };
     if health.recovery_periods().is_empty() {
-        skip(
-            &mut report,
-            "recovery: the run did not end with all faults healed and a quorum of intact members \
-             running",
-        );
+        let why = "recovery: the run did not end with all faults healed and a quorum of intact \
+                   members running";
+        skip(health, why, &mut report);
     }
     for period in health.recovery_periods() {
-        let within = history.recovery_within(period.until);
-        let recovery = Recovery { history, period, due: period.healed.after(within) };
-        if recovery.due > period.until {
-            // The period has ended before its deadline, perhaps because the cluster served.
-            if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
-                recovery.check_steady_interval(steady, internals, &mut report);
-                continue;
-            }
-            skip(
-                &mut report,
-                &format!(
-                    "recovery: the run ended {} ms after the faults were healed, but the cluster \
-                     has {} ms to recover",
-                    period.until.since(period.healed).as_millis(),
-                    within.as_millis()
-                ),
+        let recovery = Recovery { history, period, due: history.recovery_deadline(period) };
+        if recovery.due <= period.until {
+            recovery.check_after_deadline(internals, &mut report);
+        } else if let Some(steady) = history.waits_in(period, Awaited::Service).last() {
+            recovery.check_steady_interval(steady, internals, &mut report);
+        } else {
+            let why = format!(
+                "recovery: the run ended {} ms after the faults were healed, but the cluster has \
+                 {} ms to recover",
+                period.until.since(period.healed).as_millis(),
+                recovery.within().as_millis()
             );
-            continue;
-        }
-        recovery.note_unrequested(&mut report);
-        match internals {
-            Some(internals) => {
-                recovery.check_leadership(&internals.raft, &mut report);
-                recovery.check_lag(internals, &mut report);
-            }
-            None => report.not_checked(NO_INTERNALS),
+            skip(health, &why, &mut report);
         }
     }
     report.summarize(Rule::NotServing, "operations required to succeed");
     report.summarize(Rule::NoLeader, "fault-free periods required to have a leader");
     report.summarize(Rule::Lagging, "surviving members required to reach the committed index");
     report.finish()
+}
+
+/// Waives the rules about a recovery period once, and notes `why` they are not checked.
+fn skip(health: &Health<'_>, why: &str, report: &mut Report) {
+    for rule in OF_PERIODS {
+        report.exempt(rule, health.unhealed());
+    }
+    report.not_checked(why);
 }
 
 /// One recovery period that is being checked.
@@ -101,18 +88,29 @@ struct Recovery<'a> {
 }
 
 impl Recovery<'_> {
-    fn is_survivor(&self, member: MemberIndex) -> bool {
-        self.period.survivors.contains(&member)
-    }
-
     /// How long recovery may take in this period.
     fn within(&self) -> Duration {
         self.history.recovery_within(self.period.until)
     }
 
     /// Whether a time is no later than the end of the period.
-    fn has_happened(&self, at: Time) -> bool {
+    fn is_before_end(&self, at: Time) -> bool {
         at <= self.period.until
+    }
+
+    /// The highest index that any survivor was seen to have applied by a time.
+    fn highest_applied(&self, internals: &Internals, by: Time) -> Option<u64> {
+        let applied =
+            self.period.survivors.iter().filter_map(|it| last_applied(internals, *it, by));
+        applied.map(|(_, index)| index).max()
+    }
+
+    /// Checks a period that lasted until the deadline for recovery.
+    fn check_after_deadline(&self, internals: Option<&Internals>, report: &mut Report) {
+        self.note_unrequested(report);
+        let Some(internals) = internals else { return report.not_checked(NO_INTERNALS) };
+        self.check_leadership(&internals.raft, report);
+        self.check_lag(internals, report);
     }
 
     /// Checks a period that ended before the deadline for recovery. Only the `steady` interval, in
@@ -126,15 +124,14 @@ impl Recovery<'_> {
         let Some(internals) = internals else { return report.not_checked(NO_INTERNALS) };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.check_leadership(&internals.raft, report);
-        let applied_by = |member, at| last_applied(internals, member, at).map(|(_, index)| index);
-        let survivors = || self.period.survivors.iter().copied();
-        // Each survivor should reach what any survivor had applied when the interval began, and at
-        // least the first entry.
-        let target = survivors().filter_map(|it| applied_by(it, steady.from)).max().unwrap_or(1);
-        for member in survivors() {
+        // Each survivor should reach what any survivor had applied when the interval began. If
+        // none was seen to apply anything by then, each should reach the first entry.
+        let target = self.highest_applied(internals, steady.from).unwrap_or(1);
+        for &member in &self.period.survivors {
             // A member that has caught up has met the rule early. Any other member still had time
             // left when the period ended.
-            if applied_by(member, self.period.until) >= Some(target) {
+            let applied = last_applied(internals, member, self.period.until);
+            if applied.is_some_and(|(_, index)| target <= index) {
                 report.count(&[Rule::Lagging], 1);
             } else {
                 report.exempt(Rule::Lagging, Exemption::Unhealed.since(self.period.healed));
@@ -150,7 +147,7 @@ impl Recovery<'_> {
     /// Notes as not checked the survivors that got no request after the deadline.
     fn note_unrequested(&self, report: &mut Report) {
         let operations = self.history.own_operations();
-        let late = operations.filter(|it| it.invoked >= self.due && self.has_happened(it.invoked));
+        let late = operations.filter(|it| it.invoked >= self.due && self.is_before_end(it.invoked));
         let requested: BTreeSet<MemberIndex> = late.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {
             report.not_checked(format!(
@@ -166,27 +163,27 @@ impl Recovery<'_> {
     /// anyway.
     fn check_leadership(&self, states: &[RaftState], report: &mut Report) {
         // The survivors that currently know a leader.
-        let mut led = BTreeSet::new();
+        let mut with_leader = BTreeSet::new();
         // Whether any survivor had a leader at the deadline or later, and the terms since then.
-        let mut has_led = false;
+        let mut had_leader = false;
         let mut terms = BTreeSet::new();
-        let states = states.iter().filter(|state| self.has_happened(state.at));
-        for state in states.filter(|state| self.is_survivor(state.member)) {
-            // `led` still describes the time just before this state.
+        let states = states.iter().filter(|state| self.is_before_end(state.at));
+        for state in states.filter(|state| self.period.survivors.contains(&state.member)) {
+            // `with_leader` still describes the time just before this state.
             if state.at >= self.due {
-                has_led |= !led.is_empty();
+                had_leader |= !with_leader.is_empty();
                 terms.insert(state.term);
             }
             if state.role == RaftRole::Leader || state.leader != 0 {
-                led.insert(state.member);
+                with_leader.insert(state.member);
             } else {
-                led.remove(&state.member);
+                with_leader.remove(&state.member);
             }
         }
-        has_led |= !led.is_empty();
+        had_leader |= !with_leader.is_empty();
         report.count(&[Rule::NoLeader, Rule::ElectionStorm], 1);
         let evidence = || Evidence::internal(self.period.survivors.clone(), self.period.until);
-        if !has_led {
+        if !had_leader {
             let text = format!(
                 "no surviving member had a leader from {} ms after the faults were healed until \
                  the end of the recovery period",
@@ -211,28 +208,22 @@ impl Recovery<'_> {
     fn check_lag(&self, internals: &Internals, report: &mut Report) {
         let QuietPeriod { until, survivors, .. } = self.period;
         let clusters =
-            internals.raft.iter().filter(|it| self.has_happened(it.at)).map(|state| state.cluster);
+            internals.raft.iter().filter(|it| self.is_before_end(it.at)).map(|state| state.cluster);
         if BTreeSet::from_iter(clusters).len() > 1 {
             return report.not_checked("recovery: applied indices, because there are two clusters");
         }
-        // The highest index that any survivor had applied one recovery time before `at`.
-        let furthest = |at: Time| {
-            survivors
-                .iter()
-                .filter_map(|it| last_applied(internals, *it, at.before(self.within())))
-                .map(|(_, index)| index)
-                .max()
-        };
+        let target_at = |at: Time| self.highest_applied(internals, at.before(self.within()));
+        let target = target_at(*until).unwrap_or(0);
         for &member in survivors {
             let name = describe::member(self.history, member);
             // A member that was never seen to apply anything is at index 0.
             let (reported_at, reached) =
                 last_applied(internals, member, *until).unwrap_or_default();
-            let target = furthest(*until).unwrap_or(0);
             // The member's last status proves no lag if it is from before the deadline, or if the
             // member was keeping up at that time.
             let is_inconclusive = || {
-                reported_at < self.due || furthest(reported_at).is_none_or(|index| index <= reached)
+                reported_at < self.due
+                    || target_at(reported_at).is_none_or(|index| index <= reached)
             };
             if reached < target && internals.is_inferred && is_inconclusive() {
                 report.not_checked(format!(

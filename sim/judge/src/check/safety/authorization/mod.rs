@@ -158,8 +158,8 @@ impl<'a> Authorization<'a> {
                 *applied_up_to = newest;
             }
         }
-        for watched in history.watched.iter().filter(|it| it.message.created) {
-            if !watched.message.canceled {
+        for watched in &history.watched {
+            if watched.message.created && !watched.message.canceled {
                 authorization.created.entry(watched.op).or_insert(watched.at);
             }
         }
@@ -210,78 +210,92 @@ impl<'a> Authorization<'a> {
         &begun[begun.partition_point(|phase| phase.to <= from)..]
     }
 
+    /// The states of users and roles that are possible at some time in `from..=to`.
+    fn states_in(&self, from: Time, to: Time) -> impl Iterator<Item = &AuthState> {
+        self.phases_in(from, to).iter().flat_map(|phase| &phase.states)
+    }
+
     /// Checks that an operation was served or denied as its caller's permissions require.
     fn judge(&self, operation: &Operation, report: &mut Report) {
-        let is_watch = matches!(operation.call, Call::Watch(_));
         let created = self.created.get(&operation.id);
-        let (is_answered, refusal) = match &operation.outcome {
-            _ if is_watch => (created.is_some(), None),
-            Some(Outcome::Ok(_)) => (true, None),
-            Some(Outcome::Fail(text)) => (false, Some(text.as_str())),
-            _ => (false, None),
+        // A watch is served once it is created. `judge_cancellation` checks its refusal.
+        let refusal = match (&operation.call, &operation.outcome) {
+            (Call::Watch(_), _) if created.is_none() => return,
+            (Call::Watch(_), _) | (_, Some(Outcome::Ok(_))) => None,
+            (_, Some(Outcome::Fail(text))) => Some(text.as_str()),
+            _ => return,
         };
         let ended = created.copied().unwrap_or(operation.completed);
         // The login of another cluster is not in this one's history.
         let is_foreign = operation.login.is_some() && self.own_login(operation).is_none();
-        if ended >= self.checked_until() || (!is_answered && refusal.is_none()) || is_foreign {
+        if ended >= self.checked_until() || is_foreign {
             return;
         }
-        // A lagging member uses stale auth state, which others may then reject as old.
-        let mut from = operation.invoked;
-        if is_local(&operation.call) || refusal == Some(OLD_AUTH_REVISION) {
-            from = from.min(self.applied_up_to(operation));
-        }
-        if refusal == Some(OLD_AUTH_REVISION)
-            && let Some(signed) = self.signed_at(operation)
-        {
-            from = from.min(signed);
-        }
-        let needs = needs(operation);
+        let from = self.oldest_state_time(operation, refusal);
         let callers = self.callers(operation, ended);
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let minor = self.history.process_of(operation).and_then(|process| process.minor());
         if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
             self.verify(case, rule, what, &holds, report);
         }
-        match refusal {
-            None if !needs.is_empty() => {
-                let holds = |users: &Users| callers.iter().any(|it| may(users, *it, &needs));
-                let what = "was served without permission";
-                let is_permitted = self.verify(case, Rule::NotAllowed, what, &holds, report);
-                if is_permitted {
-                    self.judge_login(case, &needs, report);
-                }
+        let needs = needs(operation);
+        if let Some(refusal) = refusal {
+            self.judge_refusal(case, refusal, &callers, &needs, report);
+        } else if !needs.is_empty() {
+            let holds = |users: &Users| callers.iter().any(|it| may(users, *it, &needs));
+            let what = "was served without permission";
+            let is_permitted = self.verify(case, Rule::NotAllowed, what, &holds, report);
+            if is_permitted {
+                self.judge_login(case, &needs, report);
             }
-            Some(DENIED) if is_known_in_full(&operation.call) => {
-                let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, &needs));
+        }
+    }
+
+    /// The time of the oldest state of users and roles that can have decided an operation. A
+    /// lagging member uses a stale state, which others may then reject as old.
+    fn oldest_state_time(&self, operation: &Operation, refusal: Option<&str>) -> Time {
+        let stale = operation.invoked.min(self.applied_up_to(operation));
+        if refusal == Some(OLD_AUTH_REVISION) {
+            self.signed_at(operation).map_or(stale, |signed| stale.min(signed))
+        } else if is_local(&operation.call) {
+            stale
+        } else {
+            operation.invoked
+        }
+    }
+
+    /// Checks that a refusal was justified, if it is about the caller or its permissions.
+    fn judge_refusal(
+        &self,
+        case: Case<'_>,
+        refusal: &str,
+        callers: &[Option<&str>],
+        needs: &[Need<'_>],
+        report: &mut Report,
+    ) {
+        let call = &case.operation.call;
+        match refusal {
+            DENIED if is_known_in_full(call) => {
+                let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, needs));
                 let what = "was denied despite having permission";
                 self.verify(case, Rule::Denied, what, &holds, report);
             }
             // The call may need permissions that `needs` does not know, so only root is certain to
             // have them.
-            Some(DENIED) => {
+            DENIED => {
                 let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
-                self.verify(
-                    case,
-                    Rule::Denied,
-                    "was denied, although root may do anything",
-                    &holds,
-                    report,
-                );
+                let what = "was denied, although root may do anything";
+                self.verify(case, Rule::Denied, what, &holds, report);
             }
-            Some(NO_USER) if !adds_user(&operation.call) => {
+            NO_USER if !adds_user(call) => {
                 // Either the request was anonymous and authentication was on, or it arrived while
                 // authentication was still off and was therefore proposed without its user.
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
-                self.verify(
-                    Case { from: self.applied_up_to(operation).min(from), ..case },
-                    Rule::Denied,
-                    "was refused because the request named no user",
-                    &holds,
-                    report,
-                );
+                let from = self.applied_up_to(case.operation).min(case.from);
+                let what = "was refused because the request named no user";
+                self.verify(Case { from, ..case }, Rule::Denied, what, &holds, report);
             }
-            Some(OLD_AUTH_REVISION) => self.judge_outdated(case, report),
+            OLD_AUTH_REVISION => self.judge_outdated(case, report),
             _ => {}
         }
     }
@@ -303,7 +317,7 @@ impl<'a> Authorization<'a> {
 
     /// Checks that a served request's login was still valid, if it needed one.
     fn judge_login(&self, case: Case<'_>, needs: &[Need<'_>], report: &mut Report) {
-        let mut states = self.phases_in(case.from, case.ended).iter().flat_map(|it| &it.states);
+        let mut states = self.states_in(case.from, case.ended);
         let allows_anonymous =
             |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
         if needs_valid_login(&case.operation.call) && !states.any(allows_anonymous) {
@@ -326,12 +340,7 @@ impl<'a> Authorization<'a> {
         holds: &dyn Fn(&Users) -> bool,
         report: &mut Report,
     ) -> bool {
-        let states =
-            || self.phases_in(case.from, case.ended).iter().flat_map(|phase| &phase.states);
-        let is_certain = states().any(|state| !state.is_doubtful && holds(&state.users));
-        let exemption =
-            self.doubt_waiver.filter(|_| !is_certain && states().any(|it| holds(&it.users)));
-        let is_wrong = report.is_required(rule, exemption) && !is_certain;
+        let is_wrong = self.count_and_refute(rule, case.from, case.ended, holds, report);
         if is_wrong {
             let (change, why) = self.explain(case, holds);
             case.find(rule, &format!("{what}{why}"), change, report);
@@ -339,12 +348,29 @@ impl<'a> Authorization<'a> {
         !is_wrong
     }
 
+    /// Counts the obligation that `holds` is true in some state in `from..=to`, and returns whether
+    /// it is violated. A state that depends on a change of unknown outcome only waives it, and only
+    /// if that exemption is turned on.
+    fn count_and_refute(
+        &self,
+        rule: Rule,
+        from: Time,
+        to: Time,
+        holds: &dyn Fn(&Users) -> bool,
+        report: &mut Report,
+    ) -> bool {
+        let fitting = || self.states_in(from, to).filter(|state| holds(&state.users));
+        let is_certain = fitting().any(|state| !state.is_doubtful);
+        let exemption = self.doubt_waiver.filter(|_| !is_certain && fitting().next().is_some());
+        report.is_required(rule, exemption) && !is_certain
+    }
+
     /// Checks that a watch which was canceled for lack of permission may have lacked it.
     fn judge_cancellation(&self, operation: &Operation, watched: &Watched, report: &mut Report) {
         let Watched { at, message, .. } = watched;
         let reason = bare(&message.cancel_reason);
         // Releases before 3.6 also deny a watch whose token is invalid.
-        let is_exact = || {
+        let denies_only_permissions = || {
             self.history
                 .process_at(operation.member, *at)
                 .and_then(|it| it.minor())
@@ -353,24 +379,22 @@ impl<'a> Authorization<'a> {
         // A watch that is refused at its creation is checked only if the reason is certainly a
         // missing permission.
         let has_other_reason =
-            message.created && !([DENIED, NO_USER].contains(&reason) && is_exact());
+            message.created && !([DENIED, NO_USER].contains(&reason) && denies_only_permissions());
         if has_other_reason || message.cancel_reason.is_empty() || *at >= self.checked_until() {
             return;
         }
         let from = self.applied_up_to(operation).min(operation.invoked);
         let needs = needs(operation);
         let callers = self.callers(operation, *at);
-        let states = self.phases_in(from, *at).iter().flat_map(|phase| &phase.states);
         // A watch that began while authentication was off may be anonymous, whatever token it was
         // sent with.
-        let fits = |state: &&AuthState| {
-            (may(&state.users, None, &needs) && (!message.created || reason == NO_USER))
-                || !callers.iter().all(|it| may(&state.users, *it, &needs))
+        let may_be_anonymous = !message.created || reason == NO_USER;
+        let holds = |users: &Users| {
+            (may_be_anonymous && may(users, None, &needs))
+                || !callers.iter().all(|it| may(users, *it, &needs))
         };
-        let fitting: Vec<&AuthState> = states.filter(fits).collect();
-        let is_certain = fitting.iter().any(|state| !state.is_doubtful);
-        let exemption = self.doubt_waiver.filter(|_| !fitting.is_empty() && !is_certain);
-        if report.is_required(Rule::Denied, exemption) && !is_certain {
+        let is_wrong = self.count_and_refute(Rule::Denied, from, *at, &holds, report);
+        if is_wrong {
             let text = format!("{operation}: it was canceled despite having permission");
             report.find_timed(Rule::Denied, operation, *at, text);
         }
@@ -402,8 +426,7 @@ impl<'a> Authorization<'a> {
     /// When the operation's token was issued, if it is a JSON web token. Such a token keeps the
     /// revision of the auth store that it was issued at.
     fn signed_at(&self, operation: &Operation) -> Option<Time> {
-        let process = self.history.process_at(operation.member, operation.invoked)?;
-        if !process.flag("auth-token")?.starts_with("jwt") {
+        if !self.history.process_at(operation.member, operation.invoked)?.signs_tokens() {
             return None;
         }
         let shared = self.logins[..self.logins_before(operation)].last().copied();

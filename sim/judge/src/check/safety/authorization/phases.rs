@@ -75,10 +75,11 @@ fn events<'a>(
         (Call::Auth(change), _) if !change.is_read() => Some((it, &**change)),
         _ => None,
     });
-    let unknown = changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
+    let unknown_count =
+        changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
     let log = match internals {
-        Some(internals) if unknown > UNKNOWN_MAX && history.origin.is_none() => {
-            logged(history, internals)
+        Some(internals) if unknown_count > UNKNOWN_MAX && history.origin.is_none() => {
+            applied_times(history, internals)
         }
         _ => None,
     };
@@ -93,7 +94,8 @@ fn events<'a>(
         } else {
             None
         };
-        events.extend([operation.invoked].into_iter().chain(end).map(|at| (at, operation, change)));
+        events.push((operation.invoked, operation, change));
+        events.extend(end.map(|at| (at, operation, change)));
     }
     events.sort_by_key(|(at, ..)| *at);
     events
@@ -101,7 +103,7 @@ fn events<'a>(
 
 /// The changes that may be in the log, and by when each was applied, which is `Time::NEVER` if that
 /// is not known. `None` if an inferred log is empty or has gaps.
-fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Time>> {
+fn applied_times(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Time>> {
     let log = &internals.committed;
     if !internals.is_inferred {
         return Some(log.iter().filter_map(|entry| Some((entry.op?, entry.at))).collect());
@@ -110,17 +112,16 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
     if log.last()?.index != log.len() as u64 {
         return None;
     }
-    let is_open = |operation: &&Operation| {
-        matches!(operation.call, Call::Auth(_)) && !is_acknowledged(operation)
-    };
-    let open: Vec<&Operation> = history.operations.iter().filter(is_open).collect();
+    let auth_calls = history.operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
+    let unacknowledged = Vec::from_iter(auth_calls.filter(|it| !is_acknowledged(it)));
     let mut times = BTreeMap::new();
     for (entry, by) in log.iter().zip(applied_by(history, internals)) {
         let Command::Client(call @ Call::Auth(_)) = &entry.command else { continue };
         if entry.op.is_none_or(|op| completion(history.operation(op)) == Completion::Unknown) {
             // The entry was matched by its content, so it may belong to any equal request.
-            let equal =
-                open.iter().filter(|it| it.invoked <= entry.at && is_same_request(call, &it.call));
+            let equal = unacknowledged
+                .iter()
+                .filter(|it| it.invoked <= entry.at && is_same_request(call, &it.call));
             times.extend(equal.map(|it| (it.id, by)));
         }
     }
@@ -131,6 +132,7 @@ fn logged(history: &History, internals: &Internals) -> Option<BTreeMap<OpId, Tim
 /// the state. Any other change may have been refused for lack of permission.
 fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> {
     states.retain(|state| !is_acknowledged(operation) || state.applied.contains(&operation.id));
+    // Of two states that become equal, the one that is not doubtful must remain.
     states.sort_by_key(|state| state.is_doubtful);
     let mut distinct: Vec<AuthState> = Vec::new();
     for mut state in states {
@@ -151,6 +153,7 @@ fn reachable(
     mut states: Vec<AuthState>,
     pending: &[(&Operation, &AuthCall)],
 ) -> Option<Vec<AuthState>> {
+    // This is a breadth-first search. The states from `next` on have not been extended yet.
     let mut next = 0;
     while let Some(state) = states.get(next).cloned() {
         for (operation, change) in pending {

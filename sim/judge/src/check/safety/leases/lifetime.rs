@@ -39,7 +39,7 @@ pub(super) struct Lifetime<'a> {
     pub grant: &'a Operation,
     /// The grant, and the renewals that were acknowledged.
     pub renewals: Vec<&'a Operation>,
-    /// The unacknowledged renewals, which may have taken effect.
+    /// The unacknowledged renewals of this ID in the whole run, which may have taken effect.
     pub doubtful: Vec<&'a Operation>,
     /// The revocations that may have ended this lease, and not an earlier lease with the same ID.
     pub revokes: Vec<&'a Operation>,
@@ -51,7 +51,12 @@ pub(super) struct Lifetime<'a> {
     pub earlier_ttls_s: Vec<i64>,
 }
 
-impl Lifetime<'_> {
+impl<'a> Lifetime<'a> {
+    /// The grant and the renewals that were acknowledged by a time.
+    pub fn renewals_by(&self, by: Time) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        self.renewals.iter().copied().filter(move |renewal| renewal.completed <= by)
+    }
+
     /// The latest time at which any request but `except` can have renewed the lease, if it was
     /// invoked by the time `by`. `Time::NEVER` if there is no such request. A member keeps trying a
     /// renewal after its client has given up, and resumes it after a fault.
@@ -70,20 +75,21 @@ impl Lifetime<'_> {
     }
 }
 
-/// Every lifetime that begins with an acknowledged grant, unless an earlier grant of the same id
-/// may take effect during or after it.
+/// Every lifetime that begins with an acknowledged grant, unless an earlier grant of the same ID
+/// has an unknown outcome.
 pub(super) fn lifetimes(history: &History) -> Vec<Lifetime<'_>> {
     let grants = grants(history);
     let mut by_id = evidence_by_lease(history);
     let mut lifetimes = Vec::new();
     for (id, granted) in &grants {
-        let about = by_id.remove(id).unwrap_or_default();
+        let evidence = by_id.remove(id).unwrap_or_default();
         let mut ttls_s = Vec::new();
         for (index, operation) in granted.iter().enumerate() {
+            // A grant of unknown outcome may take effect at any later time.
             let Some((_, ttl_s)) = granted_lease(operation) else { break };
             let next = granted.get(index + 1).copied();
             let ttl = Duration::from_secs(ttl_s.max(0) as u64);
-            lifetimes.push(lifetime(*id, ttl, operation, next, ttls_s.clone(), &about));
+            lifetimes.push(lifetime(*id, ttl, operation, next, ttls_s.clone(), &evidence));
             ttls_s.push(ttl_s);
         }
     }
@@ -95,11 +101,13 @@ fn grants(history: &History) -> BTreeMap<i64, Vec<&Operation>> {
     let mut grants: BTreeMap<i64, Vec<&Operation>> = BTreeMap::new();
     for operation in &history.operations {
         let Call::LeaseGrant { id, .. } = operation.call else { continue };
-        match (granted_lease(operation), completion(operation)) {
-            (Some((id, _)), _) => grants.entry(id).or_default().push(operation),
-            (None, Completion::Unknown) if id != 0 => grants.entry(id).or_default().push(operation),
-            _ => {}
-        }
+        let id = match (granted_lease(operation), completion(operation)) {
+            (Some((granted, _)), _) => granted,
+            // With the ID 0 the member chooses one, which only its response shows.
+            (None, Completion::Unknown) if id != 0 => id,
+            _ => continue,
+        };
+        grants.entry(id).or_default().push(operation);
     }
     for granted in grants.values_mut() {
         granted.sort_by_key(|it| it.invocation());
@@ -131,15 +139,16 @@ fn lifetime<'a>(
     grant: &'a Operation,
     next: Option<&'a Operation>,
     earlier_ttls_s: Vec<i64>,
-    about: &LeaseEvidence<'a>,
+    evidence: &LeaseEvidence<'a>,
 ) -> Lifetime<'a> {
     let until = next.map_or(Time::NEVER, |next| next.invoked);
     let is_within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
+    // A revocation that was answered before the grant has ended an earlier lease.
     let is_spent = |revoke: &Operation| revoke.reply().is_some() && revoke.precedes(grant);
     let mut renewals = vec![grant];
-    renewals.extend(about.renewals.iter().copied().filter(|op| is_within(op)));
+    renewals.extend(evidence.renewals.iter().copied().filter(|op| is_within(op)));
     let mut ends: Vec<End<'a>> =
-        about.ends.iter().copied().filter(|end| is_within(end.operation)).collect();
+        evidence.ends.iter().copied().filter(|end| is_within(end.operation)).collect();
     if let Some(again) =
         next.filter(|next| granted_lease(next).is_some() && next.invoked >= grant.completed)
     {
@@ -150,11 +159,11 @@ fn lifetime<'a>(
         ttl,
         grant,
         renewals,
-        doubtful: about.doubtful.clone(),
-        revokes: about.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
+        doubtful: evidence.doubtful.clone(),
+        revokes: evidence.revokes.iter().copied().filter(|op| !is_spent(op)).collect(),
         until,
         ends,
-        sightings: about
+        sightings: evidence
             .sightings
             .iter()
             .copied()
@@ -165,105 +174,107 @@ fn lifetime<'a>(
 }
 
 fn evidence_by_lease(history: &History) -> BTreeMap<i64, LeaseEvidence<'_>> {
-    let mut about: BTreeMap<i64, LeaseEvidence<'_>> = BTreeMap::new();
+    let mut evidence: BTreeMap<i64, LeaseEvidence<'_>> = BTreeMap::new();
     for operation in &history.operations {
         match operation.call {
-            Call::LeaseKeepAlive { id } => note_renewal(operation, about.entry(id).or_default()),
+            Call::LeaseKeepAlive { id } => note_renewal(operation, evidence.entry(id).or_default()),
             Call::LeaseTimeToLive { id, .. } => {
-                note_time_to_live(operation, about.entry(id).or_default())
+                note_time_to_live(operation, evidence.entry(id).or_default())
             }
-            Call::LeaseRevoke { id } => note_revoke(operation, about.entry(id).or_default()),
+            Call::LeaseRevoke { id } => note_revoke(operation, evidence.entry(id).or_default()),
             Call::LeaseGrant { id, .. } if is_refused(operation, Refusal::LeaseExists) => {
                 let what = "was refused because the lease exists";
-                about.entry(id).or_default().sightings.push(Sighting { operation, what });
+                evidence.entry(id).or_default().sightings.push(Sighting { operation, what });
             }
             _ => {}
         }
-        note_missing(operation, &mut about);
+        note_missing(operation, &mut evidence);
     }
-    for (id, sighting) in history.operations.iter().flat_map(sightings_by_keys) {
-        about.entry(id).or_default().sightings.push(sighting);
+    for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
+        note_attached_keys(operation, &mut evidence);
     }
-    about
+    evidence
 }
 
-fn note_renewal<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_renewal<'a>(operation: &'a Operation, evidence: &mut LeaseEvidence<'a>) {
     match &operation.outcome {
         Some(Outcome::Ok(reply)) => match reply.body {
-            Body::LeaseKeepAlive { ttl_s: 0, .. } => about.ends.push(End {
+            Body::LeaseKeepAlive { ttl_s: 0, .. } => evidence.ends.push(End {
                 operation,
                 what: "found no lease to renew",
                 is_definite: true,
             }),
             _ => {
-                about.renewals.push(operation);
-                about.sightings.push(Sighting { operation, what: "renewed the lease" });
+                evidence.renewals.push(operation);
+                evidence.sightings.push(Sighting { operation, what: "renewed the lease" });
             }
         },
+        // The request never reached a member.
         Some(Outcome::Fail(text)) if text == REFUSED => {}
-        _ => about.doubtful.push(operation),
+        _ => evidence.doubtful.push(operation),
     }
 }
 
-fn note_time_to_live<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_time_to_live<'a>(operation: &'a Operation, evidence: &mut LeaseEvidence<'a>) {
     let Some(body) = operation.body() else { return };
     match body {
-        Body::LeaseTimeToLive { ttl_s: ..0, .. } => about.ends.push(End {
+        Body::LeaseTimeToLive { ttl_s: ..0, .. } => evidence.ends.push(End {
             operation,
             what: "says that the lease is gone",
             is_definite: false,
         }),
-        _ => about.sightings.push(Sighting { operation, what: "reports a TTL for the lease" }),
+        _ => evidence.sightings.push(Sighting { operation, what: "reports a TTL for the lease" }),
     }
 }
 
-fn note_revoke<'a>(operation: &'a Operation, about: &mut LeaseEvidence<'a>) {
+fn note_revoke<'a>(operation: &'a Operation, evidence: &mut LeaseEvidence<'a>) {
     match completion(operation) {
         Completion::Refused(Refusal::LeaseNotFound) => {
             let what = "found no lease to revoke";
-            about.ends.push(End { operation, what, is_definite: true });
+            evidence.ends.push(End { operation, what, is_definite: true });
         }
         Completion::Answered(_) => {
-            about.revokes.push(operation);
-            about.ends.push(End { operation, what: "revoked the lease", is_definite: true });
+            evidence.revokes.push(operation);
+            evidence.ends.push(End { operation, what: "revoked the lease", is_definite: true });
         }
-        Completion::Unknown => about.revokes.push(operation),
+        Completion::Unknown => evidence.revokes.push(operation),
         Completion::Refused(_) | Completion::Failed => {}
     }
 }
 
 /// Records the end of a lease if a write that names only that lease failed with `LeaseNotFound`.
-fn note_missing<'a>(operation: &'a Operation, about: &mut BTreeMap<i64, LeaseEvidence<'a>>) {
+fn note_missing<'a>(operation: &'a Operation, evidence: &mut BTreeMap<i64, LeaseEvidence<'a>>) {
     if !is_refused(operation, Refusal::LeaseNotFound) {
         return;
     }
     if let [id] = Vec::from_iter(leases_of(&operation.call))[..] {
         let what = "was refused because the lease is gone";
-        about.entry(id).or_default().ends.push(End { operation, what, is_definite: true });
+        evidence.entry(id).or_default().ends.push(End { operation, what, is_definite: true });
     }
 }
 
-/// The leases that a linearizable answer shows to be alive: those to which it has attached a key,
-/// and those of the current keys that it has read.
-fn sightings_by_keys(operation: &Operation) -> Vec<(i64, Sighting<'_>)> {
-    let mut sightings = Vec::new();
-    let steps = match operation.reply() {
-        Some(reply) if operation.call.is_linearizable() => taken(&operation.call, reply).steps,
-        _ => return sightings,
+/// Records the leases that a linearizable answer shows to be alive: those to which it has attached
+/// a key, and those of the current keys that it has read.
+fn note_attached_keys<'a>(
+    operation: &'a Operation,
+    evidence: &mut BTreeMap<i64, LeaseEvidence<'a>>,
+) {
+    let Some(reply) = operation.reply() else { return };
+    let mut note = |id, what| {
+        // A key without a lease has the ID 0.
+        if id != 0 {
+            evidence.entry(id).or_default().sightings.push(Sighting { operation, what });
+        }
     };
-    for step in steps {
+    for step in taken(&operation.call, reply).steps {
         match step {
-            Step::Put { put, .. } => {
-                let what = "attached a key to the lease";
-                sightings.push((put.lease, Sighting { operation, what }));
-            }
+            Step::Put { put, .. } => note(put.lease, "attached a key to the lease"),
             Step::Range { range, reply } if range.revision == 0 => {
-                let sighting = Sighting { operation, what: "shows a key attached to the lease" };
-                sightings.extend(reply.kvs.iter().map(|kv| (kv.lease, sighting)));
+                for kv in &reply.kvs {
+                    note(kv.lease, "shows a key attached to the lease");
+                }
             }
             _ => {}
         }
     }
-    sightings.retain(|(id, _)| *id != 0);
-    sightings
 }

@@ -7,27 +7,22 @@ use std::time::Duration;
 
 use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Rule, Time};
 
-use super::clocks::Clocks;
+use super::Leases;
 use super::lifetime::Lifetime;
-use super::terms::Terms;
-use crate::check::health::Health;
 use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
-/// The evidence for checking the log's entries about leases.
-pub(super) struct Logged<'a> {
-    pub log: &'a Progress<'a>,
-    pub clocks: &'a Clocks,
-    pub terms: &'a Terms,
-    pub health: &'a Health<'a>,
-}
-
-impl Logged<'_> {
+impl Leases<'_> {
     /// Follows each lease through the log, and checks its checkpoints and its expiry.
-    pub fn check(&self, lifetimes: &[Lifetime<'_>], report: &mut Report) {
+    pub(super) fn check_log(
+        &self,
+        log: &Progress<'_>,
+        lifetimes: &[Lifetime<'_>],
+        report: &mut Report,
+    ) {
         let by_grant: BTreeMap<OpId, _> = lifetimes.iter().map(|it| (it.grant.id, it)).collect();
         let mut live: BTreeMap<i64, &Lifetime<'_>> = BTreeMap::new();
-        for entry in &self.log.internals.committed {
+        for entry in &log.internals.committed {
             match &entry.command {
                 Command::LeaseCheckpoints(all) => {
                     // A checkpoint of 0 saves no TTL: it clears an earlier checkpoint.
@@ -35,10 +30,10 @@ impl Logged<'_> {
                         let Some(lifetime) = live.get(id) else { continue };
                         let left = Duration::from_secs(left_s.unsigned_abs());
                         self.check_checkpoint(lifetime, entry, left, report);
-                        self.check_later_ttls(lifetime, entry, left, report);
+                        self.check_later_ttls(log, lifetime, entry, left, report);
                     }
                 }
-                _ if !self.log.effect(entry.index).has_succeeded => {}
+                _ if !log.effect(entry.index).has_succeeded => {}
                 Command::Client(Call::LeaseGrant { id, .. }) => {
                     if let Some(&lifetime) = entry.op.and_then(|op| by_grant.get(&op)) {
                         live.insert(*id, lifetime);
@@ -65,10 +60,8 @@ impl Logged<'_> {
         by: Time,
         end: Time,
     ) -> Option<&'a Operation> {
-        lifetime.renewals.iter().copied().filter(|it| it.completed <= by).rfind(|renewal| {
-            let since = self.terms.counts_from(renewal);
-            end < since.after(self.clocks.at_least(lifetime.ttl, since, end))
-        })
+        let mut renewals = lifetime.renewals_by(by);
+        renewals.rfind(|it| end < self.earliest_expiry(lifetime, self.terms.counts_from(it), end))
     }
 
     /// Checks that no acknowledged TTL reaches beyond the entry that expires the lease.
@@ -92,7 +85,7 @@ impl Logged<'_> {
 
     /// The earliest time at which the leader can have proposed a checkpoint. Later renewals may
     /// have overtaken the checkpoint on its way to the log.
-    fn proposed(&self, entry: &Committed) -> Time {
+    fn earliest_proposal(&self, entry: &Committed) -> Time {
         let timeout = self.health.bounds.request_timeout();
         let faults = self.health.during(entry.at.before(timeout), entry.at).map(|it| it.from);
         // A member that was never started delays nothing.
@@ -109,12 +102,15 @@ impl Logged<'_> {
         report: &mut Report,
     ) {
         report.count(&[Rule::TtlTooShort, Rule::WrongTtl], 1);
-        let (rule, last) =
-            match self.last_promise(lifetime, self.proposed(entry), entry.at.after(left)) {
-                Some(last) => (Rule::TtlTooShort, last),
-                None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.grant),
-                None => return,
-            };
+        let (rule, last) = match self.last_promise(
+            lifetime,
+            self.earliest_proposal(entry),
+            entry.at.after(left),
+        ) {
+            Some(last) => (Rule::TtlTooShort, last),
+            None if left > lifetime.ttl => (Rule::WrongTtl, lifetime.grant),
+            None => return,
+        };
         let text = format!(
             "log entry {} checkpoints a remaining TTL of {} s for lease {}, {} ms after {last} \
              gave the lease {} s",
@@ -128,22 +124,24 @@ impl Logged<'_> {
     }
 
     /// Checks that no leader reports more time for a lease than its checkpoint saved, until the
-    /// next renewal.
+    /// next renewal. It reports only the first such response.
     fn check_later_ttls(
         &self,
+        log: &Progress<'_>,
         lifetime: &Lifetime<'_>,
         entry: &Committed,
         left: Duration,
         report: &mut Report,
     ) {
         // Before 3.6, members keep checkpoints only in memory by default.
-        if self.log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
+        if log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
             return report.not_checked(
                 "whether later TTLs respect a checkpoint: a member is older than 3.6",
             );
         }
         let bounds = &self.health.bounds;
-        let proposed = self.proposed(entry);
+        let proposed = self.earliest_proposal(entry);
+        // A renewal restores the whole TTL, so only the responses before the next one count.
         let sure =
             lifetime.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
         let renewed =
@@ -151,7 +149,7 @@ impl Logged<'_> {
         let most = left + bounds.lease_extension() + bounds.lease_removal();
         for answer in lifetime.sightings.iter().map(|it| it.operation) {
             if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.body()
-                && entry.index <= self.log.committed(answer.invoked)
+                && entry.index <= log.committed(answer.invoked)
                 && answer.completed < renewed
                 && ttl_s > most.as_secs() as i64
             {

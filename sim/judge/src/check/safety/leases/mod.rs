@@ -63,21 +63,25 @@ pub(in crate::check) fn check(
     if log.is_none() {
         add_vanished_keys(history, &mut lifetimes);
     }
-    let clocks = Clocks::of(history);
-    let terms = Terms::of(history, health);
-    let attachments = attachments(history);
+    let leases = Leases {
+        clocks: Clocks::of(history),
+        terms: Terms::of(history, health),
+        attachments: attachments(history),
+        health,
+    };
     let mut renewals = 0;
     let mut ends = 0;
     for lifetime in &lifetimes {
         renewals += lifetime.renewals.len();
         ends += lifetime.ends.len();
-        check_not_early(lifetime, &clocks, &terms, health, &mut report);
-        check_not_resurrected(lifetime, &terms, health, &mut report);
-        check_replies(lifetime, &clocks, &terms, health, &attachments, &mut report);
+        leases.check_not_early(lifetime, &mut report);
+        leases.check_not_resurrected(lifetime, &mut report);
+        for sighting in &lifetime.sightings {
+            leases.check_reply(lifetime, sighting.operation, &mut report);
+        }
     }
     if let Some(log) = log {
-        logged::Logged { log, clocks: &clocks, terms: &terms, health }
-            .check(&lifetimes, &mut report);
+        leases.check_log(log, &lifetimes, &mut report);
     }
     expiry::check(history, &lifetimes, health, &mut report);
     report.note(lifetimes.len(), "leases");
@@ -116,6 +120,7 @@ fn add_vanished_keys<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
 
 /// Checks that a lease ID which a member chooses is not in use. The ID consists of the member's ID,
 /// the time at which its process started, and a counter. So only a wrong clock can repeat it.
+/// Only the first violation is reported.
 fn check_chosen_ids(history: &History, health: &Health<'_>, report: &mut Report) {
     let is_chosen =
         |operation: &&Operation| matches!(operation.call, Call::LeaseGrant { id: 0, .. });
@@ -136,71 +141,177 @@ fn check_chosen_ids(history: &History, health: &Health<'_>, report: &mut Report)
     }
 }
 
-/// Checks that the lease does not expire early, and that a new or restarted leader knows it.
-fn check_not_early(
-    lifetime: &Lifetime<'_>,
-    clocks: &Clocks,
-    terms: &Terms,
-    health: &Health<'_>,
-    report: &mut Report,
-) {
-    let may_lack_grant = |answer: &Operation| terms.may_lack_grant(lifetime.grant, answer);
-    let answers = lifetime.sightings.iter().map(|it| it.operation);
-    let answers = answers.chain(lifetime.ends.iter().map(|it| it.operation));
-    report.count(&[Rule::GrantUnseen], answers.filter(|it| may_lack_grant(it)).count());
-    for end in &lifetime.ends {
-        let operation = end.operation;
-        // A revocation that may have come first explains the end.
-        if lifetime.revokes.iter().any(|revoke| {
-            !operation.precedes(revoke) && !terms.was_applied_before(revoke, lifetime.grant)
-        }) {
-            continue;
+/// What the checks of all leases share.
+struct Leases<'a> {
+    clocks: Clocks,
+    terms: Terms,
+    /// See [`attachments`].
+    attachments: BTreeSet<(i64, &'a Blob)>,
+    health: &'a Health<'a>,
+}
+
+impl Leases<'_> {
+    /// The earliest time at which a TTL that began at `since` can run out, given the clocks' drifts
+    /// up to the time `by`.
+    fn earliest_expiry(&self, lifetime: &Lifetime<'_>, since: Time, by: Time) -> Time {
+        since.after(self.clocks.at_least(lifetime.ttl, since, by))
+    }
+
+    /// Checks that the lease does not expire early, and that a new or restarted leader knows it.
+    fn check_not_early(&self, lifetime: &Lifetime<'_>, report: &mut Report) {
+        let answers = lifetime.sightings.iter().map(|it| it.operation);
+        let answers = answers.chain(lifetime.ends.iter().map(|it| it.operation));
+        let at_risk = answers.filter(|it| self.terms.may_lack_grant(lifetime.grant, it));
+        report.count(&[Rule::GrantUnseen], at_risk.count());
+        for end in &lifetime.ends {
+            // A revocation that may have come first explains the end.
+            let may_be_revoked = lifetime.revokes.iter().any(|revoke| {
+                !end.operation.precedes(revoke)
+                    && !self.terms.was_applied_before(revoke, lifetime.grant)
+            });
+            if !may_be_revoked {
+                self.check_end(lifetime, end, report);
+            }
         }
-        // A renewal is broken if the member must have known of it, and its TTL outlasts the
-        // response.
-        let before =
-            lifetime.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
-        let newest = before.clone().max_by_key(|op| op.invoked);
-        let known = || before.clone().filter(|op| terms.is_known(op, operation));
-        let outlasts = |since: Time| {
-            operation.completed
-                < since.after(clocks.at_least(lifetime.ttl, since, operation.completed))
-        };
-        let broken = known().filter(|op| outlasts(op.invoked) && outlasts(terms.counts_from(op)));
-        let broken = broken.max_by_key(|op| op.invoked);
-        let elected = health.no_leader(operation.completed).since;
-        let exemption = if broken.is_some() {
-            None
-        } else if known().any(|op| outlasts(op.invoked)) {
+    }
+
+    /// Checks an end that no revocation explains. It is early if the member must have known of a
+    /// renewal whose TTL outlasts the response.
+    fn check_end(&self, lifetime: &Lifetime<'_>, end: &End<'_>, report: &mut Report) {
+        let terms = &self.terms;
+        let operation = end.operation;
+        let Operation { invoked, completed, .. } = *operation;
+        let outlasts = |since| completed < self.earliest_expiry(lifetime, since, completed);
+        let known = lifetime.renewals_by(invoked).filter(|it| terms.must_know(it, operation));
+        let unexpired = Vec::from_iter(known.filter(|it| outlasts(it.invoked)));
+        let broken = unexpired.iter().copied().filter(|it| outlasts(terms.counts_from(it)));
+        let broken = broken.max_by_key(|it| it.invoked);
+        let newest = lifetime.renewals_by(invoked).max_by_key(|it| it.invoked);
+        let elected = self.health.no_leader(completed).since;
+        if broken.is_none() && !unexpired.is_empty() {
             report.not_checked(format!(
                 "the last TTL of lease {}: the lease expired early, which etcd allows when a \
                  deposed leader acknowledged the renewal (`deposed-renewal`)",
                 lifetime.id
             ));
-            Some(Exemption::DeposedRenewal.since(elected))
-        } else if newest.is_some_and(|it| !terms.is_known(it, operation)) {
-            Some(Exemption::StaleLeader.since(elected))
-        } else {
-            None
+            return report.exempt(Rule::ExpiredEarly, Exemption::DeposedRenewal.since(elected));
+        }
+        if broken.is_none() && newest.is_some_and(|it| !terms.must_know(it, operation)) {
+            return report.exempt(Rule::ExpiredEarly, Exemption::StaleLeader.since(elected));
+        }
+        report.count(&[Rule::ExpiredEarly], 1);
+        let Some(last) = broken else { return };
+        let text = format!(
+            "lease {} was gone {} ms after {last} was invoked, which gave it a TTL of {} s: \
+             {operation} {}",
+            lifetime.id,
+            completed.since(last.invoked).as_millis(),
+            lifetime.ttl.as_secs(),
+            end.what
+        );
+        // A leader that knows an expired lease still reports its granted TTL. So a granted TTL of 0
+        // means that the leader does not know the lease.
+        let is_unknown =
+            matches!(operation.body(), Some(Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
+        let is_unseen = is_unknown && terms.may_lack_grant(lifetime.grant, operation);
+        let rule = if is_unseen { Rule::GrantUnseen } else { Rule::ExpiredEarly };
+        report.find_in(rule, &[last, operation], text);
+    }
+
+    /// Checks that a lease that has ended does not come back.
+    fn check_not_resurrected(&self, lifetime: &Lifetime<'_>, report: &mut Report) {
+        let knows_all = |end: &&End<'_>| {
+            let mut before = lifetime.renewals_by(end.operation.invoked);
+            before.all(|renewal| self.terms.must_know(renewal, end.operation))
         };
-        if report.is_required(Rule::ExpiredEarly, exemption)
-            && let Some(last) = broken
+        let definite = lifetime.ends.iter().filter(|end| end.is_definite).filter(knows_all);
+        let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
+        report.count(&[Rule::Resurrected], 1);
+        for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation))
         {
-            let text = format!(
-                "lease {} was gone {} ms after {last} was invoked, which gave it a TTL of {} s: \
-                 {operation} {}",
-                lifetime.id,
-                operation.completed.since(last.invoked).as_millis(),
-                lifetime.ttl.as_secs(),
-                end.what
+            let exemption = stale_leader_waiver(sighting.operation, end.operation, self.health);
+            let is_required = report.is_required(Rule::Resurrected, exemption);
+            if is_required && !may_overtake(sighting.operation, end.operation, self.health) {
+                let text = format!(
+                    "lease {} came back after it had ended: {} {}, but later {} {}",
+                    lifetime.id, end.operation, end.what, sighting.operation, sighting.what
+                );
+                report.find_in(Rule::Resurrected, &[end.operation, sighting.operation], text);
+            }
+        }
+    }
+
+    /// Checks the TTLs and keys that the reply to a keep-alive or a time-to-live request reports.
+    fn check_reply(&self, lifetime: &Lifetime<'_>, operation: &Operation, report: &mut Report) {
+        let Some(body) = operation.body() else { return };
+        let (Body::LeaseKeepAlive { ttl_s: reported, .. }
+        | Body::LeaseTimeToLive { granted_ttl_s: reported, .. }) = *body
+        else {
+            return;
+        };
+        let granted = lifetime.ttl.as_secs() as i64;
+        let is_right = may_have_ttl(self.health.history, granted, reported);
+        // The answer may be about an earlier lease with this ID.
+        if !is_right && lifetime.earlier_ttls_s.contains(&reported) {
+            if may_overtake(operation, lifetime.grant, self.health) {
+                return;
+            }
+            let exemption = stale_leader_waiver(operation, lifetime.grant, self.health);
+            if !report.is_required(Rule::WrongTtl, exemption) {
+                return;
+            }
+        }
+        report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);
+        if !is_right {
+            let fact = format!(
+                "reports that the lease was granted for {reported} s instead of {granted} s"
             );
-            // A leader that knows an expired lease still reports its granted TTL. So a granted TTL
-            // of 0 means that the leader does not know the lease.
-            let is_unknown =
-                matches!(operation.body(), Some(Body::LeaseTimeToLive { granted_ttl_s: 0, .. }));
-            let is_unseen = is_unknown && may_lack_grant(operation);
-            let rule = if is_unseen { Rule::GrantUnseen } else { Rule::ExpiredEarly };
-            report.find_in(rule, &[last, operation], text);
+            report.blame(Rule::WrongTtl, operation, fact);
+        }
+        let Body::LeaseTimeToLive { ttl_s, keys, .. } = body else { return };
+        if is_right {
+            self.check_remaining_ttl(lifetime, operation, *ttl_s, report);
+        }
+        for key in keys.iter().filter(|key| !self.attachments.contains(&(lifetime.id, *key))) {
+            let fact = format!("lists the key {key:?}, which was never attached to the lease");
+            report.blame(Rule::ForeignKey, operation, fact);
+        }
+    }
+
+    /// Checks the remaining TTL, which is rounded down to whole seconds. A leader change resets a
+    /// lease to its full TTL plus an election timeout, so it never shortens the lease.
+    fn check_remaining_ttl(
+        &self,
+        lifetime: &Lifetime<'_>,
+        operation: &Operation,
+        ttl_s: i64,
+        report: &mut Report,
+    ) {
+        let Leases { terms, health, .. } = self;
+        let extended = lifetime.ttl + health.bounds.lease_extension();
+        // A lease with no time left is reported by the rule `expired-late` instead.
+        let left =
+            expiry::longest_remaining(lifetime, operation, health).filter(|it| !it.is_zero());
+        let most = left.map_or(extended, |it| it.min(extended));
+        if ttl_s > most.as_secs() as i64 {
+            let fact = format!(
+                "reports a remaining TTL of {ttl_s} s, which is too long for a lease with a TTL \
+                 of {} s",
+                lifetime.ttl.as_secs()
+            );
+            return report.blame(Rule::WrongTtl, operation, fact);
+        }
+        let Operation { invoked, completed, .. } = *operation;
+        let known = lifetime.renewals_by(invoked).filter(|it| terms.must_know(it, operation));
+        let Some(last) = known.max_by_key(|it| terms.counts_from(it)) else { return };
+        let least =
+            self.earliest_expiry(lifetime, terms.counts_from(last), completed).since(completed);
+        if ttl_s < least.as_secs() as i64 {
+            let fact = format!(
+                "reports a remaining TTL of {ttl_s} s, but after {last} at least {} ms must remain",
+                least.as_millis()
+            );
+            report.blame(Rule::TtlTooShort, operation, fact);
         }
     }
 }
@@ -235,129 +346,6 @@ fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> 
         && answer.invoked < change.completed.after(health.bounds.election())
         && health.history.members.len() > 1
         && !health.leaderships.iter().any(leads)
-}
-
-/// Checks that a lease that has ended does not come back.
-fn check_not_resurrected(
-    lifetime: &Lifetime<'_>,
-    terms: &Terms,
-    health: &Health<'_>,
-    report: &mut Report,
-) {
-    let knows_all = |end: &&End<'_>| {
-        let mut before =
-            lifetime.renewals.iter().filter(|op| op.completed <= end.operation.invoked);
-        before.all(|op| terms.is_known(op, end.operation))
-    };
-    let definite = lifetime.ends.iter().filter(|end| end.is_definite).filter(knows_all);
-    let Some(end) = definite.min_by_key(|end| end.operation.completed) else { return };
-    report.count(&[Rule::Resurrected], 1);
-    for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation)) {
-        let exemption = stale_leader_waiver(sighting.operation, end.operation, health);
-        if !report.is_required(Rule::Resurrected, exemption)
-            || may_overtake(sighting.operation, end.operation, health)
-        {
-            continue;
-        }
-        let text = format!(
-            "lease {} came back after it had ended: {} {}, but later {} {}",
-            lifetime.id, end.operation, end.what, sighting.operation, sighting.what
-        );
-        report.find_in(Rule::Resurrected, &[end.operation, sighting.operation], text);
-    }
-}
-
-/// Checks the TTLs and keys that replies report for the lease.
-fn check_replies(
-    lifetime: &Lifetime<'_>,
-    clocks: &Clocks,
-    terms: &Terms,
-    health: &Health<'_>,
-    attachments: &BTreeSet<(i64, &Blob)>,
-    report: &mut Report,
-) {
-    for sighting in &lifetime.sightings {
-        let operation = sighting.operation;
-        let Some(reply) = operation.reply() else { continue };
-        let granted = lifetime.ttl.as_secs() as i64;
-        let (Body::LeaseKeepAlive { ttl_s: reported, .. }
-        | Body::LeaseTimeToLive { granted_ttl_s: reported, .. }) = reply.body
-        else {
-            continue;
-        };
-        let is_right = may_have_ttl(health.history, granted, reported);
-        // The answer may be about an earlier lease with this ID.
-        if !is_right && lifetime.earlier_ttls_s.contains(&reported) {
-            if may_overtake(operation, lifetime.grant, health) {
-                continue;
-            }
-            let exemption = stale_leader_waiver(operation, lifetime.grant, health);
-            if !report.is_required(Rule::WrongTtl, exemption) {
-                continue;
-            }
-        }
-        report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);
-        let wrong = match &reply.body {
-            _ if !is_right => Some((
-                Rule::WrongTtl,
-                format!(
-                    "reports that the lease was granted for {reported} s instead of {granted} s"
-                ),
-            )),
-            Body::LeaseTimeToLive { ttl_s, .. } => {
-                wrong_remaining_ttl(lifetime, clocks, terms, health, operation, *ttl_s)
-            }
-            _ => None,
-        };
-        if let Some((rule, fact)) = wrong {
-            report.blame(rule, operation, fact);
-        }
-        if let Body::LeaseTimeToLive { keys, .. } = &reply.body {
-            for key in keys.iter().filter(|key| !attachments.contains(&(lifetime.id, *key))) {
-                let fact = format!("lists the key {key:?}, which was never attached to the lease");
-                report.blame(Rule::ForeignKey, operation, fact);
-            }
-        }
-    }
-}
-
-/// Checks the remaining TTL, which is rounded down to whole seconds. A leader change resets a lease
-/// to its full TTL plus an election timeout, so it never shortens the lease.
-fn wrong_remaining_ttl(
-    lifetime: &Lifetime<'_>,
-    clocks: &Clocks,
-    terms: &Terms,
-    health: &Health<'_>,
-    operation: &Operation,
-    ttl_s: i64,
-) -> Option<(Rule, String)> {
-    let most = lifetime.ttl + health.bounds.lease_extension();
-    // A lease with no time left is reported by the rule `expired-late` instead.
-    let left = expiry::longest_remaining(lifetime, operation, health).filter(|it| !it.is_zero());
-    let most = left.map_or(most, |it| it.min(most));
-    if ttl_s > most.as_secs() as i64 {
-        return Some((
-            Rule::WrongTtl,
-            format!(
-                "reports a remaining TTL of {ttl_s} s, which is too long for a lease with a TTL \
-                 of {} s",
-                lifetime.ttl.as_secs()
-            ),
-        ));
-    }
-    let before = lifetime.renewals.iter().copied().filter(|op| op.completed <= operation.invoked);
-    let last =
-        before.filter(|op| terms.is_known(op, operation)).max_by_key(|op| terms.counts_from(op))?;
-    let since = terms.counts_from(last);
-    let ttl = clocks.at_least(lifetime.ttl, since, operation.completed);
-    let least = since.after(ttl).since(operation.completed);
-    (ttl_s < least.as_secs() as i64).then(|| {
-        let text = format!(
-            "reports a remaining TTL of {ttl_s} s, but after {last} at least {} ms must remain",
-            least.as_millis()
-        );
-        (Rule::TtlTooShort, text)
-    })
 }
 
 /// Whether an operation was refused for this reason.

@@ -16,9 +16,9 @@ use crate::check::health::Health;
 /// What is known about the raft terms of a run.
 pub(super) struct Terms {
     /// For each term in a reply, the latest invocation time of an operation that needed a quorum.
-    agreed: BTreeMap<u64, Time>,
-    /// Like `agreed`, but only for writes.
-    written: BTreeMap<u64, Time>,
+    last_quorum_calls: BTreeMap<u64, Time>,
+    /// Like `last_quorum_calls`, but only for writes.
+    last_writes: BTreeMap<u64, Time>,
     /// When the leader of each term was elected, if roles are recorded.
     elected: Option<BTreeMap<u64, Time>>,
     /// For each term, the period from the restart of its leader until that process became ready or
@@ -26,10 +26,10 @@ pub(super) struct Terms {
     restarts: BTreeMap<u64, RangeInclusive<Time>>,
     /// When the revokes in the log were first applied, if that is recorded.
     applied: BTreeMap<OpId, Time>,
+    /// The highest term in any reply.
+    newest_term: u64,
     /// Whether the exemption `deposed-renewal` is turned on.
     allows_deposed: bool,
-    /// The highest term in any reply.
-    newest: u64,
     /// Whether the exemption `stale-leader` is turned on.
     allows_stale: bool,
 }
@@ -39,7 +39,7 @@ fn term(operation: &Operation) -> u64 {
     operation.reply().map_or(0, |reply| reply.header.raft_term)
 }
 
-/// See `Terms::restarts`.
+/// For each term whose leader was restarted, the period in which the new process replayed its log.
 fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, RangeInclusive<Time>> {
     let processes = &health.history.facts().processes;
     let restart = |led: &Leadership| {
@@ -54,6 +54,7 @@ fn restarts(health: &Health<'_>, internals: &Internals) -> BTreeMap<u64, RangeIn
 
 impl Terms {
     pub fn of(history: &History, health: &Health<'_>) -> Terms {
+        // The order is reversed, so that the map keeps the first leadership of each term.
         let elections = health.leaderships.iter().rev().map(|led| (led.term, led.from));
         let elected = health.internals.map(|_| elections.collect());
         let log = health.internals.iter().filter(|it| !it.is_inferred).flat_map(|it| &it.committed);
@@ -62,13 +63,13 @@ impl Terms {
         let applied = revokes.filter_map(|it| Some((it.op?, it.at))).collect();
         let restarts = health.internals.map(|seen| restarts(health, seen)).unwrap_or_default();
         let mut terms = Terms {
-            agreed: BTreeMap::new(),
-            written: BTreeMap::new(),
+            last_quorum_calls: BTreeMap::new(),
+            last_writes: BTreeMap::new(),
             elected,
             restarts,
             applied,
+            newest_term: 0,
             allows_deposed: health.grants(Exemption::DeposedRenewal),
-            newest: 0,
             allows_stale: health.grants(Exemption::StaleLeader),
         };
         for operation in &history.operations {
@@ -76,17 +77,22 @@ impl Terms {
             if term == 0 {
                 continue;
             }
-            terms.newest = terms.newest.max(term);
+            terms.newest_term = terms.newest_term.max(term);
             if operation.call.is_linearizable() {
-                let last = terms.agreed.entry(term).or_default();
+                let last = terms.last_quorum_calls.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }
             if operation.call.is_mutation() {
-                let last = terms.written.entry(term).or_default();
+                let last = terms.last_writes.entry(term).or_default();
                 *last = operation.invoked.max(*last);
             }
         }
         terms
+    }
+
+    /// When the last operation was invoked that got a quorum in `term` or in an earlier term.
+    fn last_quorum_up_to(&self, term: u64) -> Option<Time> {
+        self.last_quorum_calls.range(..=term).map(|(_, at)| *at).max()
     }
 
     /// Whether the log shows that a revocation had been applied before a grant was requested.
@@ -103,16 +109,16 @@ impl Terms {
         if !self.allows_deposed || !matches!(renewal.call, Call::LeaseKeepAlive { .. }) {
             return renewal.invoked;
         }
-        let last_quorum = self.agreed.range(..=served).map(|(_, at)| *at).max().unwrap_or_default();
+        let last_quorum = self.last_quorum_up_to(served).unwrap_or(Time::ZERO);
         let replaced = match &self.elected {
             Some(elected) => elected.range(served + 1..).map(|(_, at)| *at).min(),
-            None => (served < self.newest).then_some(last_quorum),
+            None => (served < self.newest_term).then_some(last_quorum),
         };
         replaced.map_or(renewal.invoked, |at| at.max(last_quorum).min(renewal.invoked))
     }
 
     /// Whether the member that served `answer` must have known of an earlier grant or renewal.
-    pub fn is_known(&self, renewal: &Operation, answer: &Operation) -> bool {
+    pub fn must_know(&self, renewal: &Operation, answer: &Operation) -> bool {
         let needs_no_quorum =
             matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
         !needs_no_quorum || !self.allows_stale || self.was_served_by_term(renewal, term(answer))
@@ -144,17 +150,17 @@ impl Terms {
         let has_none_after = |latest: &BTreeMap<u64, Time>, op: &Operation| {
             latest.range(..=term(op)).all(|(_, invoked)| *invoked <= op.completed)
         };
-        term(answer) < self.newest
-            && has_none_after(&self.agreed, answer)
-            && has_none_after(&self.written, grant)
+        term(answer) < self.newest_term
+            && has_none_after(&self.last_quorum_calls, answer)
+            && has_none_after(&self.last_writes, grant)
     }
 
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply
     /// carries the term in which the request arrived, although a later leader may have served it.
     fn was_served_by_term(&self, renewal: &Operation, latest: u64) -> bool {
         let had_quorum = || {
-            let agreed = self.agreed.range(..=latest).map(|(_, last)| *last).max();
-            latest >= self.newest || agreed.is_some_and(|last| renewal.completed <= last)
+            let last_quorum = self.last_quorum_up_to(latest);
+            latest >= self.newest_term || last_quorum.is_some_and(|last| renewal.completed <= last)
         };
         let is_keep_alive = matches!(renewal.call, Call::LeaseKeepAlive { .. });
         term(renewal) <= latest && (!is_keep_alive || had_quorum())

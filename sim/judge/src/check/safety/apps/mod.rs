@@ -81,9 +81,10 @@ fn evidence(apps: &[&App], at: Time) -> Evidence {
 fn note_unchecked(history: &History, report: &mut Report) {
     let calls = history.between_apps.iter().flat_map(|it| &it.operations);
     let decoded: BTreeSet<_> = calls.map(|it| (it.client.0 as usize, it.member)).collect();
+    let api_server = history.api_server().and_then(|it| it.host);
+    // In a call between applications, the client's number is the index of the caller.
     for (index, app) in history.apps.iter().enumerate() {
         let name = history.app_name(app);
-        let api_server = history.api_server().and_then(|it| it.host);
         for callee in app.callees.iter().filter(|it| Some(**it) != api_server) {
             if app.unread_callees.contains(callee) || !decoded.contains(&(index, *callee)) {
                 let to = &history.members[callee.0].0;
@@ -135,49 +136,58 @@ fn check_holders(history: &History, internals: Option<&Internals>, report: &mut 
     // With inexact times, a short tenure may have no moment at which it certainly lasted.
     all.retain(|it| it.from <= it.until);
     all.sort_by_key(|it| it.from);
-    let who = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
-        "" => history.app_name(app).to_owned(),
-        holder => format!("{holder} in {}", history.app_name(app)),
-    };
     // For each resource, the tenure that ends last among those that have begun so far.
     let mut longest: BTreeMap<&str, &Tenure<'_>> = BTreeMap::new();
     for next in &all {
-        let earlier = longest.insert(&next.holding.name, next);
-        let Some(earlier) = earlier.filter(|it| next.from < it.until) else { continue };
-        let overlap = next.from..next.until.min(earlier.until);
-        let text = format!(
-            "{} acquires \"{}\" while {} holds it, and both hold it for {} ms",
-            who(next),
-            next.holding.name,
-            who(earlier),
-            overlap.end.since(overlap.start).as_millis()
-        );
-        let lease = leases::of_holder(history, internals, earlier, next.from);
-        let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
-        let is_alive = lease.is_some_and(|lease| lease.is_alive);
-        let (rule, text) = match lease {
-            _ if is_paused(next) || (is_paused(earlier) && !is_alive) => {
-                let name = &next.holding.name;
-                (
-                    Rule::PausedHolder,
-                    format!(
-                        "a paused process still claims \"{name}\" after another process has \
-                         acquired it, so its work needs a fencing token"
-                    ),
-                )
-            }
-            Some(HeldLease { id, is_alive: true }) => {
-                (Rule::AppTwoLiveHolders, format!("{text}. The first holder's lease {id} is alive"))
-            }
-            Some(HeldLease { id, is_alive: false }) => {
-                (Rule::AppTwoHolders, format!("{text}. The first holder's lease {id} has ended"))
-            }
-            None => (Rule::AppTwoHolders, text),
-        };
-        report.find(rule, evidence(&[next.app, earlier.app], next.from), text);
-        if earlier.until > next.until {
-            longest.insert(&next.holding.name, earlier);
+        let earlier = longest.get(&*next.holding.name).copied();
+        if let Some(earlier) = earlier
+            && next.from < earlier.until
+        {
+            let (rule, text) = describe_overlap(history, internals, earlier, next);
+            report.find(rule, evidence(&[next.app, earlier.app], next.from), text);
         }
+        if earlier.is_none_or(|it| it.until <= next.until) {
+            longest.insert(&next.holding.name, next);
+        }
+    }
+}
+
+/// The rule and the text of the finding for a tenure that begins before an `earlier` one has ended.
+fn describe_overlap(
+    history: &History,
+    internals: Option<&Internals>,
+    earlier: &Tenure<'_>,
+    next: &Tenure<'_>,
+) -> (Rule, String) {
+    let name = &next.holding.name;
+    let overlap = next.from..next.until.min(earlier.until);
+    let lease = leases::of_holder(history, internals, earlier, next.from);
+    let is_paused = |tenure: &Tenure<'_>| is_paused_throughout(history, tenure.app, &overlap);
+    if is_paused(next) || (is_paused(earlier) && lease.is_none_or(|it| !it.is_alive)) {
+        let text = format!(
+            "a paused process still claims \"{name}\" after another process has acquired it, so \
+             its work needs a fencing token"
+        );
+        return (Rule::PausedHolder, text);
+    }
+    let holder_name = |Tenure { app, holding, .. }: &Tenure<'_>| match &*holding.holder {
+        "" => history.app_name(app).to_owned(),
+        holder => format!("{holder} in {}", history.app_name(app)),
+    };
+    let text = format!(
+        "{} acquires \"{name}\" while {} holds it, and both hold it for {} ms",
+        holder_name(next),
+        holder_name(earlier),
+        overlap.end.since(overlap.start).as_millis()
+    );
+    match lease {
+        Some(HeldLease { id, is_alive: true }) => {
+            (Rule::AppTwoLiveHolders, format!("{text}. The first holder's lease {id} is alive"))
+        }
+        Some(HeldLease { id, is_alive: false }) => {
+            (Rule::AppTwoHolders, format!("{text}. The first holder's lease {id} has ended"))
+        }
+        None => (Rule::AppTwoHolders, text),
     }
 }
 

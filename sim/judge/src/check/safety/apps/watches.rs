@@ -44,22 +44,17 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
             next,
             calls: calls.filter(|it| !matches!(it.call, Call::Watch(_))).collect(),
         };
-        let violation = gap.violation(model);
-        if matches!(violation, Some((Rule::WatchGap, _))) && was_reading(history, app, next, exited)
-        {
+        let Some((rule, how)) = gap.violation(model) else { continue };
+        if rule == Rule::WatchGap && was_reading(history, app, next, exited) {
             report.not_checked(
                 "a resumed watch, because its process ended while it was still trying to read \
                  the keys again",
             );
-        } else if let Some((rule, how)) = violation {
-            let name = history.app_name(app);
-            let key = words::blob(&broken.request.key);
-            report.find_in(
-                rule,
-                &[broken.operation, next.operation],
-                format!("{name} resumes its watch on {key} {how}"),
-            );
+            continue;
         }
+        let key = words::blob(&broken.request.key);
+        let text = format!("{} resumes its watch on {key} {how}", history.app_name(app));
+        report.find_in(rule, &[broken.operation, next.operation], text);
     }
 }
 
@@ -101,15 +96,15 @@ impl Gap<'_> {
         }
         // If the application took the revision from one of its own responses, it may have meant to
         // start afresh there.
-        let is_chosen = calls
+        let is_from_a_response = calls
             .iter()
             .filter_map(|it| it.reply())
             .any(|it| (0..=1).contains(&(next.first - it.header.revision)));
         let how = match missed {
             _ if next.request.start_revision <= 0 => "from the current revision",
             _ if broken.is_compacted() => "after the compacted revisions",
-            None if is_chosen => return None,
-            Some(_) if is_chosen => "at a revision that it took from another response",
+            None if is_from_a_response => return None,
+            Some(_) if is_from_a_response => "at a revision that it took from another response",
             None => "at a later revision than the previous watch had reached",
             Some(Change { kv, .. }) => {
                 let how = format!(

@@ -9,12 +9,15 @@ use detsim_spec::model::{Model, Span};
 use detsim_spec::outcomes::Completion;
 use detsim_spec::requests::{Step, branch, implied_mod_revision, is_whole, leases_of, taken};
 
-use super::order::{Claim, written};
+use super::order::{Claim, shown, written};
 use super::{Server, Wrong, masked};
+use crate::check::report::Report;
 
-/// Checks the responses about keys. Returns each answered call, with what is wrong with its
-/// response.
-pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wrong>)> {
+/// The mod revision of a key that does not exist, as in the comparisons of a transaction.
+const ABSENT: i64 = 0;
+
+/// Checks the responses about keys, and returns their number.
+pub(super) fn check(server: &Server<'_>, report: &mut Report) -> usize {
     let calls = server.store.operations().filter(|operation| {
         matches!(
             operation.call,
@@ -28,15 +31,16 @@ pub(super) fn check<'a>(server: &'a Server<'a>) -> Vec<(&'a Operation, Option<Wr
     // The model only moves forward, so check the responses in the order of their revisions.
     answers.sort_by_key(|(view, ..)| view.before);
     let mut model = Model::new(&server.history.settings);
-    let mut checked = Vec::new();
-    for (view, call, reply) in answers {
-        let mut result = against_changes(&view, call, reply);
+    for (view, call, reply) in &answers {
+        let mut result = against_changes(view, call, reply);
         if result.is_ok() && server.is_complete(view.after) {
-            result = against_model(&mut model, &view, &call.call, reply);
+            result = against_model(&mut model, view, &call.call, reply);
         }
-        checked.push((call, result.err()));
+        if let Err(wrong) = result {
+            server.report(call, call.completed, wrong, report);
+        }
     }
-    checked
+    answers.len()
 }
 
 /// Compares every field with the model's answer. The revision of `model` must be at most
@@ -78,10 +82,9 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         if let Some(claim) = written(step, revision) {
             view.confirm(unwritten, Claim { kv: masked(&claim.kv, claim.is_delete), ..claim })?;
         }
-        let lacks_value = step.omits_values();
-        for kv in step.kvs() {
-            let claim = Claim { kv: server.comparable(kv, false), is_delete: false, lacks_value };
-            view.confirm(Rule::WrongReply, claim)?;
+        for claim in shown(step) {
+            let kv = server.comparable(&claim.kv, claim.is_delete);
+            view.confirm(Rule::WrongReply, Claim { kv, ..claim })?;
         }
     }
     // A write must get a revision above all those that were acknowledged before it.
@@ -176,7 +179,7 @@ impl<'a> View<'a> {
         }
         // `check_key` would take a mod revision of 0 for an absent key. kine reports that revision
         // for one of Kubernetes' keys.
-        let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != 0);
+        let mut dated = reply.kvs.iter().filter(|kv| kv.mod_revision != ABSENT);
         dated.try_for_each(|kv| self.check_key(&kv.key, kv.mod_revision))?;
         // This view is already at the range's revision, so a read of the past can be whole too.
         if is_whole(&Range { revision: 0, ..range.clone() }, reply) {
@@ -189,11 +192,12 @@ impl<'a> View<'a> {
     fn check_no_others(&self, span: Span<'_>, listed: &[KeyValue]) -> Result<(), Wrong> {
         let listed = BTreeSet::from_iter(listed.iter().map(|kv| &kv.key));
         let live = self.server.timeline.model.range_at(span, self.before);
-        live.filter(|kv| !listed.contains(&kv.key)).try_for_each(|kv| self.check_key(&kv.key, 0))
+        live.filter(|kv| !listed.contains(&kv.key))
+            .try_for_each(|kv| self.check_key(&kv.key, ABSENT))
     }
 
     /// Checks that a key was last modified at the revision `modified`, or is absent if `modified`
-    /// is 0.
+    /// is [`ABSENT`].
     fn check_key(&self, key: &Blob, modified: i64) -> Result<(), Wrong> {
         let View { server, before, after } = *self;
         if modified > after {
@@ -210,12 +214,12 @@ impl<'a> View<'a> {
                 || (!server.is_complete(after)
                     && server.deletable.as_ref().is_none_or(|it| it.holds(key)))
         };
-        let shown = match modified {
-            0 if !may_be_gone() => "as absent".to_owned(),
+        let how = match modified {
+            ABSENT if !may_be_gone() => "as absent".to_owned(),
             1.. if modified < last.kv.mod_revision => format!("as of revision {modified}"),
             _ => return Ok(()),
         };
-        let text = format!("the response shows {key:?} {shown}, although it comes after {last}");
+        let text = format!("the response shows {key:?} {how}, although it comes after {last}");
         Err(Wrong { rule: Rule::StaleRead, text, revision: last.kv.mod_revision })
     }
 }

@@ -69,11 +69,12 @@ pub(in crate::check) fn check(
         let what = format!("whether {name} agrees with the cluster: no linearization is known");
         report.not_checked(what);
     }
-    let is_unread = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
+    let has_unread_calls = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
     // The revisions from before a restore say nothing about the restored cluster.
     let of_cluster = history.operations.iter().filter(|operation| {
         store.cluster.is_some_and(|cluster| cluster == 0 || store.began <= operation.invoked)
     });
+    let are_deletes_known = store.cluster.is_none() && !has_unread_calls;
     let server = Server {
         history,
         store,
@@ -81,15 +82,9 @@ pub(in crate::check) fn check(
         cluster,
         acknowledged: highest(store.operations()),
         acknowledged_by_cluster: highest(of_cluster),
-        deletable: (store.cluster.is_none() && !is_unread).then(|| DeletableKeys::of(&store.calls)),
+        deletable: are_deletes_known.then(|| DeletableKeys::of(&store.calls)),
     };
-    let mut answers = 0;
-    for (call, wrong) in answers::check(&server) {
-        answers += 1;
-        if let Some(wrong) = wrong {
-            server.report(call, call.completed, wrong, &mut report);
-        }
-    }
+    let answer_count = answers::check(&server, &mut report);
     let responses = responses(&store.calls);
     let mut events = 0;
     for call in store.operations() {
@@ -102,7 +97,7 @@ pub(in crate::check) fn check(
     }
     let basis = if cluster.is_some() { "the cluster's history" } else { "each other" };
     let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
-    report.checked(&rules, answers, &format!("answers of {name}, against {basis}"));
+    report.checked(&rules, answer_count, &format!("answers of {name}, against {basis}"));
     let rules = Vec::from_iter(
         Checker::Watch.rules().filter(|rule| *rule != Rule::Undelivered && report.has_rule(*rule)),
     );
@@ -157,46 +152,53 @@ impl Server<'_> {
         before.into_iter().flatten().map(|(revision, _)| revision).max().unwrap_or(0)
     }
 
-    /// Reports a wrong response, and cites the write that it contradicts.
-    fn report(&self, call: &Operation, at: Time, wrong: Wrong, report: &mut Report) {
-        let Wrong { rule, text: mut fact, revision } = wrong;
-        let operations = &self.history.operations;
-        // The record numbers the calls between applications after the cluster's operations.
-        let numbered = |own: &Operation| Operation {
-            id: OpId(own.id.0 + operations.len() as u32),
-            ..own.clone()
-        };
-        let is_cause = |write: &&Operation| {
+    /// A copy of a call to the program with its number in the record, which numbers the calls
+    /// between applications after the cluster's operations.
+    fn renumbered(&self, call: &Operation) -> Operation {
+        Operation { id: OpId(call.id.0 + self.history.operations.len() as u32), ..call.clone() }
+    }
+
+    /// The write of a revision, if it is not `call` and was invoked before `at`. It was sent to the
+    /// program, or else to the cluster behind a proxy.
+    fn write_of(&self, revision: i64, call: &Operation, at: Time) -> Option<Operation> {
+        let is_match = |write: &&Operation| {
             write.call.is_mutation() && write.invoked < at && write.revision() == Some(revision)
         };
-        let own =
-            self.store.operations().filter(|it| it.id != call.id).find(is_cause).map(numbered);
-        let cause = match own {
-            None if self.cluster.is_some() => operations.iter().find(is_cause).cloned(),
-            _ => own,
-        };
-        // If a server with its own data restarted after the write, it has lost that write.
-        let mut starts = self.history.facts().processes.starts(call.member);
-        let has_forgotten = self.cluster.is_none()
-            && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
-            && cause
-                .as_ref()
-                .is_some_and(|cause| starts.any(|it| (cause.completed..at).contains(&it)));
-        let call = numbered(call);
-        // In a call between applications, the client's number is the index of the caller.
-        let caller = self.history.apps.get(call.client.0 as usize);
-        let caller = caller.map_or("a client", |app| self.history.app_name(app));
-        let mut power_losses = self.history.facts().processes.lost_power(call.member);
-        if has_forgotten && power_losses.any(|it| it < at) {
-            fact += ". The server's disk lost the data that was not synced when the power failed, \
-                     as ext4 may";
+        match self.store.operations().filter(|it| it.id != call.id).find(is_match) {
+            Some(write) => Some(self.renumbered(write)),
+            None if self.cluster.is_some() => {
+                self.history.operations.iter().find(is_match).cloned()
+            }
+            None => None,
         }
-        let text = format!(
-            "{call} of {caller} to {}: {fact}",
-            describe::member(self.history, call.member)
-        );
-        let cited = Vec::from_iter(cause.iter().chain([&call]));
+    }
+
+    /// Reports a wrong response, and cites the write that it contradicts.
+    fn report(&self, call: &Operation, at: Time, wrong: Wrong, report: &mut Report) {
+        let Wrong { mut rule, text: mut fact, revision } = wrong;
+        let history = self.history;
+        let processes = &history.facts().processes;
+        let write = self.write_of(revision, call, at);
+        // If a server with its own data restarted after the write, it has lost that write.
+        if let Some(write) = &write
+            && self.cluster.is_none()
+            && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
+            && processes.starts(call.member).any(|it| (write.completed..at).contains(&it))
+        {
+            rule = Rule::LostWrite;
+            if processes.lost_power(call.member).any(|it| it < at) {
+                fact += ". The server's disk lost the data that was not synced when the power \
+                         failed, as ext4 may";
+            }
+        }
+        let call = self.renumbered(call);
+        // In a call between applications, the client's number is the index of the caller.
+        let caller = history.apps.get(call.client.0 as usize);
+        let caller = caller.map_or("a client", |app| history.app_name(app));
+        let text =
+            format!("{call} of {caller} to {}: {fact}", describe::member(history, call.member));
+        let cited = Vec::from_iter(write.iter().chain([&call]));
         let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
-        report.find(if has_forgotten { Rule::LostWrite } else { rule }, evidence, text);
+        report.find(rule, evidence, text);
     }
 }

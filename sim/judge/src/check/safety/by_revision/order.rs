@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::mem::discriminant;
 
-use detsim_record::{Blob, Call, Event, History, Imported, KeyValue, Operation, Reply, Time};
+use detsim_record::{Blob, Call, Event, History, Imported, KeyValue, Operation, Time};
 use detsim_spec::model::{Change, Model};
 use detsim_spec::requests::{Step, puts, taken};
 
@@ -41,19 +41,7 @@ pub(super) fn timeline(
             }
         }
     }
-    let answered = store.operations().filter_map(|call| Some(claims(call, call.reply()?)));
-    let mut claims = Vec::from_iter(answered.flatten());
-    let responses = store.calls.watched.iter();
-    for response in responses.filter(|it| store.calls.operation(it.op).member == store.host) {
-        claims.extend(response.message.events.iter().map(|event| Claim {
-            kv: event.kv.clone(),
-            is_delete: event.is_delete,
-            lacks_value: false,
-        }));
-    }
-    // The first claim wins, so put those that have a value first.
-    claims.sort_by_key(|claim| claim.lacks_value);
-    for Claim { kv, is_delete, .. } in claims {
+    for Claim { kv, is_delete, .. } in claims(store) {
         let fills_gap = match cluster {
             Some(cluster) => cluster.is_guessed(kv.mod_revision),
             // kine reports mod revision 0 for the key in which Kubernetes records its compactions.
@@ -80,18 +68,33 @@ pub(super) struct Claim {
     pub lacks_value: bool,
 }
 
-/// The changes that an answered request has made or shown.
-fn claims(call: &Operation, reply: &Reply) -> Vec<Claim> {
+/// The changes that a program's responses have made or shown. The first claim about a change wins,
+/// so those that have a value come first.
+fn claims(store: &Served<'_>) -> Vec<Claim> {
     let mut claims = Vec::new();
-    for step in taken(&call.call, reply).steps {
-        claims.extend(written(step, reply.header.revision));
-        claims.extend(step.kvs().iter().map(|kv| Claim {
-            kv: kv.clone(),
-            is_delete: false,
-            lacks_value: step.omits_values(),
+    for operation in store.operations() {
+        let Some(reply) = operation.reply() else { continue };
+        for step in taken(&operation.call, reply).steps {
+            claims.extend(written(step, reply.header.revision));
+            claims.extend(shown(step));
+        }
+    }
+    let responses = store.calls.watched.iter();
+    for response in responses.filter(|it| store.calls.operation(it.op).member == store.host) {
+        claims.extend(response.message.events.iter().map(|event| Claim {
+            kv: event.kv.clone(),
+            is_delete: event.is_delete,
+            lacks_value: false,
         }));
     }
+    claims.sort_by_key(|claim| claim.lacks_value);
     claims
+}
+
+/// The earlier puts that the key-value pairs in a step's result show.
+pub(super) fn shown(step: Step<'_>) -> impl Iterator<Item = Claim> {
+    let lacks_value = step.omits_values();
+    step.kvs().iter().map(move |kv| Claim { kv: kv.clone(), is_delete: false, lacks_value })
 }
 
 /// The change that a step has made at a revision, if the step names a single key.
@@ -121,7 +124,7 @@ pub(super) fn written(step: Step<'_>, mod_revision: i64) -> Option<Claim> {
 /// as the prefix with which most of the proxy's first calls reached the cluster.
 fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
     let mut votes: BTreeMap<&[u8], usize> = BTreeMap::new();
-    for (call, own) in
+    for (call, client_key) in
         store.operations().filter_map(|it| Some((it, key(it)?))).take(NAMESPACE_CALLS)
     {
         let mut forwarded = history.operations.iter().filter(|forwarded| {
@@ -129,7 +132,7 @@ fn namespace<'a>(history: &'a History, store: &Served<'_>) -> &'a [u8] {
                 && discriminant(&forwarded.call) == discriminant(&call.call)
                 && store.forwarder.is_some_and(|app| app.clients.contains(&forwarded.client))
         });
-        if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(own)) {
+        if let Some(prefix) = forwarded.find_map(|it| key(it)?.strip_suffix(client_key)) {
             *votes.entry(prefix).or_default() += 1;
         }
     }

@@ -100,7 +100,7 @@ pub(crate) fn unabridged(
     // Undecoded calls make the run undecided. One report is enough to say so.
     let affected = reports.iter_mut().find(|(checker, _)| needs_all_writes(**checker));
     if let Some((undecoded, (checker, report))) = Undecoded::of(history, internals).zip(affected) {
-        report.append(unknown(*checker, Unknown::UndecodedCalls, &undecoded.what));
+        report.append(undecided_report(*checker, Unknown::UndecodedCalls, &undecoded.what));
     }
     reports.into_values().collect()
 }
@@ -141,7 +141,8 @@ fn check_log_before(
 }
 
 /// The report of a checker that looks at all stores together. `None` for any other checker, or if
-/// the run has nothing for the checker to check.
+/// the run has nothing for the checker to check. There must be at least one store, and `subjects`
+/// has one item for each.
 fn across_stores(
     checker: Checker,
     run: &View<'_>,
@@ -182,7 +183,7 @@ fn merge(mut first: CheckReport, mut next: CheckReport) -> CheckReport {
 }
 
 /// A report that only says that `what` can be shown neither right nor wrong.
-fn unknown(checker: Checker, cause: Unknown, what: &str) -> CheckReport {
+fn undecided_report(checker: Checker, cause: Unknown, what: &str) -> CheckReport {
     let mut report = Report::new(checker);
     report.unknown(cause, what);
     report.finish()
@@ -255,8 +256,10 @@ impl<'a> Subject<'a> {
 
     /// Runs a checker on this store. `None` if that checker looks at all stores together.
     fn report(&self, checker: Checker) -> Option<CheckReport> {
+        if is_across_stores(checker) {
+            return None;
+        }
         let mut report = match (&self.store.calls.history.external, &self.store.unknown) {
-            _ if is_across_stores(checker) => return None,
             (Some(external), _) if checker == Checker::Recovery => {
                 recovery::report_external(external, &self.health)
             }
@@ -267,7 +270,7 @@ impl<'a> Subject<'a> {
                 );
                 report.finish()
             }
-            (Some(External { gap: Some(gap), .. }), _) => unknown(
+            (Some(External { gap: Some(gap), .. }), _) => undecided_report(
                 checker,
                 Unknown::RevisionGap,
                 &format!("the responses about keys, because {gap}"),
@@ -277,7 +280,7 @@ impl<'a> Subject<'a> {
                     "the responses of a restored cluster: its snapshot's content is not in the \
                      record, and {why}"
                 );
-                unknown(checker, Unknown::Snapshot, &what)
+                undecided_report(checker, Unknown::Snapshot, &what)
             }
             _ => self.check(checker),
         };
@@ -288,11 +291,11 @@ impl<'a> Subject<'a> {
     /// Runs a checker of one store, with the inputs that it needs.
     fn check(&self, checker: Checker) -> CheckReport {
         // Checkers of timing and of raft read what really happened in this store: `calls` and
-        // `members`. Checkers that use the model read the effects: `history` and `internals`.
+        // `call_internals`. Checkers that use the model read `effects` and `effect_internals`.
         let calls = &*self.store.calls.history;
-        let members = self.store.calls.internals.as_deref();
-        let history = &*self.store.effects().history;
-        let internals = self.store.effects().internals.as_deref();
+        let call_internals = self.store.calls.internals.as_deref();
+        let effects = &*self.store.effects().history;
+        let effect_internals = self.store.effects().internals.as_deref();
         let health = match &self.partial_health {
             Some(partial) if needs_all_writes(checker) => partial,
             _ => &self.health,
@@ -312,26 +315,26 @@ impl<'a> Subject<'a> {
                     merge(report, self.linearized().report.clone())
                 }
             }
-            Checker::Watch => watch::check(history, internals, timeline(), health),
-            Checker::Reads => reads::check(history, timeline(), floors()),
-            Checker::Leases => leases::check(history, self.progress(), health),
+            Checker::Watch => watch::check(effects, effect_internals, timeline(), health),
+            Checker::Reads => reads::check(effects, timeline(), floors()),
+            Checker::Leases => leases::check(effects, self.progress(), health),
             Checker::Answers => answers::check(
                 self.store,
-                &answers::Known::of(history, timeline(), self.progress(), floors(), health),
+                &answers::Known::of(effects, timeline(), self.progress(), floors(), health),
             ),
-            Checker::Authorization => authorization::check(history, internals, health),
+            Checker::Authorization => authorization::check(effects, effect_internals, health),
             Checker::Replicas => {
-                replicas::check(history, internals.filter(is_exact), self.progress(), health)
+                replicas::check(effects, effect_internals.filter(is_exact), self.progress(), health)
             }
             Checker::Headers => headers::check(calls),
-            Checker::Recovery => recovery::check(calls, members, health),
-            Checker::Responsiveness => responsiveness::check(calls, members, health),
-            Checker::Raft => raft::check(calls, members),
-            Checker::Membership => membership::check(calls, members),
-            Checker::Resources => resources::check(calls, members.filter(is_exact), health),
+            Checker::Recovery => recovery::check(calls, call_internals, health),
+            Checker::Responsiveness => responsiveness::check(calls, call_internals, health),
+            Checker::Raft => raft::check(calls, call_internals),
+            Checker::Membership => membership::check(calls, call_internals),
+            Checker::Resources => resources::check(calls, call_internals.filter(is_exact), health),
             Checker::Flags => {
                 let log = self.progress().filter(|_| !self.store.is_partial);
-                flags::check(calls, members, log, &self.health)
+                flags::check(calls, call_internals, log, &self.health)
             }
             Checker::Restores | Checker::Monitoring | Checker::Process | Checker::App => {
                 unreachable!("{checker:?} checks all stores together")

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Finding, History, MemberIndex, Obligations, OpId, Operation, Rule, Time, Unknown,
-    Waived, Waiver,
+    CheckReport, Finding, History, MemberIndex, OpId, Operation, Rule, Time, Unknown, Waived,
+    Waiver,
 };
 use detsim_spec::answers::Disagreement;
 use detsim_spec::describe;
@@ -21,7 +21,7 @@ pub(super) struct Report {
 }
 
 /// The operations, members and time of a finding.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 pub(super) struct Evidence {
     pub operations: Vec<OpId>,
     pub members: Vec<MemberIndex>,
@@ -144,8 +144,8 @@ impl Report {
         at: Time,
         fact: &str,
     ) {
-        let text =
-            format!("at {} ms, {} {fact}", at.0 / 1_000_000, describe::member(history, member));
+        let at_ms = at.since(Time::ZERO).as_millis();
+        let text = format!("at {at_ms} ms, {} {fact}", describe::member(history, member));
         self.find(rule, Evidence::internal(vec![member], at), text);
     }
 
@@ -228,8 +228,7 @@ impl Report {
     pub fn finish(mut self) -> CheckReport {
         for (&(rule, waiver), &count) in &self.obligations {
             assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
-            let counts: &mut Obligations =
-                self.report.obligations.entry(rule.name().to_owned()).or_default();
+            let counts = self.report.obligations.entry(rule.name().to_owned()).or_default();
             match waiver {
                 None => counts.checked = count,
                 Some(Waiver { exemption, since }) => {
@@ -237,10 +236,14 @@ impl Report {
                         rule.exemptions().any(|own| own == exemption),
                         "{exemption:?} is not for {rule}"
                     );
-                    let rule = rule.name().to_owned();
                     let exemption = exemption.name().to_owned();
                     *counts.exempted.entry(exemption.clone()).or_default() += count;
-                    self.report.waived.push(Waived { rule, exemption, since, count });
+                    self.report.waived.push(Waived {
+                        rule: rule.name().to_owned(),
+                        exemption,
+                        since,
+                        count,
+                    });
                 }
             }
         }

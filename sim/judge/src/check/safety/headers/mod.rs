@@ -1,5 +1,5 @@
 //! Checks the parts of responses that the model of keys does not cover: the IDs and the term in
-//! their headers, and the status codes of refusals.
+//! their headers, the order of the headers' revisions, and the status codes of refusals.
 //!
 //! Within one process, revision and term never decrease. A member keeps its cluster ID and its
 //! member ID for as long as it keeps its data, and no two members have the same IDs.
@@ -25,10 +25,10 @@ type Answered<'a> = (&'a Operation, Header);
 /// Checks headers against each other.
 pub(in crate::check) fn check(history: &History) -> CheckReport {
     let mut report = Report::new(Checker::Headers);
-    let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(answered).collect();
+    let answered: Vec<Answered<'_>> = history.operations.iter().filter_map(with_header).collect();
     for member in history.members.indices() {
         let of_member = answered.iter().copied().filter(|(op, _)| op.member == member);
-        let by_process = by_process(history, of_member.collect());
+        let by_process = group_by_process(history, of_member);
         for replies in &by_process {
             check_monotonic(history, replies, &mut report);
         }
@@ -68,7 +68,9 @@ fn check_status_codes(history: &History, report: &mut Report) {
         } else {
             Refusal::from_miscoded(text).map(|(refusal, code)| (refusal.code(), code))
         };
-        refusals += usize::from(miscoded.is_some() || Refusal::from_text(text).is_some());
+        if miscoded.is_some() || Refusal::from_text(text).is_some() {
+            refusals += 1;
+        }
         if let Some((expected, code)) = miscoded {
             let fact = format!("is refused with the status code {code} instead of {expected}");
             report.blame(Rule::StatusCode, operation, fact);
@@ -78,13 +80,16 @@ fn check_status_codes(history: &History, report: &mut Report) {
 }
 
 /// `None` if the operation has no reply, or its header is empty.
-fn answered(operation: &Operation) -> Option<Answered<'_>> {
+fn with_header(operation: &Operation) -> Option<Answered<'_>> {
     let header = operation.reply()?.header;
     (header.cluster_id != 0).then_some((operation, header))
 }
 
 /// A member's replies, grouped by process lifetime. Operations that span lifetimes are dropped.
-fn by_process<'a>(history: &History, answered: Vec<Answered<'a>>) -> Vec<Vec<Answered<'a>>> {
+fn group_by_process<'a>(
+    history: &History,
+    answered: impl Iterator<Item = Answered<'a>>,
+) -> Vec<Vec<Answered<'a>>> {
     let processes = &history.facts().processes;
     let mut by_process = BTreeMap::<_, Vec<_>>::new();
     for (operation, header) in answered {
@@ -100,7 +105,8 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
     let processes = &history.facts().processes;
     let data_changes: Vec<Vec<Time>> =
         history.members.indices().map(|member| processes.data_changed(member).collect()).collect();
-    // The first response of each member after each number of changes to its data.
+    // The first response of each member in each generation, which is the number of changes to its
+    // data so far.
     let mut reported: BTreeMap<(MemberIndex, usize), Answered<'_>> = BTreeMap::new();
     // For each pair of a cluster ID and a member ID, a response from the host that has it.
     let mut owners: BTreeMap<(u64, u64), &Operation> = BTreeMap::new();
@@ -108,11 +114,12 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
         let member = operation.member;
         let Some(moments) = data_changes.at(member) else { continue };
         let changes_by = |at: Time| moments.partition_point(|&moment| moment <= at);
-        if changes_by(operation.invoked) != changes_by(operation.completed) {
+        let generation = changes_by(operation.invoked);
+        // If the data changed during the operation, either identity may have answered.
+        if generation != changes_by(operation.completed) {
             continue;
         }
-        let (first, before) =
-            *reported.entry((member, changes_by(operation.invoked))).or_insert((operation, header));
+        let (first, before) = *reported.entry((member, generation)).or_insert((operation, header));
         let identity = (header.cluster_id, header.member_id);
         if (before.cluster_id, before.member_id) != identity {
             let text = format!(
@@ -129,10 +136,13 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
         }
         let by = *owners.entry(identity).or_insert(operation);
         let owner = by.member;
+        if owner == member {
+            continue;
+        }
         // The IDs move with a data directory that is moved to another host.
-        if owner != member && processes.host_of_data(owner, operation.invoked) == member {
+        if processes.host_of_data(owner, operation.invoked) == member {
             owners.insert(identity, operation);
-        } else if owner != member {
+        } else {
             let text = format!(
                 "{} and {} both say that they are member {:x}, in their responses to {by} and \
                  {operation}",
@@ -148,9 +158,10 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
 /// Checks that a reply's revision and term are at least those of every reply received before its
 /// request was invoked. Replies without the member's own revision are left out of both checks.
 fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Report) {
-    let own = replies.iter().filter(|(operation, _)| has_member_revision(&operation.call));
+    let comparable = replies.iter().filter(|(operation, _)| has_member_revision(&operation.call));
     let mut check = |rule, field: &str, value: fn(&Header) -> i64| {
-        let shown = own.clone().map(|(operation, header)| (value(header), *operation));
+        let shown = comparable.clone().map(|(operation, header)| (value(header), *operation));
+        // `HighestRevisions` works for any number that must not decrease, such as a term.
         let highest = HighestRevisions::of(shown.clone());
         for (to, later) in shown {
             let Some((from, earlier)) = highest.before(later).filter(|(from, _)| to < *from) else {

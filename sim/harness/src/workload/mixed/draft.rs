@@ -80,7 +80,7 @@ impl Draft<'_> {
             46..62 => self.list(),
             62..72 => Range { serializable: true, ..self.list() },
             72..94 => self.historic(),
-            _ => return self.reading().into(),
+            _ => return self.read_only_txn().into(),
         })
     }
 
@@ -95,8 +95,8 @@ impl Draft<'_> {
                 self.swap(key).into()
             }
             72..83 => return Next::SwapAfter(self.pool.key(self.stream)),
-            83..96 => self.several().into(),
-            _ => self.nested().into(),
+            83..96 => self.multi_op_txn().into(),
+            _ => self.nested_txn().into(),
         })
     }
 

@@ -89,8 +89,8 @@ const ANYWHERE: &str = "anywhere";
 /// The limit on writes in flight that have no unique value, such as deletes. If their outcomes are
 /// unknown, the checker has to consider every order of them.
 const ANONYMOUS_WRITES_MAX: usize = 3;
-/// Retries of a failed read.
-const REPEATS_MAX: u32 = 2;
+/// Retries of a failed read or renewal.
+const RETRIES_MAX: u32 = 2;
 
 /// The state of the `mixed` workload.
 pub struct Mixed {
@@ -102,7 +102,7 @@ pub struct Mixed {
     shares: Shares,
     avoid: Avoid,
     /// The share of ranges that are streamed, per 10,000.
-    streamed_per_10k: u64,
+    streamed_per_10k: u32,
     slots: Vec<Slot>,
     /// Leases that were granted, or may have been, and not revoked.
     leases: Vec<i64>,
@@ -119,13 +119,15 @@ struct Slot {
     /// Whether the slot reads all keys next, because its last write has an unknown outcome.
     must_read_all: bool,
     /// The call to retry.
-    again: Option<Call>,
-    repeats: u32,
+    retry: Option<Call>,
+    /// How often the current call has been retried.
+    retries: u32,
+    /// Whether a request is in flight.
     is_busy: bool,
     /// The slot's request in flight and its member. Cleared once a conflicting request was sent.
     unopposed: Option<(MemberIndex, Call)>,
-    /// A member with a stalled read. The slot compacts there as soon as its write succeeds, to
-    /// overtake that read.
+    /// A member with a stalled request. The slot compacts there as soon as its write succeeds, to
+    /// overtake that request.
     compacts_at: Option<MemberIndex>,
 }
 
@@ -154,7 +156,7 @@ impl Mixed {
                 reads: number("reads"),
             },
             avoid: Avoid::of(settings.words("avoid")),
-            streamed_per_10k: number("streams"),
+            streamed_per_10k: number("streams") as u32,
             slots: (0..clients).map(slot).collect(),
             own_prefix,
             leases: Vec::new(),
@@ -162,53 +164,66 @@ impl Mixed {
         }
     }
 
-    /// The slot's next request.
-    fn next(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
-        let Slot { generator, observed, swap, must_read_all, again, .. } = &mut self.slots[slot];
-        if let Some(call) = again.take() {
-            return call;
-        }
-        let mut draft = Draft {
+    /// The builder of the slot's requests.
+    fn draft<'a>(&'a mut self, slot: usize, clients: &'a mut dyn Clients) -> Draft<'a> {
+        let Slot { generator, observed, .. } = &mut self.slots[slot];
+        Draft {
             stream: clients.stream(slot),
             pool: &self.pool,
             observed,
             generator,
             leases: &self.leases,
             value_bytes: self.value_bytes,
-        };
-        if let Some(key) = swap.take() {
+        }
+    }
+
+    /// The slot's next request. What its last request has left to do comes first.
+    fn next_call(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
+        let state = &mut self.slots[slot];
+        if let Some(call) = state.retry.take() {
+            return call;
+        }
+        if let Some(key) = state.swap.take() {
+            let mut draft = self.draft(slot, clients);
             let txn = if draft.stream.one_in(4) { draft.confirm(key) } else { draft.swap(key) };
             return txn.into();
         }
-        if std::mem::take(must_read_all) {
+        if state.must_read_all {
+            state.must_read_all = false;
             return Call::Range(self.pool.read_all());
         }
-        let mut call = match draft.next(&self.shares) {
+        self.draw_call(slot, clients)
+    }
+
+    /// Draws a new request, and adapts it to the workload's settings and limits.
+    fn draw_call(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
+        let shares = self.shares;
+        let mut call = match self.draft(slot, clients).next(&shares) {
             Next::Call(call) => self.avoid.sanitize(call),
             Next::SwapAfter(key) => {
-                *swap = Some(key.clone());
+                self.slots[slot].swap = Some(key.clone());
                 Call::Range(Range::get(key))
             }
         };
-        // Keep the deletion within the prefix. Only an open-ended range can leave it, and
-        // transactions never delete such a range.
-        if let Call::DeleteRange(delete) = &mut call
-            && delete.range_end == Blob::UNBOUNDED
-        {
-            delete.key = (&delete.key).max(&self.own_prefix).clone();
-            delete.range_end = self.own_prefix.prefix_end();
+        match &mut call {
+            // Keep the deletion within the prefix. Only an open-ended range can leave it, and
+            // transactions never delete such a range.
+            Call::DeleteRange(delete) if delete.range_end == Blob::UNBOUNDED => {
+                delete.key = (&delete.key).max(&self.own_prefix).clone();
+                delete.range_end = self.own_prefix.prefix_end();
+            }
+            Call::Range(range) if self.streamed_per_10k > 0 && may_be_streamed(range) => {
+                let is_drawn = clients.stream(slot).chance_per_10k(self.streamed_per_10k);
+                range.streamed = is_drawn && self.avoid.may_stream(range);
+            }
+            _ => {}
         }
-        if self.streamed_per_10k > 0
-            && let Call::Range(range) = &mut call
-            && may_be_streamed(range)
-        {
-            range.streamed =
-                draft.stream.below(10_000) < self.streamed_per_10k && self.avoid.may_stream(range);
-        }
-        if is_anonymous(&call) && self.anonymous_writes >= ANONYMOUS_WRITES_MAX {
-            return Call::Put(draft.plain_put());
-        }
-        call
+        if self.may_send(&call) { call } else { Call::Put(self.draft(slot, clients).plain_put()) }
+    }
+
+    /// Whether the call stays within [`ANONYMOUS_WRITES_MAX`].
+    fn may_send(&self, call: &Call) -> bool {
+        !is_anonymous(call) || self.anonymous_writes < ANONYMOUS_WRITES_MAX
     }
 
     fn send(&mut self, slot: usize, member: MemberIndex, call: Call, clients: &mut dyn Clients) {
@@ -217,8 +232,9 @@ impl Mixed {
         clients.invoke(slot, member, call);
     }
 
-    /// The request that the slot sends immediately after a success, if any, with its member.
-    fn follow_up(
+    /// Takes the slot's planned compaction, or draws a question about the lease that `done` has
+    /// granted or revoked. Returns the request with its member.
+    fn take_follow_up(
         &mut self,
         slot: usize,
         done: &Operation,
@@ -226,12 +242,10 @@ impl Mixed {
     ) -> Option<(MemberIndex, Call)> {
         let Slot { compacts_at, observed, .. } = &mut self.slots[slot];
         if let Some(member) = compacts_at.take() {
-            return Some((
-                member,
-                self.avoid.sanitize(Call::Compact { revision: observed.newest, physical: false }),
-            ));
+            let compact = Call::Compact { revision: observed.newest, physical: false };
+            return Some((member, self.avoid.sanitize(compact)));
         }
-        // Ask about the lease through another member right away. The leader serves these calls
+        // Ask about the lease through the next member right away. The leader serves these calls
         // without the Raft log, and may not have applied the grant or revocation yet.
         let (Call::LeaseGrant { id, .. } | Call::LeaseRevoke { id }) = done.call else {
             return None;
@@ -277,7 +291,7 @@ impl Workload for Mixed {
         if self.slots[slot].is_busy {
             return;
         }
-        let call = self.next(slot, clients);
+        let call = self.next_call(slot, clients);
         let member = choose_member(slot, clients);
         self.slots[slot].unopposed = Some((member, call.clone()));
         self.send(slot, member, call, clients);
@@ -285,27 +299,17 @@ impl Workload for Mixed {
 
     /// Lets a free slot send a conflicting request for each request in flight on this member.
     fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
+        let is_free = |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.retry.is_none();
         for slow in 0..self.slots.len() {
-            let is_free =
-                |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.again.is_none();
             let Some(free) = self.slots.iter().position(is_free) else { return };
-            let Some((_, stalled)) = self.slots[slow].unopposed.take_if(|(via, _)| *via == member)
-            else {
-                continue;
-            };
-            let Slot { generator, observed, compacts_at, .. } = &mut self.slots[free];
-            let mut draft = Draft {
-                stream: clients.stream(free),
-                pool: &self.pool,
-                observed,
-                generator,
-                leases: &self.leases,
-                value_bytes: self.value_bytes,
-            };
-            let call = self.avoid.sanitize(draft.conflicting(&stalled));
-            if !is_anonymous(&call) || self.anonymous_writes < ANONYMOUS_WRITES_MAX {
+            let on_member = self.slots[slow].unopposed.take_if(|(via, _)| *via == member);
+            let Some((_, stalled)) = on_member else { continue };
+            let conflicting = self.draft(free, clients).conflicting(&stalled);
+            let call = self.avoid.sanitize(conflicting);
+            if self.may_send(&call) {
                 let may_compact = self.shares.compactions > 0 && call.is_write();
-                *compacts_at = (may_compact && draft.stream.one_in(3)).then_some(member);
+                let compacts = may_compact && clients.stream(free).one_in(3);
+                self.slots[free].compacts_at = compacts.then_some(member);
                 self.send(free, member, call, clients);
             }
         }
@@ -329,15 +333,15 @@ impl Workload for Mixed {
         if !is_ok {
             state.swap = None;
         }
-        if should_retry(call, outcome) && state.repeats < REPEATS_MAX {
-            state.repeats += 1;
-            state.again = Some(call.clone());
+        if should_retry(call, outcome) && state.retries < RETRIES_MAX {
+            state.retries += 1;
+            state.retry = Some(call.clone());
         } else {
-            state.repeats = 0;
+            state.retries = 0;
             state.must_read_all = matches!(outcome, Outcome::Unknown(_));
         }
-        // `follow_up` is called after a failure too, because it clears a planned compaction.
-        match self.follow_up(slot, operation, clients) {
+        // A follow-up is sent only after a success. After a failure, it is taken and dropped.
+        match self.take_follow_up(slot, operation, clients) {
             Some((member, call)) if is_ok => self.send(slot, member, call, clients),
             _ => self.pace.rest(slot, clients),
         }

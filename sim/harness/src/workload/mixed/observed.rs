@@ -11,11 +11,11 @@ use detsim_spec::model::Refusal;
 
 use super::avoid::ANCHOR;
 
-/// How far behind the newest revision a slot usually looks.
-const BEHIND: u64 = 50;
+/// How many of the newest revisions count as recent.
+const RECENT_REVISIONS: u64 = 50;
 
 /// What a slot has seen.
-#[derive(Clone, Debug, Default)]
+#[derive(Default)]
 pub struct Observed {
     /// The prefix of the keys that the slot remembers.
     prefix: Blob,
@@ -37,23 +37,24 @@ impl Observed {
         self.kvs.get(key)
     }
 
-    /// A random one of the keys that the slot has seen.
-    pub fn key(&self, stream: &mut Stream) -> Option<&Blob> {
+    /// A random one of the keys that the slot has seen. It takes a random number even if there is
+    /// none.
+    pub fn random_key(&self, stream: &mut Stream) -> Option<&Blob> {
         let index = stream.below(self.kvs.len().max(1) as u64);
         self.kvs.keys().nth(index as usize)
     }
 
-    /// A revision not far behind the newest, at least 1.
-    pub fn recent(&self, stream: &mut Stream) -> i64 {
-        (self.newest - stream.below(BEHIND) as i64).max(1)
+    /// One of the [`RECENT_REVISIONS`], but at least 1.
+    pub fn recent_revision(&self, stream: &mut Stream) -> i64 {
+        (self.newest - stream.below(RECENT_REVISIONS) as i64).max(1)
     }
 
     /// A revision to read at: usually recent, but sometimes old, compacted, at the compaction
     /// boundary, in the future, or negative.
-    pub fn past(&self, stream: &mut Stream) -> i64 {
+    pub fn revision_to_read(&self, stream: &mut Stream) -> i64 {
         let newest = self.newest.max(1);
         match stream.below(100) {
-            0..66 => self.recent(stream),
+            0..66 => self.recent_revision(stream),
             66..76 => newest,
             76..82 => self.compacted.max(1),
             82..89 => 1 + stream.below(self.compacted.max(1) as u64) as i64,
@@ -69,8 +70,8 @@ impl Observed {
             Outcome::Ok(reply) => {
                 self.newest = self.newest.max(reply.header.revision);
                 match (call, &reply.body) {
-                    (Call::Range(range), Body::Range(body)) => self.range(range, body),
-                    (Call::Txn(txn), Body::Txn(body)) => self.txn(txn, body),
+                    (Call::Range(range), Body::Range(body)) => self.learn_range(range, body),
+                    (Call::Txn(txn), Body::Txn(body)) => self.learn_txn(txn, body),
                     (Call::Compact { revision, .. }, _) => self.compacted_to(*revision),
                     _ => {}
                 }
@@ -91,19 +92,22 @@ impl Observed {
         self.compacted = self.compacted.max(revision);
     }
 
-    fn txn(&mut self, txn: &Txn, reply: &TxnReply) {
+    /// Learns from the reads in the branch that was taken. Its writes are not remembered.
+    fn learn_txn(&mut self, txn: &Txn, reply: &TxnReply) {
         let taken = if reply.succeeded { &txn.success } else { &txn.failure };
         for (op, response) in taken.iter().zip(&reply.responses) {
             match (op, response) {
-                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => self.range(range, reply),
-                (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => self.txn(txn, reply),
+                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {
+                    self.learn_range(range, reply)
+                }
+                (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => self.learn_txn(txn, reply),
                 _ => {}
             }
         }
     }
 
     /// Caches the result even if it is stale: that only makes a later comparison fail.
-    fn range(&mut self, range: &Range, reply: &RangeReply) {
+    fn learn_range(&mut self, range: &Range, reply: &RangeReply) {
         if range.keys_only || range.count_only {
             return;
         }
@@ -128,8 +132,10 @@ mod tests {
         let keys = [ANCHOR, "m0"].map(Blob::text);
         let kvs = keys.iter().map(|key| KeyValue { key: key.clone(), ..KeyValue::default() });
         let mut observed = Observed::default();
-        observed
-            .range(&Range::default(), &RangeReply { kvs: kvs.collect(), more: false, count: 2 });
+        observed.learn_range(
+            &Range::default(),
+            &RangeReply { kvs: kvs.collect(), more: false, count: 2 },
+        );
         assert_eq!(keys.map(|key| observed.get(&key).is_some()), [false, true]);
     }
 }

@@ -30,7 +30,7 @@ impl Draft<'_> {
     /// A read of a key or a range at a past revision.
     pub fn historic(&mut self) -> Range {
         let mut range = if self.stream.one_in(2) { self.get() } else { self.list() };
-        range.revision = self.observed.past(self.stream);
+        range.revision = self.observed.revision_to_read(self.stream);
         range.serializable = self.stream.one_in(3);
         range
     }
@@ -39,7 +39,7 @@ impl Draft<'_> {
     pub fn inner_range(&mut self) -> Range {
         let mut range = if self.stream.one_in(2) { self.get() } else { self.list() };
         if self.stream.one_in(8) {
-            range.revision = self.observed.past(self.stream);
+            range.revision = self.observed.revision_to_read(self.stream);
         }
         range
     }
@@ -58,7 +58,7 @@ impl Draft<'_> {
         range.keys_only = self.stream.one_in(6);
         range.count_only = self.stream.one_in(10);
         if self.stream.one_in(5) {
-            let bound = self.observed.recent(self.stream);
+            let bound = self.observed.recent_revision(self.stream);
             let bounded = match self.stream.below(4) {
                 0 => &mut range.min_mod_revision,
                 1 => &mut range.max_mod_revision,
@@ -67,7 +67,7 @@ impl Draft<'_> {
             };
             *bounded = bound;
             if self.stream.one_in(4) {
-                range.min_mod_revision = self.observed.recent(self.stream);
+                range.min_mod_revision = self.observed.recent_revision(self.stream);
                 range.max_mod_revision = self.observed.newest;
             }
         }

@@ -10,6 +10,7 @@ use super::draft::Draft;
 /// How many operations a branch has at most.
 const BRANCH_LEN_MAX: u64 = 5;
 
+/// The weights of the operators that compare a key with its last observed state.
 const OPERATORS: [(u64, Operator); 4] = [
     (70, Operator::Equal),
     (10, Operator::Greater),
@@ -18,15 +19,16 @@ const OPERATORS: [(u64, Operator); 4] = [
 ];
 
 /// The keys that a branch already puts or deletes.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 struct Claims {
     puts: Vec<Blob>,
+    /// The `key` and `range_end` of each delete.
     deletes: Vec<(Blob, Blob)>,
 }
 
 impl Claims {
     /// Claims a key for a put. Returns false on a conflict.
-    fn put(&mut self, key: &Blob) -> bool {
+    fn try_put(&mut self, key: &Blob) -> bool {
         let is_free = !self.puts.contains(key)
             && !self.deletes.iter().any(|(start, end)| Span::new(start, end).holds(key));
         if is_free {
@@ -36,7 +38,7 @@ impl Claims {
     }
 
     /// Claims a span for a delete. Returns false on a conflict.
-    fn delete(&mut self, key: &Blob, range_end: &Blob) -> bool {
+    fn try_delete(&mut self, key: &Blob, range_end: &Blob) -> bool {
         let span = Span::new(key, range_end);
         // Open-ended ranges are never deleted in a transaction, because etcd's check for overlaps
         // misses them.
@@ -52,7 +54,7 @@ impl Claims {
 impl Draft<'_> {
     /// A compare-and-swap: puts the key if it is as the slot last saw it, and otherwise reads it.
     pub fn swap(&mut self, key: Blob) -> Txn {
-        let compare = self.as_seen(key.clone());
+        let compare = self.compare_with_seen(key.clone());
         let mut put = Put::new(key.clone(), self.value());
         put.prev_kv = self.stream.one_in(4);
         if self.stream.one_in(16) {
@@ -68,27 +70,27 @@ impl Draft<'_> {
     /// Compares a key with what the slot last saw, and reads it twice in either branch. If the
     /// transaction is not atomic, a concurrent write makes its parts contradict each other.
     pub fn confirm(&mut self, key: Blob) -> Txn {
-        let compare = vec![self.as_seen(key.clone())];
+        let compare = vec![self.compare_with_seen(key.clone())];
         let reads = vec![TxnOp::Range(Range::get(key)); 2];
         Txn { compare, success: reads.clone(), failure: reads }
     }
 
     /// A transaction of several operations, usually with comparisons.
-    pub fn several(&mut self) -> Txn {
+    pub fn multi_op_txn(&mut self) -> Txn {
         self.txn(0, &mut Claims::default())
     }
 
     /// A transaction of several operations, including nested transactions.
-    pub fn nested(&mut self) -> Txn {
+    pub fn nested_txn(&mut self) -> Txn {
         let depth = 1 + self.stream.below(2);
         self.txn(depth, &mut Claims::default())
     }
 
     /// A read-only transaction, which is serializable if all of its ranges are.
-    pub fn reading(&mut self) -> Txn {
-        let serializable = self.stream.one_in(2);
-        let success = self.ranges(3, serializable);
-        let failure = self.ranges(2, serializable);
+    pub fn read_only_txn(&mut self) -> Txn {
+        let may_be_serializable = self.stream.one_in(2);
+        let success = self.ranges(3, may_be_serializable);
+        let failure = self.ranges(2, may_be_serializable);
         Txn { compare: self.compares(), success, failure }
     }
 
@@ -107,24 +109,28 @@ impl Draft<'_> {
     fn txn(&mut self, depth: u64, claims: &mut Claims) -> Txn {
         let compare = self.compares();
         // The branches exclude each other, so both may put the same keys.
-        let mut others = claims.clone();
+        let mut failure_claims = claims.clone();
         let success = self.branch(depth, claims);
         let failure = match self.stream.below(3) {
             0 => Vec::new(),
-            _ => self.branch(depth, &mut others),
+            _ => self.branch(depth, &mut failure_claims),
         };
-        claims.puts.append(&mut others.puts);
-        claims.deletes.append(&mut others.deletes);
+        claims.puts.append(&mut failure_claims.puts);
+        claims.deletes.append(&mut failure_claims.deletes);
         Txn { compare, success, failure }
     }
 
+    /// The operations of one branch, with `depth` levels of transactions within them.
     fn branch(&mut self, depth: u64, claims: &mut Claims) -> Vec<TxnOp> {
         let len = 1 + self.stream.below(BRANCH_LEN_MAX);
-        // Unless this is the last level, at least one operation is a transaction.
-        let nested_at = (depth > 0).then(|| self.stream.below(len));
+        if depth == 0 {
+            return (0..len).map(|_| self.op(claims)).collect();
+        }
+        // At least one operation is a transaction.
+        let nested_at = self.stream.below(len);
         let mut ops = Vec::new();
         for index in 0..len {
-            let is_nested = nested_at.is_some_and(|at| at == index || self.stream.one_in(6));
+            let is_nested = index == nested_at || self.stream.one_in(6);
             ops.push(if is_nested {
                 TxnOp::Txn(self.txn(depth - 1, claims))
             } else {
@@ -139,13 +145,13 @@ impl Draft<'_> {
         match self.stream.below(100) {
             0..50 => {
                 let put = self.inner_put();
-                if claims.put(&put.key) {
+                if claims.try_put(&put.key) {
                     return TxnOp::Put(put);
                 }
             }
             drawn @ 50..66 => {
                 let delete = if drawn < 60 { self.delete() } else { self.delete_several() };
-                if claims.delete(&delete.key, &delete.range_end) {
+                if claims.try_delete(&delete.key, &delete.range_end) {
                     return TxnOp::DeleteRange(delete);
                 }
             }
@@ -173,16 +179,20 @@ impl Draft<'_> {
         (0..len).map(|_| self.compare()).collect()
     }
 
+    /// Usually compares one key with its last observed state, and otherwise a range of keys.
     fn compare(&mut self) -> Compare {
-        if self.stream.below(4) != 0 {
+        if !self.stream.one_in(4) {
             let key = self.known_key();
-            return self.as_seen(key);
+            return self.compare_with_seen(key);
         }
         let (key, range_end) = self.pool.span(self.stream);
         let (operator, target) = match self.stream.below(6) {
-            // The offsets are chosen so that each of these comparisons can go either way.
-            0 => (Operator::Less, Target::Mod(self.observed.recent(self.stream) + 5)),
-            1 => (Operator::Greater, Target::Create(self.observed.recent(self.stream) - 40)),
+            // All keys of the range must satisfy a comparison, so these two bounds are moved away
+            // from the recent revision in the lenient direction. The amounts are arbitrary.
+            0 => (Operator::Less, Target::Mod(self.observed.recent_revision(self.stream) + 5)),
+            1 => {
+                (Operator::Greater, Target::Create(self.observed.recent_revision(self.stream) - 40))
+            }
             2 => (Operator::Greater, Target::Version(0)),
             3 => (Operator::Equal, Target::Lease(0)),
             4 => (Operator::NotEqual, Target::Lease(self.held_or_none())),
@@ -191,8 +201,8 @@ impl Draft<'_> {
         Compare { key, range_end, operator, target }
     }
 
-    /// Compares a key with its last observed state.
-    fn as_seen(&mut self, key: Blob) -> Compare {
+    /// Compares a key with its last observed state. A key that was not seen counts as absent.
+    fn compare_with_seen(&mut self, key: Blob) -> Compare {
         let absent = KeyValue::default();
         let kv = self.observed.get(&key).unwrap_or(&absent);
         let target = match self.stream.below(8) {

@@ -6,7 +6,8 @@ use detsim_record::{Blob, Call, DeleteRange, Put};
 use super::draft::Draft;
 use crate::workload::{draw_ttl_s, pick_any};
 
-/// The most leases that the workload holds at a time. Beyond that, a grant becomes a revocation.
+/// A grant becomes a revocation if the workload holds this many leases. Grants in flight do not
+/// count, so the number can be exceeded.
 const LEASES_HELD_MAX: usize = 8;
 /// The bounds of a TTL. They exceed a day, so that no lease expires in a shorter run.
 pub const TTL_MIN_S: u64 = 100_000;
@@ -24,8 +25,8 @@ impl Draft<'_> {
     pub fn put(&mut self) -> Put {
         let put = self.plain_put();
         let form = self.stream.below(20);
-        // Four of the twenty forms have options, and the rest are plain.
-        if form > 3 {
+        // The first four of the twenty forms have options, and the rest are plain.
+        if form >= 4 {
             return put;
         }
         let key = self.known_key();
@@ -94,12 +95,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Renews a lease, rarely one that does not exist.
+    /// Renews a lease, which may never have existed.
     pub fn keep_alive(&mut self) -> Call {
         Call::LeaseKeepAlive { id: self.held_or_unknown() }
     }
 
-    /// Reads the TTL of a lease, rarely one that does not exist.
+    /// Reads the TTL of a lease, which may never have existed.
     pub fn time_to_live(&mut self) -> Call {
         let id = self.held_or_unknown();
         Call::LeaseTimeToLive { id, keys: self.stream.one_in(2) }
@@ -115,16 +116,15 @@ impl Draft<'_> {
         self.held().unwrap_or(0)
     }
 
+    /// Usually a held lease, if there is one, and otherwise an ID that was never granted.
     fn held_or_unknown(&mut self) -> i64 {
-        match self.held() {
-            Some(id) if self.stream.below(10) != 0 => id,
-            _ => self.generator.lease(),
-        }
+        let Some(id) = self.held() else { return self.generator.lease() };
+        if self.stream.one_in(10) { self.generator.lease() } else { id }
     }
 
     /// A key that the slot has seen, or a random one if it has seen none.
     pub fn known_key(&mut self) -> Blob {
-        match self.observed.key(self.stream) {
+        match self.observed.random_key(self.stream) {
             Some(key) => key.clone(),
             None => self.pool.key(self.stream),
         }

@@ -32,6 +32,8 @@ use detsim_language::value::{Entry, Parameter, Settings, ValueType};
 use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
 use detsim_spec::model::Refusal;
 
+use self::transactions::{Transactions, Written};
+
 pub use detsim_world::options::KV;
 
 pub use self::monitor::Scraper;
@@ -51,7 +53,7 @@ pub type Build = fn(&Settings) -> Box<dyn Workload>;
 
 /// The built-in workloads.
 pub const BUILT_IN: &[(Entry, Build)] = &[
-    (transactions::APPEND, |given| Box::new(transactions::Transactions::append(given))),
+    (transactions::APPEND, |given| Box::new(Transactions::new(Written::Lists, given))),
     (auth::ENTRY, |given| Box::new(auth::AuthWorkload::new(given))),
     (concurrency::ELECTION, |given| Box::new(concurrency::ConcurrencyWorkload::elections(given))),
     (kubernetes::ENTRY, |given| Box::new(kubernetes::Kubernetes::new(given))),
@@ -63,7 +65,7 @@ pub const BUILT_IN: &[(Entry, Build)] = &[
     (register::ENTRY, |given| Box::new(register::Register::new(given))),
     (set::ENTRY, |given| Box::new(set::Sets::new(given))),
     (watch::ENTRY, |given| Box::new(watch::WatchWorkload::new(given))),
-    (transactions::WR, |given| Box::new(transactions::Transactions::wr(given))),
+    (transactions::WR, |given| Box::new(Transactions::new(Written::Registers, given))),
 ];
 
 /// The names and parameters of the built-in workloads, for the parser.
@@ -110,7 +112,7 @@ pub const ROUND: &str = "round";
 /// A setting that the runner adds for `kv`: the index of the member that `via=` selects.
 pub const VIA_INDEX: &str = "via-index";
 
-/// The error for an invalid token. Clients then log in again, as etcd's own clients do.
+/// Part of etcd's error for an invalid token. Clients then log in again, as etcd's own clients do.
 pub const LOGGED_OUT: &str = "invalid auth token";
 
 /// A set of simulated clients. The runner calls these methods as events occur.
@@ -154,7 +156,7 @@ pub trait Workload {
 }
 
 /// Chooses the member for a slot's next request. Even slots stay with one member, and odd slots
-/// pick one at random.
+/// pick one at random. Both kinds take a random number.
 fn choose_member(slot: usize, clients: &mut dyn Clients) -> MemberIndex {
     let members = clients.members();
     let drawn = clients.stream(slot).below(members as u64) as usize;
@@ -182,7 +184,7 @@ fn refusal(outcome: &Outcome) -> Option<Refusal> {
 
 /// Paces one of several clients that share a total request rate. The delay between operations is
 /// drawn from 0.5 to 1.5 times the mean.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 pub struct Pace {
     mean: Duration,
 }
@@ -212,7 +214,7 @@ fn pick_any(leases: &[i64], stream: &mut Stream) -> Option<i64> {
     leases.get(stream.below(leases.len().max(1) as u64) as usize).copied()
 }
 
-/// Draws a TTL within such bounds.
+/// Draws a TTL in seconds, from `low` to `high` inclusive.
 fn draw_ttl_s((low, high): (u64, u64), stream: &mut Stream) -> i64 {
     stream.within(low..=high) as i64
 }

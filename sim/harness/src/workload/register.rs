@@ -53,10 +53,14 @@ pub struct Register {
     rates: (u64, u64),
     value_bytes: usize,
     timeout: Option<Duration>,
-    /// The source of each slot's unique values.
-    values: Vec<ValueGenerator>,
-    /// For each slot, the value of each key at its last get. The read in a failed swap is not used.
-    seen: Vec<BTreeMap<Blob, Blob>>,
+    /// The slots up to the highest one that has been woken. A measured run may exceed `clients`.
+    slots: Vec<Slot>,
+}
+
+struct Slot {
+    generator: ValueGenerator,
+    /// The value of each key at the slot's last get. The read in a failed swap is not used.
+    seen: BTreeMap<Blob, Blob>,
 }
 
 impl Register {
@@ -70,15 +74,15 @@ impl Register {
             keys: Pool::new("r", number("keys")).with_zipf(settings),
             pace: Pace::new(first_rate, clients),
             rates,
+            // `size=` has no default. Without it, values are not padded.
             value_bytes: settings.number(SIZE.name).unwrap_or(0) as usize,
             timeout: settings.duration("timeout"),
-            values: Vec::new(),
-            seen: Vec::new(),
+            slots: Vec::new(),
         }
     }
 
     fn value(&mut self, slot: usize) -> Blob {
-        self.values[slot].value(self.value_bytes)
+        self.slots[slot].generator.value(self.value_bytes)
     }
 
     fn call(&mut self, slot: usize, clients: &mut dyn Clients) -> Call {
@@ -96,7 +100,7 @@ impl Register {
     /// A compare-and-swap: writes a new value if the key is as at the slot's last get, and
     /// otherwise reads the key.
     fn swap(&mut self, slot: usize, key: Blob) -> Call {
-        let target = match self.seen[slot].get(&key) {
+        let target = match self.slots[slot].seen.get(&key) {
             Some(value) => Target::Value(value.clone()),
             None => Target::Version(0),
         };
@@ -127,9 +131,9 @@ impl Workload for Register {
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         // A measured run adds slots as it needs them.
-        for new in self.values.len()..=slot {
-            self.values.push(ValueGenerator::new("", new));
-            self.seen.push(BTreeMap::new());
+        for new in self.slots.len()..=slot {
+            self.slots
+                .push(Slot { generator: ValueGenerator::new("", new), seen: BTreeMap::new() });
         }
         let call = self.call(slot, clients);
         send(slot, call, clients);
@@ -147,8 +151,8 @@ impl Workload for Register {
             && let Body::Range(body) = &reply.body
         {
             match body.kvs.first() {
-                Some(kv) => self.seen[slot].insert(range.key.clone(), kv.value.clone()),
-                None => self.seen[slot].remove(&range.key),
+                Some(kv) => self.slots[slot].seen.insert(range.key.clone(), kv.value.clone()),
+                None => self.slots[slot].seen.remove(&range.key),
             };
         }
         self.pace.rest(slot, clients);

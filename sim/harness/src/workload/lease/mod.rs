@@ -19,7 +19,7 @@ use detsim_spec::model::Refusal;
 use self::lifecycle::{Act, Lifecycle, Pause, Step};
 use super::generator::ValueGenerator;
 use super::pool::Pool;
-use super::{Clients, Workload, parameter, refusal, send, should_retry};
+use super::{Clients, Workload, parameter, refusal, send, should_retry, wake_within};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -47,7 +47,7 @@ pub const ENTRY: Entry = Entry {
 };
 
 /// Retries of a failed read or renewal.
-const REPEATS_MAX: u32 = 3;
+const RETRIES_MAX: u32 = 3;
 /// The minimum TTL that a client assumes until the server reports the granted one.
 const TTL_MIN_S: i64 = 2;
 
@@ -78,9 +78,12 @@ struct Slot {
     lifecycle: Lifecycle,
     /// The scheduled or running step.
     step: Option<Step>,
+    /// The lifecycle's lease. It is set in every step that follows the grant.
     held: Option<Held>,
+    /// The lease of `Act::GrantSecond`, if that grant may have succeeded.
     second: Option<Held>,
-    repeats: u32,
+    /// How often the current step has been retried.
+    retries: u32,
 }
 
 impl LeaseWorkload {
@@ -103,11 +106,10 @@ impl LeaseWorkload {
 
     /// Schedules the slot's next step.
     fn schedule_next(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let now = clients.now();
-        let stream = clients.stream(slot);
         let state = &mut self.slots[slot];
         if state.lifecycle.steps.is_empty() && state.lifecycle.inspection.is_empty() {
-            state.lifecycle = lifecycle::draw(self.ttl_s, self.renewals, &state.keys, stream);
+            state.lifecycle =
+                lifecycle::draw(self.ttl_s, self.renewals, &state.keys, clients.stream(slot));
             state.held = None;
             state.second = None;
         }
@@ -116,24 +118,24 @@ impl LeaseWorkload {
         let step = step.expect("a lifecycle begins with a grant");
         let ttl_s = state.held.map_or(TTL_MIN_S, |held| held.ttl_s) as u64;
         let ttl = Duration::from_secs(ttl_s);
-        let (low, high) = match step.pause {
+        let bounds = match step.pause {
             Pause::Short => self.pause,
             // A third of the TTL, give or take a fifth of that.
             Pause::Third => (ttl * 4 / 15, ttl * 6 / 15),
             Pause::NearExpiry => (ttl.saturating_sub(NEAR_EXPIRY), ttl + NEAR_EXPIRY),
             Pause::PastExpiry => (ttl, ttl + LATE),
         };
-        let at = now.after(stream.duration(low, high));
         state.step = Some(step);
-        clients.wake(slot, at);
+        wake_within(slot, bounds, clients);
     }
 
     /// The request of a step.
     fn call(&mut self, slot: usize, act: &Act, stream: &mut Stream) -> Call {
-        let all_held: Vec<i64> =
-            self.slots.iter().filter_map(|slot| slot.held).map(|held| held.id).collect();
+        let ids_of_all_slots: Vec<i64> =
+            self.slots.iter().filter_map(|slot| Some(slot.held?.id)).collect();
         let state = &mut self.slots[slot];
-        let own = state.held.map_or(0, |held| held.id);
+        // Only the first grant finds no lease here, and it does not use the ID.
+        let own_id = state.held.map_or(0, |held| held.id);
         let mut put = |key: &Blob, lease: i64| {
             let value = state.generator.value(0);
             Put { key: key.clone(), value, lease, ..Put::default() }
@@ -146,26 +148,27 @@ impl LeaseWorkload {
                 let id = if stream.one_in(10) { -id } else { id };
                 Call::LeaseGrant { id, ttl_s: *ttl_s }
             }
-            Act::GrantAgain => Call::LeaseGrant { id: own, ttl_s: TTL_MIN_S },
-            Act::Attach(key) => Call::Put(put(key, own)),
+            Act::GrantAgain => Call::LeaseGrant { id: own_id, ttl_s: TTL_MIN_S },
+            Act::Attach(key) => Call::Put(put(key, own_id)),
             Act::AttachAll(keys) => {
-                let success = keys.iter().map(|key| TxnOp::Put(put(key, own))).collect();
+                let success = keys.iter().map(|key| TxnOp::Put(put(key, own_id))).collect();
                 Call::txn(vec![], success, vec![])
             }
             Act::Detach(key) => Call::Put(put(key, 0)),
             Act::Move(key) => {
-                let other = super::pick_any(&all_held, stream).unwrap_or(own);
+                // The draw is made even if the key moves to the second lease.
+                let other = super::pick_any(&ids_of_all_slots, stream).unwrap_or(own_id);
                 Call::Put(put(key, state.second.map_or(other, |second| second.id)))
             }
             Act::Retain(key) => Call::Put(Put { ignore_lease: true, ..put(key, 0) }),
             Act::Delete(key) => Call::DeleteRange(DeleteRange::key(key.clone())),
-            Act::Renew => Call::LeaseKeepAlive { id: own },
-            Act::Look { keys } => Call::LeaseTimeToLive { id: own, keys: *keys },
+            Act::Renew => Call::LeaseKeepAlive { id: own_id },
+            Act::Look { keys } => Call::LeaseTimeToLive { id: own_id, keys: *keys },
             Act::List => Call::LeaseLeases,
             Act::Read => Call::Range(state.keys.read_all()),
-            Act::Revoke => Call::LeaseRevoke { id: own },
+            Act::Revoke => Call::LeaseRevoke { id: own_id },
             Act::RevokeSecond => {
-                Call::LeaseRevoke { id: state.second.map_or(own, |second| second.id) }
+                Call::LeaseRevoke { id: state.second.map_or(own_id, |second| second.id) }
             }
         }
     }
@@ -174,20 +177,22 @@ impl LeaseWorkload {
 impl Slot {
     /// Processes a step's outcome.
     fn learn(&mut self, step: Step, call: &Call, outcome: &Outcome) {
-        if should_retry(call, outcome) && self.repeats < REPEATS_MAX {
-            self.repeats += 1;
+        if should_retry(call, outcome) && self.retries < RETRIES_MAX {
+            self.retries += 1;
             self.lifecycle.steps.push_front(Step { pause: Pause::Short, ..step });
             return;
         }
-        self.repeats = 0;
+        self.retries = 0;
         match step.act {
             Act::Grant { .. } => {
                 self.held = granted(call, outcome);
+                // Without a lease, no further step makes sense, and a new lifecycle begins.
                 if self.held.is_none() {
                     self.lifecycle = Lifecycle::default();
                 }
             }
             Act::GrantSecond { .. } => self.second = granted(call, outcome),
+            // The lease has expired early, so only the inspection remains.
             Act::Renew if is_gone(outcome) => self.lifecycle.steps.clear(),
             Act::Attach(_) | Act::AttachAll(_) if is_missing(outcome) => {
                 self.lifecycle.steps.clear()
@@ -197,7 +202,8 @@ impl Slot {
     }
 }
 
-/// The lease that a grant made, or may have made.
+/// The lease that a grant made, or may have made. It is `None` after an unknown outcome if the
+/// server was to choose the ID.
 pub fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
     match (call, outcome) {
         (_, Outcome::Ok(reply)) => match reply.body {

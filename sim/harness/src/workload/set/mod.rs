@@ -37,7 +37,7 @@ pub const ENTRY: Entry = Entry {
 };
 
 /// How a set is stored.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Form {
     Keys,
     List,
@@ -47,7 +47,7 @@ enum Form {
 struct Slot {
     seen: Seen,
     /// The list that is being read, and the element that will be appended to it.
-    under_way: Option<(Blob, u64)>,
+    pending_append: Option<(Blob, u64)>,
 }
 
 /// The state of the `set` workload.
@@ -68,6 +68,7 @@ impl Sets {
     pub fn new(settings: &Settings) -> Sets {
         let number = |name| settings.number(name).expect("every parameter is set");
         let clients = number("clients") as usize;
+        // The parser accepts only `list` and `keys`.
         let form = |word: &String| match word.as_str() {
             "list" => Form::List,
             _ => Form::Keys,
@@ -96,18 +97,19 @@ impl Sets {
         }
     }
 
+    /// Reads the current set, an earlier one, or all sets at once.
     fn read(&self, slot: usize, clients: &mut dyn Clients) -> Call {
         let stream = clients.stream(slot);
         let serializable = stream.chance_per_10k(self.local_per_10k);
-        let in_use = self.elements / self.capacity;
+        let current_set = self.elements / self.capacity;
         let read = |set| match self.form(set) {
             Form::List => Range::get(self.name(set)),
             Form::Keys => Range::with_prefix(&self.name(set)),
         };
         let range = match stream.below(100) {
-            // A set that is already full.
-            70..97 if in_use > 0 => read(stream.below(in_use)),
-            0..97 => read(in_use),
+            0..70 => read(current_set),
+            // An earlier set, which is full, unless there is none yet.
+            70..97 => read(if current_set > 0 { stream.below(current_set) } else { current_set }),
             _ => Range::with_prefix(&Blob::text(&self.prefix)),
         };
         Call::Range(Range { serializable, ..range })
@@ -122,13 +124,12 @@ impl Sets {
         let name = self.name(set);
         match self.form(set) {
             Form::Keys => {
-                let mut key = name.0.to_vec();
-                key.extend_from_slice(element.to_string().as_bytes());
                 let value = Blob::text(&element.to_string());
+                let key = [&name.0[..], &value.0[..]].concat();
                 Call::Put(Put::new(Blob(key.into()), value))
             }
             Form::List => {
-                self.slots[slot].under_way = Some((name.clone(), element));
+                self.slots[slot].pending_append = Some((name.clone(), element));
                 Call::Range(Range::get(name))
             }
         }
@@ -159,10 +160,10 @@ impl Workload for Sets {
         outcome: &Outcome,
         clients: &mut dyn Clients,
     ) {
-        let Slot { seen, under_way } = &mut self.slots[slot];
+        let Slot { seen, pending_append } = &mut self.slots[slot];
         seen.learn(&operation.call, outcome);
-        if let Some((key, element)) = under_way.take()
-            && let Outcome::Ok(_) = outcome
+        if let Some((key, element)) = pending_append.take()
+            && outcome.is_ok()
         {
             let value = seen.extended(&key, &[element]);
             let call =

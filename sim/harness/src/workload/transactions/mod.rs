@@ -71,21 +71,22 @@ const READS_PER_10K: u32 = 5_000;
 const DOUBLE_APPENDS_PER_10K: u32 = 2_000;
 
 /// The kind of values that the workload writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Written {
+#[derive(Clone, Copy)]
+pub enum Written {
+    /// The lists of `append`.
     Lists,
+    /// The registers of `wr`.
     Registers,
 }
 
 /// Whether a transaction is one request, or a read followed by a guarded write.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 enum Form {
     TwoPhase,
     Native,
 }
 
 /// A read or a write of one key, which Jepsen calls a micro-operation.
-#[derive(Clone, Debug, PartialEq, Eq)]
 enum Micro {
     Read(Blob),
     /// A write, with the elements to append or the number that makes the value unique.
@@ -100,9 +101,10 @@ impl Micro {
 }
 
 /// A key in use.
-#[derive(Clone, Copy, Debug)]
 struct Active {
+    /// The number that follows the prefix in the key.
     number: u64,
+    /// How many writes of the key were attempted.
     writes: u64,
 }
 
@@ -126,29 +128,18 @@ pub struct Transactions {
     /// The number of writes after which a key is replaced, if keys are ever replaced.
     writes_per_key: Option<u64>,
     active: Vec<Active>,
+    /// The number of the key that will replace the next exhausted one.
     next_key: u64,
     slots: Vec<Slot>,
 }
 
 impl Transactions {
-    /// Creates `append`. `settings` must include the defaults.
-    pub fn append(settings: &Settings) -> Transactions {
-        let writes_per_key = settings.number("appends").expect("every parameter is set").max(1);
-        Transactions {
-            writes_per_key: Some(writes_per_key),
-            ..Transactions::new(Written::Lists, settings)
-        }
-    }
-
-    /// Creates `wr`. `settings` must include the defaults.
-    pub fn wr(settings: &Settings) -> Transactions {
-        Transactions::new(Written::Registers, settings)
-    }
-
-    fn new(written: Written, settings: &Settings) -> Transactions {
+    /// Creates the workload. `settings` must include the defaults.
+    pub fn new(written: Written, settings: &Settings) -> Transactions {
         let number = |name| settings.number(name).expect("every parameter is set");
         let clients = number("clients") as usize;
         let keys = number("keys").max(1);
+        // The parser accepts only `native` and `two-phase`.
         let form = |word: &String| match word.as_str() {
             "native" => Form::Native,
             _ => Form::TwoPhase,
@@ -160,23 +151,26 @@ impl Transactions {
             ops: number("ops").max(1),
             forms: settings.words("forms").iter().map(form).collect(),
             local_per_10k: number("local") as u32,
-            writes_per_key: None,
+            // Only `append` has this parameter.
+            writes_per_key: settings.number("appends").map(|appends| appends.max(1)),
             active: (0..keys).map(|number| Active { number, writes: 0 }).collect(),
             next_key: keys,
             slots: (0..clients).map(|_| Slot::default()).collect(),
         }
     }
 
-    /// Generates a transaction. It writes each key at most once, as etcd requires.
-    fn micros(&mut self, slot: usize, clients: &mut dyn Clients) -> Vec<Micro> {
+    /// Generates a transaction. It writes each key at most once, as etcd requires. A key that
+    /// reaches `writes_per_key` is replaced by a new one.
+    fn draw_micros(&mut self, slot: usize, clients: &mut dyn Clients) -> Vec<Micro> {
         let stream = clients.stream(slot);
         let mut micros: Vec<Micro> = Vec::new();
         for _ in 0..stream.within(1..=self.ops) {
             let index = stream.below(self.active.len() as u64) as usize;
             let key = Blob::text(&format!("{}{}", self.prefix, self.active[index].number));
+            let is_drawn_as_read = stream.chance_per_10k(READS_PER_10K);
             let is_written =
-                micros.iter().any(|micro| matches!(micro, Micro::Write(k, _) if *k == key));
-            if stream.chance_per_10k(READS_PER_10K) || is_written {
+                micros.iter().any(|micro| matches!(micro, Micro::Write(other, _) if *other == key));
+            if is_drawn_as_read || is_written {
                 micros.push(Micro::Read(key));
                 continue;
             }
@@ -186,9 +180,10 @@ impl Transactions {
             };
             let numbers = (0..elements).map(|_| self.fresh_number(slot)).collect();
             micros.push(Micro::Write(key, numbers));
-            self.active[index].writes += 1;
-            if Some(self.active[index].writes) == self.writes_per_key {
-                self.active[index] = Active { number: self.next_key, writes: 0 };
+            let active = &mut self.active[index];
+            active.writes += 1;
+            if Some(active.writes) == self.writes_per_key {
+                *active = Active { number: self.next_key, writes: 0 };
                 self.next_key += 1;
             }
         }
@@ -215,7 +210,7 @@ impl Workload for Transactions {
     }
 
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
-        let micros = self.micros(slot, clients);
+        let micros = self.draw_micros(slot, clients);
         let stream = clients.stream(slot);
         let form = *stream.pick(&self.forms);
         let serializable = stream.chance_per_10k(self.local_per_10k);
@@ -241,7 +236,7 @@ impl Workload for Transactions {
         let Slot { seen, under_way, .. } = &mut self.slots[slot];
         seen.learn(&operation.call, outcome);
         if let Some(micros) = under_way.take()
-            && let Outcome::Ok(_) = outcome
+            && outcome.is_ok()
         {
             let draft = Draft { written: self.written, prefix: &self.prefix, seen };
             let call = draft.guarded(&micros);

@@ -145,6 +145,7 @@ impl WatchWorkload {
             config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),
                 slow_bytes_per_s: number("slow"),
+                // Settings hold a percentage in parts of 10,000. Fractions of a percent are lost.
                 whole_percent: number("whole") / 100,
                 invalid_per_10k: number("invalid") as u32,
                 shared_per_10k: number("shared") as u32,
@@ -192,12 +193,14 @@ impl Workload for WatchWorkload {
         let call = match self.slots.role(slot) {
             Role::Writer(writer) => writer.call(&self.pool, clients.stream(slot)),
             Role::Compactor(compactor) => compactor.call(clients.stream(slot)),
+            // The timer of an open watch says that its time is over.
             Role::Watcher(watcher) if watcher.is_open => {
                 clients.close(slot);
                 return;
             }
             Role::Watcher(watcher) => {
                 let call = watcher.call(&self.pool, &self.config, clients.stream(slot));
+                // The help of `open=` describes this.
                 let factor = if clients.stream(slot).one_in(8) { 4 } else { 1 };
                 let (low, high) = self.config.open;
                 wake_within(slot, (low * factor, high * factor), clients);

@@ -14,6 +14,9 @@ const OFFSET_MAX: u64 = 100;
 /// The number of shared streams per member.
 const SHARED_STREAMS: u64 = 2;
 
+/// The stream number with which a watch gets a gRPC stream of its own.
+const OWN_STREAM: u32 = 0;
+
 /// The shared stream that slow watches may also use.
 const MIXED_STREAM: u32 = 1;
 
@@ -21,7 +24,6 @@ const MIXED_STREAM: u32 = 1;
 const SLOW_STREAM: u32 = SHARED_STREAMS as u32 + 1;
 
 /// Settings shared by all watchers.
-#[derive(Clone, Copy, Debug)]
 pub struct WatcherConfig {
     /// How long a watch is open.
     pub open: (Duration, Duration),
@@ -31,7 +33,7 @@ pub struct WatcherConfig {
     pub whole_percent: u64,
     /// The share of deliberately invalid watches.
     pub invalid_per_10k: u32,
-    /// The share of watches on a shared stream.
+    /// The share of fast watches on a shared stream.
     pub shared_per_10k: u32,
     /// The share of slow watches on `SLOW_STREAM`.
     pub slow_shared_per_10k: u32,
@@ -48,7 +50,7 @@ pub struct WatcherConfig {
 }
 
 /// Where a watch starts.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum Start {
     /// Where the previous watch ended, with the same options.
     Resumed,
@@ -73,8 +75,9 @@ fn starts(whole_percent: u64) -> [(u64, Start); 4] {
 }
 
 /// A slot that watches.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub struct Watcher {
+    /// Whether the slot has a watch that has not ended.
     pub is_open: bool,
     /// The newest revision seen.
     newest: i64,
@@ -91,9 +94,9 @@ pub struct Watcher {
 }
 
 impl Watcher {
-    /// The next watch.
+    /// Chooses the next watch, and notes that it is open.
     pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
-        let watch = self.next(pool, config, stream);
+        let watch = self.choose(pool, config, stream);
         self.is_open = true;
         self.delivered = (watch.start_revision > 0).then(|| watch.start_revision - 1);
         self.last = watch.clone();
@@ -120,16 +123,17 @@ impl Watcher {
             // A fragment may end in the middle of a revision.
             let revision = event.kv.mod_revision;
             self.newest = self.newest.max(revision);
-            let whole = if message.fragment { revision - 1 } else { revision };
-            self.delivered = self.delivered.max(Some(whole));
+            let complete = if message.fragment { revision - 1 } else { revision };
+            self.delivered = self.delivered.max(Some(complete));
         }
     }
 
-    fn next(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
+    /// Continues the last watch if a compaction or a failure has ended it, and otherwise draws one.
+    fn choose(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Watch {
         if let Some(start_revision) = self.compacted.take() {
             return Watch { start_revision, ..self.last.clone() };
         }
-        if std::mem::take(&mut self.is_broken) {
+        if self.is_broken {
             return self.resumed();
         }
         self.is_invalid = stream.chance_per_10k(config.invalid_per_10k);
@@ -139,7 +143,7 @@ impl Watcher {
             // Some invalid watches share a stream, to test that they do not affect the valid
             // watches on it.
             return Watch {
-                stream: if shared { number } else { 0 },
+                stream: if shared { number } else { OWN_STREAM },
                 ..invalid(pool, config, stream)
             };
         }
@@ -156,6 +160,7 @@ impl Watcher {
         Watch { start_revision, ..random_watch(pool, config, stream) }
     }
 
+    /// The last watch again, from after its last delivered revision if that is known, or from now.
     fn resumed(&self) -> Watch {
         let start_revision = self.delivered.map_or(0, |revision| revision + 1);
         Watch { start_revision, ..self.last.clone() }
@@ -181,7 +186,7 @@ fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Wat
     let request_progress_ms = if requests_progress { stream.within(50..=500) } else { 0 };
     let drain_bytes_per_s = if is_slow { config.slow_bytes_per_s } else { 0 };
     let require_leader = stream.chance_per_10k(config.require_leader_per_10k);
-    // A slow reader delays the other watches on its gRPC stream. With 0, a watch has its own.
+    // A slow reader delays the other watches on its gRPC stream.
     let watch_stream = if is_slow && stream.chance_per_10k(config.slow_shared_per_10k) {
         SLOW_STREAM
     } else if is_slow && stream.chance_per_10k(config.slow_beside_per_10k) {
@@ -189,7 +194,7 @@ fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Wat
     } else if !is_slow && stream.chance_per_10k(config.shared_per_10k) {
         stream.within(1..=SHARED_STREAMS) as u32
     } else {
-        0
+        OWN_STREAM
     };
     Watch {
         key,
@@ -207,14 +212,16 @@ fn random_watch(pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Wat
     }
 }
 
-/// A random range that is valid for a watch: never empty.
+/// A random range that is valid for a watch. An empty range becomes a single key, or is reversed.
 fn valid_span(pool: &Pool, stream: &mut Stream) -> (Blob, Blob) {
     let (key, range_end) = pool.span(stream);
-    let is_empty = range_end <= key && range_end != Blob::UNBOUNDED;
-    if is_empty && !range_end.is_empty() {
-        return if key == range_end { (key, Blob::default()) } else { (range_end, key) };
+    if range_end.is_empty() || range_end == Blob::UNBOUNDED || key < range_end {
+        (key, range_end)
+    } else if key == range_end {
+        (key, Blob::default())
+    } else {
+        (range_end, key)
     }
-    (key, range_end)
 }
 
 /// A watch that the server must cancel on creation.

@@ -14,7 +14,7 @@ use detsim_record::{
     Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Operation, Outcome, Reply,
     Time, Watch, WatchMessage, Watched,
 };
-use detsim_spec::model::{Change, Model, Span};
+use detsim_spec::model::{Model, Span};
 
 use super::{BUILT_IN, Clients, Workload};
 
@@ -25,18 +25,26 @@ const LATENCY_MAX: Duration = Duration::from_millis(10);
 /// The delivery delay of watch messages; constant, to preserve their order.
 const WATCH_DELAY: Duration = Duration::from_millis(2);
 
+/// The seed of every play. Its value is arbitrary.
+const SEED: u64 = 7;
+/// The cluster chooses lease IDs above this one, and so above all that workloads choose.
+const CHOSEN_LEASE_IDS_ABOVE: i64 = 1 << 60;
+
 /// A scheduled event.
 enum Due {
+    /// A request reaches the cluster.
     Arrive(OpId),
     Complete(OpId, Outcome),
+    /// The timer of this slot fires.
     Timer(usize),
     Deliver(OpId, WatchMessage),
+    /// A watch asks for a progress notification.
     Progress(OpId),
     /// A watch's connection fails.
     Break(OpId),
 }
 
-/// How a call fails, if it does.
+/// How a call fails.
 #[derive(Clone, Copy, PartialEq)]
 enum Trouble {
     ResponseLost,
@@ -50,6 +58,35 @@ struct Open {
     next: i64,
 }
 
+impl Open {
+    /// Advances to the model's revision, and returns the messages with the new events. They are
+    /// split into two fragments if the watch accepts fragments.
+    fn catch_up(&mut self, model: &Model) -> Vec<WatchMessage> {
+        let Open { watch, next } = self;
+        let revision = model.revision();
+        let span = Span::new(&watch.key, &watch.range_end);
+        let mut events = Vec::new();
+        for change in model.changes_between(*next, revision) {
+            let is_filtered = if change.is_delete { watch.no_delete } else { watch.no_put };
+            if !is_filtered && span.holds(&change.kv.key) {
+                let kv = change.kv.clone();
+                events.push(Event { is_delete: change.is_delete, kv, prev_kv: None });
+            }
+        }
+        // A watch that starts in the future keeps waiting for its first revision.
+        *next = (revision + 1).max(*next);
+        let chunk_len = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
+        let mut chunks = events.chunks(chunk_len.max(1)).peekable();
+        let mut messages = Vec::new();
+        while let Some(chunk) = chunks.next() {
+            let fragment = chunks.peek().is_some();
+            let events = chunk.to_vec();
+            messages.push(WatchMessage { revision, fragment, events, ..Default::default() });
+        }
+        messages
+    }
+}
+
 /// The state of the fake cluster and its clients.
 struct Stage {
     now: Time,
@@ -58,8 +95,6 @@ struct Stage {
     scheduled: u64,
     streams: Vec<Stream>,
     clients: Vec<ClientId>,
-    /// The key in `due` of each slot's timer.
-    timers: Vec<Option<(Time, u64)>>,
     /// The slot of each operation in flight.
     owners: BTreeMap<OpId, usize>,
     open: BTreeMap<OpId, Open>,
@@ -68,8 +103,10 @@ struct Stage {
     leases: BTreeMap<i64, Time>,
     /// The last ID that the cluster has chosen for a lease.
     last_lease_id: i64,
+    /// The source of latencies and failures.
     network: Stream,
     trouble_per_10k: u32,
+    /// Whether the workload has been stopped, so that its requests and timers are ignored.
     is_settling: bool,
     history: History,
 }
@@ -91,19 +128,18 @@ pub struct Play {
 /// sending requests.
 pub fn play(kind: &str, given: &[(&str, &str)], operations: usize, trouble_per_10k: u32) -> Play {
     let mut workload = build(kind, given);
-    let streams = Streams::new(7);
+    let streams = Streams::new(SEED);
     let mut stage = Stage {
         now: Time::ZERO,
         due: BTreeMap::new(),
         scheduled: 0,
         streams: (0..workload.slots()).map(|slot| streams.stream(&format!("{slot}"))).collect(),
         clients: (0..workload.slots()).map(|slot| ClientId(slot as u32)).collect(),
-        timers: vec![None; workload.slots()],
         owners: BTreeMap::new(),
         open: BTreeMap::new(),
         model: Model::new(&History::default().settings),
         leases: BTreeMap::new(),
-        last_lease_id: 1 << 60,
+        last_lease_id: CHOSEN_LEASE_IDS_ABOVE,
         network: streams.stream("weather"),
         trouble_per_10k,
         is_settling: false,
@@ -156,10 +192,7 @@ impl Stage {
         match due {
             Due::Arrive(op) => self.arrive(op),
             Due::Complete(op, outcome) => self.complete(op, outcome, workload),
-            Due::Timer(slot) => {
-                self.timers[slot] = None;
-                workload.woken(slot, self);
-            }
+            Due::Timer(slot) => workload.woken(slot, self),
             Due::Deliver(op, message) => {
                 if let Some(&slot) = self.owners.get(&op) {
                     self.history.watched.push(Watched { op, at, message: message.clone() });
@@ -178,6 +211,8 @@ impl Stage {
         true
     }
 
+    /// Records an outcome and tells the workload. After an unknown outcome, the slot gets a client
+    /// ID that no other slot has or will get.
     fn complete(&mut self, op: OpId, outcome: Outcome, workload: &mut dyn Workload) {
         let slot = self.owners.remove(&op).expect("an operation ends once");
         let record = &mut self.history.operations[op.0 as usize];
@@ -194,6 +229,8 @@ impl Stage {
         self.network.duration(LATENCY_MIN, LATENCY_MAX)
     }
 
+    /// Serves a request or lets it fail, and schedules the response. A failing watch is opened, and
+    /// breaks later.
     fn arrive(&mut self, op: OpId) {
         let call = self.history.operations[op.0 as usize].call.clone();
         let fails = self.network.chance_per_10k(self.trouble_per_10k);
@@ -250,10 +287,9 @@ impl Stage {
         }
     }
 
+    /// Revokes the leases whose time is over.
     fn expire(&mut self) {
-        let is_over = |(id, end): (&i64, &Time)| (*end <= self.now).then_some(*id);
-        for id in self.leases.iter().filter_map(is_over).collect::<Vec<i64>>() {
-            self.leases.remove(&id);
+        for (id, _) in self.leases.extract_if(.., |_, end| *end <= self.now) {
             // The lease may have been revoked already.
             let _ = self.model.apply(&Call::LeaseRevoke { id });
         }
@@ -301,37 +337,16 @@ impl Stage {
         self.schedule(again, Due::Progress(op));
     }
 
-    /// Sends each watch its new events, in two fragments if it accepts fragments.
+    /// Sends each watch its new events.
     fn deliver(&mut self) {
-        let revision = self.model.revision();
-        let mut messages = Vec::new();
-        for (&op, Open { watch, next }) in &mut self.open {
-            if *next > revision {
-                continue;
-            }
-            let expected = |change: &&Change| {
-                let is_filtered = if change.is_delete { watch.no_delete } else { watch.no_put };
-                !is_filtered && Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
-            };
-            let event = |change: &Change| Event {
-                is_delete: change.is_delete,
-                kv: change.kv.clone(),
-                prev_kv: None,
-            };
-            let changes = self.model.changes_between(*next, revision).iter();
-            let events: Vec<Event> = changes.filter(expected).map(event).collect();
-            *next = revision + 1;
-            let chunk_len = if watch.fragment { events.len().div_ceil(2) } else { events.len() };
-            let mut rest = events.chunks(chunk_len.max(1)).peekable();
-            while let Some(chunk) = rest.next() {
-                let fragment = rest.peek().is_some();
-                let events = chunk.to_vec();
-                messages
-                    .push((op, WatchMessage { revision, fragment, events, ..Default::default() }));
+        let mut deliveries = Vec::new();
+        for (&op, open) in &mut self.open {
+            for message in open.catch_up(&self.model) {
+                deliveries.push(Due::Deliver(op, message));
             }
         }
-        for (op, message) in messages {
-            self.schedule(WATCH_DELAY, Due::Deliver(op, message));
+        for delivery in deliveries {
+            self.schedule(WATCH_DELAY, delivery);
         }
     }
 }
@@ -376,8 +391,7 @@ impl Clients for Stage {
     }
 
     fn close(&mut self, slot: usize) {
-        let owned = self.owners.iter().find(|(_, owner)| **owner == slot).map(|(op, _)| *op);
-        if let Some(op) = owned
+        if let Some((&op, _)) = self.owners.iter().find(|(_, owner)| **owner == slot)
             && self.open.remove(&op).is_some()
         {
             self.end_watch(op);
@@ -388,10 +402,8 @@ impl Clients for Stage {
         if self.is_settling {
             return;
         }
-        if let Some(old) = self.timers[slot].take() {
-            self.due.remove(&old);
-        }
+        // A slot has only one timer.
+        self.due.retain(|_, due| !matches!(due, Due::Timer(owner) if *owner == slot));
         self.schedule(at.since(self.now), Due::Timer(slot));
-        self.timers[slot] = Some((at.max(self.now), self.scheduled));
     }
 }

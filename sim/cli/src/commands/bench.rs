@@ -380,7 +380,7 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         compare: comparison.compare,
         baseline: comparison.baseline,
         tolerance_per_10k: comparison.tolerance,
-        is_kept: format.json,
+        may_become_baseline: format.json,
     };
     Ok(print(bench::bench(context, &options)?, format, csv))
 }

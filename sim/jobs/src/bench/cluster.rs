@@ -72,6 +72,7 @@ impl Preload {
 }
 
 impl ClusterOptions {
+    /// The last round-trip time that was given for a distance.
     fn rtt_of(&self, distance: &Distance) -> Option<Duration> {
         self.rtt.iter().rfind(|(given, _)| given == distance).map(|(_, time)| *time)
     }
@@ -92,6 +93,7 @@ struct Link {
 }
 
 impl Link {
+    /// Whether this link is between the two zones, in either order.
     fn joins(&self, zones: [usize; 2]) -> bool {
         zones.iter().all(|zone| self.ends.contains(zone))
     }
@@ -113,11 +115,18 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Checks the options, and reads the files that they name.
+    ///
+    /// # Errors
+    ///
+    /// If a zone is unknown or named twice, the clients' zone lacks a distance, a file cannot be
+    /// used, or the speed of the processor has not been fitted.
     pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
         let zones = zones(options)?;
+        // The places are the zones with the clients added. Links are made between places.
         let places = with_clients(&zones, options.client_zone.as_ref());
         let members = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
         let declaration = declaration(options, &members, &places)?;
+
         let mut setup = Vec::new();
         let tail =
             options.tail.map(|tail| format!(" tail={}", show_percent(tail))).unwrap_or_default();
@@ -130,6 +139,7 @@ impl Cluster {
             let latency = show_duration(*rtt / 2);
             setup.push(format!("link {one} | {other} latency={latency}{tail} usual"));
         }
+
         // A zone that has only the clients comes after those of the members.
         let clients = zones.len();
         if let Some(Zone { name, .. }) = places.get(clients)
@@ -140,6 +150,7 @@ impl Cluster {
                  each zone"
             )));
         }
+
         let is_spread = !links.is_empty() && zones.len() > 1;
         let is_symmetric = options.client_zone.is_none()
             && links.len() == zones.len() * (zones.len() - 1) / 2
@@ -212,40 +223,24 @@ fn zones(options: &ClusterOptions) -> Result<Vec<Zone>, Usage> {
     Ok(zones)
 }
 
-/// Adds the host `clients` to the zone `own`. If no member is in that zone, the zone is added too.
-fn with_clients(zones: &[Zone], own: Option<&String>) -> Vec<Zone> {
+/// Adds the host `clients` to `client_zone`. If no member is in that zone, the zone is added too.
+fn with_clients(zones: &[Zone], client_zone: Option<&String>) -> Vec<Zone> {
     let mut places = zones.to_vec();
-    let Some(own) = own else { return places };
+    let Some(client_zone) = client_zone else { return places };
     let clients = "clients".to_owned();
-    match places.iter_mut().find(|zone| zone.name == *own) {
+    match places.iter_mut().find(|zone| zone.name == *client_zone) {
         Some(zone) => zone.hosts.push(clients),
-        None => places.push(Zone { name: own.clone(), hosts: vec![clients] }),
+        None => places.push(Zone { name: client_zone.clone(), hosts: vec![clients] }),
     }
     places
 }
 
 /// Lists each pair of zones that has a round-trip time once.
 fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
-    let find = |name: &str| zones.iter().position(|zone| zone.name == name);
     let mut links = Vec::<Link>::new();
     for (distance, rtt) in &options.rtt {
         let Distance::Pair(pair) = distance else { continue };
-        // Zone names may contain hyphens, so try each hyphen, and prefer a split into two known
-        // zones.
-        let pairs = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
-        let best = pairs.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
-        let Some((one, other)) = best.filter(|(one, other)| one != other) else {
-            return Err(Usage(format!(
-                "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, \
-                 write `local=`"
-            )));
-        };
-        let side = |zone| {
-            find(zone).ok_or_else(|| {
-                Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones"))
-            })
-        };
-        let ends = [side(one)?, side(other)?];
+        let ends = ends_of(pair, zones)?;
         // The last time that is given for a pair applies.
         links.retain(|link| !link.joins(ends));
         links.push(Link { ends, rtt: *rtt });
@@ -257,6 +252,26 @@ fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
         }
     }
     Ok(links)
+}
+
+/// The indices of the two zones that a name like `a-b` joins.
+fn ends_of(pair: &str, zones: &[Zone]) -> Result<[usize; 2], Usage> {
+    let find = |name: &str| zones.iter().position(|zone| zone.name == name);
+    // Zone names may contain hyphens, so try each hyphen, and prefer a split into two known zones.
+    let splits = pair.match_indices('-').map(|(at, _)| (&pair[..at], &pair[at + 1..]));
+    let best = splits.max_by_key(|(one, other)| (find(one).is_some(), find(other).is_some()));
+    let Some((one, other)) = best.filter(|(one, other)| one != other) else {
+        return Err(Usage(format!(
+            "--rtt: `{pair}` is not a pair of zones like `a-b`; for the time within a zone, write \
+             `local=`"
+        )));
+    };
+    let index_of = |zone| {
+        find(zone).ok_or_else(|| {
+            Usage(format!("--rtt: there is no zone `{zone}`; name the zones with --zones"))
+        })
+    };
+    Ok([index_of(one)?, index_of(other)?])
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use detsim::capability::Capability;
 use detsim::fault::{DiskModel, Throttling};
 use detsim::language::Script;
-use detsim::language::ast::{Action, Statement};
+use detsim::language::ast::{Action, Named, Statement};
 use detsim::language::value::{Value, ValueType, show_size};
 use detsim::measure::benchmark::{Subject, WRITTEN};
 use detsim::measure::resources::Resource;
@@ -35,7 +35,8 @@ const BUSY: f64 = 0.3;
 const LOCAL_ROUND_TRIP_NS: f64 = 1.1e6;
 /// A sync of 8 ms, the slowest plausible one, takes about this much longer than the default.
 const SLOW_SYNC_DELAY_NS: f64 = 7e6;
-/// The lowest plausible limit on a disk's IOPS, and the delay of a write that is assumed under it.
+/// The lowest plausible limit on a disk's IOPS, which the notes quote, and the delay of a write
+/// that is assumed under it.
 const LOW_IOPS: f64 = 500.0;
 const LOW_IOPS_DELAY_NS: f64 = 8e6;
 /// The latency of a sync includes the writing of this many bytes.
@@ -70,9 +71,17 @@ pub(super) fn disk(script: &Script) -> DiskModel {
 
 /// Whether the clients of a script wait for each response before they send the next request.
 pub(super) fn is_closed_loop(script: &Script) -> bool {
-    script.statements().any(|(_, statement)| {
-        matches!(statement, Statement::Workload(it) if it.kind == KV && it.settings.has("clients"))
-    })
+    let is_closed = |workload: &Named| workload.kind == KV && workload.settings.has("clients");
+    has(script, |it| matches!(it, Statement::Workload(workload) if is_closed(workload)))
+}
+
+/// Whether any statement of the script is a wanted one.
+fn has(script: &Script, is_wanted: impl Fn(&Statement) -> bool) -> bool {
+    script.statements().any(|(_, statement)| is_wanted(statement))
+}
+
+fn has_option(script: &Script, name: &str) -> bool {
+    has(script, |it| matches!(it, Statement::Option(options) if options.has(name)))
 }
 
 /// Returns sentences on how far to trust the figures of a subject. `script` must be the script as
@@ -99,7 +108,7 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
                 ranges.join(", or with ")
             )
         }));
-        notes.extend(too_short(subject, script, choice));
+        notes.extend(short_run_warning(subject, script, choice));
         if choice.kind().has(Capability::Cores) {
             notes.push(ACCURACY.to_owned());
         }
@@ -107,23 +116,14 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
     if subject.is_closed_loop {
         notes.push(CLOSED_LOOP.to_owned());
     }
-    notes.extend(throttling(&disk(script), choice));
+    notes.extend(throttling_note(&disk(script), choice));
     notes
 }
 
 /// The inputs of a simulation. Whether one matters is estimated from the parts of the median write
 /// and from how busy the hardware was, because further runs would multiply the cost.
 fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
-    let has = |is_meant: fn(&Statement) -> bool| {
-        script.statements().any(|(_, statement)| is_meant(statement))
-    };
-    let has_option = |name: &str| {
-        let mut statements = script.statements();
-        statements.any(
-            |(_, statement)| matches!(statement, Statement::Option(options) if options.has(name)),
-        )
-    };
-    let has_links = has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
+    let has_links = has(script, |it| matches!(it, Statement::Do(Action::Link(..))));
     // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
@@ -131,11 +131,11 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     // A write needs one local round trip, or up to three if the links between members are local
     // too.
     let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
-    let mut inputs = of_disk(subject, &disk(script));
+    let mut inputs = disk_inputs(subject, &disk(script));
     inputs.extend([
         Input {
             name: "the local round trips",
-            is_given: has_option("latency"),
+            is_given: has_option(script, "latency"),
             default: "local round trips of 0.4 to 2 ms".to_owned(),
             range: "local round trips of 0.1 ms",
             matters: is_large(subject, network_ns.min(local_ns)),
@@ -143,7 +143,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         },
         Input {
             name: "the size of the database",
-            is_given: has(|statement| matches!(statement, Statement::Preload(_))),
+            is_given: has(script, |it| matches!(it, Statement::Preload(_))),
             default: "an empty database".to_owned(),
             ..Input::default()
         },
@@ -154,7 +154,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     if choice.kind().has(Capability::Cores) {
         inputs.push(Input {
             name: "the cores",
-            is_given: has(|statement| matches!(statement, Statement::Do(Action::Cores(..)))),
+            is_given: has(script, |it| matches!(it, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
             matters: is_cpu_busy,
@@ -162,7 +162,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         });
         inputs.push(Input {
             name: "the speed of the processor",
-            is_given: has_option("cpu-per-1000-calls"),
+            is_given: has_option(script, "cpu-per-1000-calls"),
             default: "the speed of a Xeon at 2 GHz".to_owned(),
             range: "a processor that is half or twice as fast",
             matters: is_cpu_busy || is_large(subject, computing_ns),
@@ -173,14 +173,14 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
 }
 
 /// The inputs that describe the disks. A figure that was not measured counts as 0.
-fn of_disk(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
+fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let figure = |key: &str| subject.median(key).unwrap_or(0.0);
     let writes = figure("write.achieved_per_s");
     let [bytes, syncs] = WRITTEN.map(figure);
     // A request can wait for the bytes of one commit of the database, or for those of its own
     // write. Without writes the result is meaningless, and is not used.
-    let burst = (bytes - BYTES_IN_SYNC * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
-    let burst_ns = 1e9 * burst / USUAL_BANDWIDTH as f64;
+    let burst_bytes = (bytes - BYTES_IN_SYNC * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
+    let burst_ns = 1e9 * burst_bytes / USUAL_BANDWIDTH as f64;
     vec![
         Input {
             name: "the latency of syncs",
@@ -221,18 +221,21 @@ fn is_large(subject: &Subject, change_ns: f64) -> bool {
 
 /// Returns a warning if the run was too short to include a member's periodic work (backend commits
 /// and Raft snapshots), which causes much of the tail latency.
-fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
+fn short_run_warning(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
+    // The first choice of the last statement that sets a flag. A value that is not understood here
+    // counts as the default.
     let flag = |name: &str| {
         let flags = script.statements().flat_map(|(_, statement)| statement.flags());
         flags.filter(|flag| flag.name == name).last()?.choices.first()
     };
     // etcd 3.6 lowered the default of `--snapshot-count`.
-    let is_old = choice
+    let is_before_3_6 = choice
         .servers()
         .iter()
         .any(|server| server.release.is_some_and(|release| release.minor < 6));
-    let usual = if is_old { 100_000.0 } else { 10_000.0 };
-    let entries = flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(usual);
+    let default_entries = if is_before_3_6 { 100_000.0 } else { 10_000.0 };
+    let snapshot_entries =
+        flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(default_entries);
     let interval = flag("backend-batch-interval").and_then(|text| ValueType::Duration.read(text));
     let commit_s = match interval {
         Some(Value::Duration(interval)) => interval.as_secs_f64(),
@@ -245,8 +248,8 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
     if seconds < 9.9 * commit_s {
         missing.push("ten commits of the database".to_owned());
     }
-    if writes < entries {
-        missing.push(format!("a snapshot (one in {entries} writes)"));
+    if writes < snapshot_entries {
+        missing.push(format!("a snapshot (one in {snapshot_entries} writes)"));
     }
     if missing.is_empty() {
         return None;
@@ -259,7 +262,7 @@ fn too_short(subject: &Subject, script: &Script, choice: &Choice) -> Option<Stri
 
 /// Returns a sentence on how the user's disk limits were enforced, if there are any. A simulation
 /// gets one only for a limit on IOPS.
-fn throttling(disk: &DiskModel, choice: &Choice) -> Option<String> {
+fn throttling_note(disk: &DiskModel, choice: &Choice) -> Option<String> {
     if !choice.is_deterministic() {
         let is_limited = disk.iops.is_some() || disk.bandwidth.is_some();
         return is_limited.then(|| "Linux's blk-throttle has limited the disks.".to_owned());

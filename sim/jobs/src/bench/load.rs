@@ -28,17 +28,23 @@ pub struct Setup {
 }
 
 /// The parsed value of `--load`.
-#[derive(Clone, Debug, PartialEq)]
 pub(super) struct Load {
     name: String,
     /// A rate or a ramp.
     rate: Value,
-    /// Whether the load has the requests and the limits of `etcdctl check perf`.
-    is_check_perf: bool,
-    /// The size of the database with which the cluster begins, for a class of etcd's hardware
-    /// guide.
-    megabytes: Option<u64>,
+    kind: Kind,
     settings: Settings,
+}
+
+/// What a load prescribes besides its rate.
+#[derive(Clone, Copy, PartialEq)]
+enum Kind {
+    /// Nothing, because the user has given the rate.
+    Plain,
+    /// The requests and the limits of `etcdctl check perf`.
+    CheckPerf,
+    /// A class of etcd's hardware guide, with the size of the database at the start.
+    HardwareClass { megabytes: u64 },
 }
 
 /// The settings that `--load` accepts.
@@ -54,16 +60,15 @@ const SETTINGS: [Legal; 9] = [
     ("watchers", ValueType::Count, 0..=500),
 ];
 
-/// The named loads, each with its requests per second and its database size in megabytes. The loads
-/// with a size are the classes of etcd's hardware guide.
-const NAMED: [(&str, u64, Option<u64>); 7] = [
-    ("check-perf-s", 150, None),
-    ("check-perf-m", 1_000, None),
-    ("check-perf-l", 8_000, None),
-    ("check-perf-xl", 15_000, None),
-    ("small", 200, Some(100)),
-    ("medium", 1_000, Some(500)),
-    ("large", 10_000, Some(1_024)),
+/// The named loads, each with its requests per second.
+const NAMED: [(&str, u64, Kind); 7] = [
+    ("check-perf-s", 150, Kind::CheckPerf),
+    ("check-perf-m", 1_000, Kind::CheckPerf),
+    ("check-perf-l", 8_000, Kind::CheckPerf),
+    ("check-perf-xl", 15_000, Kind::CheckPerf),
+    ("small", 200, Kind::HardwareClass { megabytes: 100 }),
+    ("medium", 1_000, Kind::HardwareClass { megabytes: 500 }),
+    ("large", 10_000, Kind::HardwareClass { megabytes: 1_024 }),
 ];
 
 /// The legal rates, in requests per second.
@@ -88,7 +93,7 @@ fn read_rate(text: &str) -> Result<Value, Usage> {
 }
 
 /// A scenario, and the zone in which it places the leader.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Placed {
     pub zone: Option<String>,
     pub scenario: Loaded,
@@ -96,6 +101,10 @@ pub(super) struct Placed {
 
 impl Load {
     /// Reads the words of [`Setup::load`].
+    ///
+    /// # Errors
+    ///
+    /// If a word is neither a name, a rate nor a legal setting, or a closed loop is given a rate.
     pub fn read(words: &[String]) -> Result<Load, Usage> {
         let (name, settings) = settings::read("--load", words, &SETTINGS)?;
         if let Some(name) = name
@@ -106,12 +115,11 @@ impl Load {
             )));
         }
         let name = name.unwrap_or("200/s");
-        let (rate, megabytes) = match NAMED.iter().find(|(known, ..)| *known == name) {
-            Some(&(_, rate, megabytes)) => (Value::Rate(rate), megabytes),
-            None => (read_rate(name)?, None),
+        let (rate, kind) = match NAMED.iter().find(|(known, ..)| *known == name) {
+            Some(&(_, rate, kind)) => (Value::Rate(rate), kind),
+            None => (read_rate(name)?, Kind::Plain),
         };
-        let is_check_perf = name.starts_with("check-perf-");
-        Ok(Load { name: name.to_owned(), rate, is_check_perf, megabytes, settings })
+        Ok(Load { name: name.to_owned(), rate, kind, settings })
     }
 
     /// Whether the requests arrive at a constant rate, regardless of how fast the cluster responds.
@@ -135,25 +143,31 @@ impl Load {
         let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies \
             the same criteria. The real check can still fail on a cluster that passes here, \
             because it is also limited by etcdctl's own rate limiter and CPU.";
-        self.is_check_perf.then(|| note.to_owned())
+        (self.kind == Kind::CheckPerf).then(|| note.to_owned())
     }
 
     /// Describes the cluster for this load. `endpoints` is the number of members of a running
     /// cluster, or 0 if detsim starts the cluster itself.
+    ///
+    /// # Errors
+    ///
+    /// If the options are invalid or try to describe a running cluster, or `via=` does not fit the
+    /// cluster.
     pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
-        if endpoints > 0 && (*options != ClusterOptions::default() || self.megabytes.is_some()) {
-            return Err(Usage(
-                "--endpoints: a running cluster has its own zones, disks, flags and data; give \
-                 only a rate, a ramp or `check-perf-*`"
-                    .to_owned(),
-            ));
-        }
         let mut options = options.clone();
+        if let Kind::HardwareClass { megabytes } = self.kind {
+            options.preload.get_or_insert(Preload::Bytes(megabytes << 20));
+        }
         if endpoints > 0 {
+            if options != ClusterOptions::default() {
+                return Err(Usage(
+                    "--endpoints: a running cluster has its own zones, disks, flags and data; give \
+                     only a rate, a ramp or `check-perf-*`"
+                        .to_owned(),
+                ));
+            }
             options.zones.push(("a".to_owned(), endpoints));
         }
-        options.preload =
-            options.preload.or(self.megabytes.map(|megabytes| Preload::Bytes(megabytes << 20)));
         let cluster = Cluster::of(&options)?;
         let via = self.settings.text("via").unwrap_or("all");
         if !cluster.has(via) && !["all", "leader", "follower"].contains(&via) {
@@ -177,8 +191,11 @@ impl Load {
     pub fn options(&self) -> impl Iterator<Item = String> {
         let connections = self.settings.number("connections");
         // The clients of etcd's `benchmark` never time out, so ours get a long timeout.
-        let patience = self.is_closed_loop().then(|| "option client-timeout=1m".to_owned());
-        connections.map(|count| format!("option connections={count}")).into_iter().chain(patience)
+        let long_timeout = self.is_closed_loop().then(|| "option client-timeout=1m".to_owned());
+        connections
+            .map(|count| format!("option connections={count}"))
+            .into_iter()
+            .chain(long_timeout)
     }
 
     /// The statements that start the load. `watchers` is the default for `watchers=`.
@@ -188,7 +205,7 @@ impl Load {
             None => format!("workload kv rate={}", self.rate),
         };
         // Every put of `etcdctl check perf` has a new key.
-        let defaults = if self.is_check_perf {
+        let defaults = if self.kind == Kind::CheckPerf {
             [("reads", "0%"), ("keys", "1000000000"), ("key-size", "256"), ("size", "1KB")]
         } else {
             [("reads", "50%"), ("keys", "1000"), ("key-size", "16"), ("size", "256")]
@@ -216,7 +233,7 @@ impl Load {
             // `etcdctl check perf` also accepts nine tenths of the offered rate.
             lines.push(format!("expect throughput all > {}", Value::Rate(rate * 9 / 10)));
         }
-        if self.is_check_perf {
+        if self.kind == Kind::CheckPerf {
             // A share of `< 0%` is met if no request fails.
             let limits = ["errors all < 0%", "max put < 500ms", "stddev put < 100ms"];
             lines.extend(limits.map(|limit| format!("expect {limit}")));
@@ -237,6 +254,7 @@ impl Setup {
     ) -> Result<Vec<Placed>, Usage> {
         let load = Load::read(&self.load)?;
         let cluster = load.cluster(&self.cluster, endpoints)?;
+        // The leader's zone matters if the zones differ, or if the clients use one fixed member.
         let is_via_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
         let zones = match &self.leader {
             Some(name) => {
@@ -280,17 +298,14 @@ mod tests {
 
     #[test]
     fn every_named_load_is_a_scenario_with_its_limits_or_its_database() {
-        for (name, _, megabytes) in NAMED {
+        for (name, _, kind) in NAMED {
+            let is_check_perf = kind == Kind::CheckPerf;
             let options = Setup { load: vec![name.to_owned()], ..Setup::default() };
             let text =
                 options.scenarios(0, Registry::BUILT_IN).expect("it is legal")[0].scenario.text();
-            assert_eq!(text.contains("preload"), megabytes.is_some(), "{text}");
-            assert_eq!(text.contains("expect stddev"), megabytes.is_none(), "{text}");
-            assert_eq!(
-                options.scenarios(3, Registry::BUILT_IN).is_ok(),
-                megabytes.is_none(),
-                "{name}"
-            );
+            assert_eq!(text.contains("preload"), !is_check_perf, "{text}");
+            assert_eq!(text.contains("expect stddev"), is_check_perf, "{text}");
+            assert_eq!(options.scenarios(3, Registry::BUILT_IN).is_ok(), is_check_perf, "{name}");
         }
     }
 }

@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use detsim::language::value::show_duration;
+use detsim::measure::Requests;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
 use detsim_campaign::{
     Campaign, Choice, Context, Gate, Loaded, Seeds, Series, Usage, interrupt, run_in,
 };
-use detsim_record::Verdict;
+use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
 use detsim_results::run_summary::RunSummary;
@@ -172,6 +173,26 @@ struct Case {
     fault: Option<usize>,
 }
 
+/// What one run has measured.
+struct Sample {
+    run: Run,
+    /// The latencies of each kind of request. Only a run without a fault has any.
+    requests: Vec<(&'static str, Requests)>,
+}
+
+impl Sample {
+    fn of(record: &RunRecord, seed: u64, fault: Option<&Fault>) -> Sample {
+        if let Some(fault) = fault {
+            let run = Run { seed, figures: fault.figures(record), ..Run::default() };
+            return Sample { run, requests: Vec::new() };
+        }
+        let measured = measurement(&record.history);
+        let mut run = Run::of(seed, &measured);
+        run.figures.extend(sizing::fault_free_figures(record, FAULT_FREE));
+        Sample { run, requests: measured.requests }
+    }
+}
+
 /// A measurement in progress, with the results so far.
 struct Experiment<'a> {
     plan: Plan<'a>,
@@ -187,43 +208,32 @@ impl Experiment<'_> {
     /// Runs each case with each seed.
     fn run(&mut self, cases: &[Case], seeds: Seeds) {
         let Experiment { plan, choice, campaign, scripts, report, summaries } = self;
+        // The workers need their own copies, because the results are added to `report` meanwhile.
         let settings = report.settings.clone();
         let faults = report.faults.clone();
-        let work = |&Case { setting, fault }: &Case, seed: u64| {
+        let work = |case: &Case, seed: u64| {
             // With one seed for all faults, their runs would be identical up to the fault.
-            let seed = seed
-                .wrapping_mul(scripts.len() as u64 + 1)
-                .wrapping_add(fault.map_or(0, |index| index as u64 + 1));
-            let scenario =
-                plan.scenario(settings[setting], fault.map(|fault| scripts[fault].as_str()), seed);
-            let scenario =
-                scenario.and_then(|scenario| variant::with_usual_disk(&scenario, choice));
-            let scenario = scenario.expect("a seed changes only a duration");
+            let offset = case.fault.map_or(0, |index| index as u64 + 1);
+            let seed = seed.wrapping_mul(scripts.len() as u64 + 1).wrapping_add(offset);
+            let script = case.fault.map(|fault| scripts[fault].as_str());
+            let scenario = plan
+                .scenario(settings[case.setting], script, seed)
+                .and_then(|scenario| variant::with_usual_disk(&scenario, choice))
+                .expect("a seed changes only a duration");
             let record = run_in(choice, &scenario, seed);
-            let measured = match fault {
-                Some(fault) => (
-                    Run { seed, figures: faults[fault].figures(&record), ..Run::default() },
-                    Vec::new(),
-                ),
-                None => {
-                    let measured = measurement(&record.history);
-                    let mut run = Run::of(seed, &measured);
-                    run.figures.extend(sizing::fault_free_figures(&record, FAULT_FREE));
-                    (run, measured.requests)
-                }
-            };
-            let summary = summary_of(&scenario, choice, &record);
             // No file holds this scenario, so only the whole command repeats the run.
-            (RunSummary { command: plan.context.command_line.clone(), ..summary }, measured)
+            let command = plan.context.command_line.clone();
+            let summary = RunSummary { command, ..summary_of(&scenario, choice, &record) };
+            (summary, Sample::of(&record, seed, case.fault.map(|fault| &faults[fault])))
         };
         let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
-        campaign.run(&series, None, work, |&Case { setting, .. }, (summary, (run, requests))| {
-            match summary.verdict {
-                Verdict::Passed | Verdict::Accepted => report.subjects[setting].add(run, &requests),
-                _ => report.subjects[setting]
-                    .note(format!("A run measured nothing: {}", summary.explanation)),
-            }
+        campaign.run(&series, None, work, |case, (summary, Sample { run, requests })| {
+            let subject = &mut report.subjects[case.setting];
             let verdict = summary.verdict;
+            match verdict {
+                Verdict::Passed | Verdict::Accepted => subject.add(run, &requests),
+                _ => subject.note(format!("A run measured nothing: {}", summary.explanation)),
+            }
             summaries.push(summary);
             verdict
         });
@@ -255,7 +265,8 @@ impl Experiment<'_> {
 ///
 /// # Errors
 ///
-/// If the options do not describe a cluster that etcd accepts, or its world is not available.
+/// If the load is not steady or has no writes, the options do not describe a cluster that etcd
+/// accepts, its world is not available, or the output directory cannot be opened.
 pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Report>, Usage> {
     let plan = Plan::of(context, options)?;
     let settings = plan.settings()?;

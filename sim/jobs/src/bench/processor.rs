@@ -70,7 +70,7 @@ const FIT_REQUIREMENTS: &str = "--cores: to fit the speed to the output of etcd'
 
 /// The result of a real benchmark, and the simulated speed that matches it best.
 pub(super) struct Fit {
-    /// The real values of [`FIGURES`].
+    /// The real values of [`FIGURES`], in the same order, so that the first is the rate.
     real: Vec<f64>,
     /// The fitted speed, or `None` if the processor hardly affects that load.
     pub speed: Option<Processor>,
@@ -85,34 +85,35 @@ impl Fit {
     /// If the file is not the output of one run without errors, the load is not a closed loop, the
     /// world does not simulate cores, or the simulated cluster serves no request.
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
-        let real = read(file).in_file(file).about("--cores")?;
+        let real = read_benchmark(file).in_file(file).about("--cores")?;
         if !Load::read(&setup.load)?.is_closed_loop() {
             return Err(Usage(FIT_REQUIREMENTS.to_owned()));
         }
         context.monitor.note("fitting the speed of the processor");
         // A cost is the inverse of a speed. `time` is the simulated time per request, relative to
         // the real one. It is about linear in the cost, and the fit is where it equals 1.
-        let time = |cost| rate(context, setup, cost).map(|simulated| real[0] / simulated);
-        let usual = time(1.0)?;
-        let plausible = |cost: f64| cost.clamp(1.0 / COST_RATIO_MAX, COST_RATIO_MAX);
-        let other = plausible(if usual > 1.0 {
-            usual.recip().min(SECOND_COST_BELOW)
+        let time = |cost| simulated_rate(context, setup, cost).map(|rate| real[0] / rate);
+        let default_time = time(1.0)?;
+        let second_cost = plausible(if default_time > 1.0 {
+            default_time.recip().min(SECOND_COST_BELOW)
         } else {
-            usual.recip().max(SECOND_COST_ABOVE)
+            default_time.recip().max(SECOND_COST_ABOVE)
         });
-        let at_other = time(other)?;
-        if (at_other / usual).ln() / other.ln() < SENSITIVITY_MIN {
+        let second_time = time(second_cost)?;
+        let sensitivity = (second_time / default_time).ln() / second_cost.ln();
+        if sensitivity < SENSITIVITY_MIN {
             return Ok(Fit { real, speed: None });
         }
         // The fit on the straight line through the first simulation and another one.
-        let solve =
-            |cost: f64, time: f64| plausible(1.0 + (1.0 - usual) * (cost - 1.0) / (time - usual));
+        let solve = |cost: f64, time: f64| {
+            plausible(1.0 + (1.0 - default_time) * (cost - 1.0) / (time - default_time))
+        };
         // A slower server forms larger batches, so the relation is not quite linear. A third
         // simulation corrects the first estimate.
-        let guess = solve(other, at_other);
-        let at_guess = time(guess)?;
-        let cost =
-            if (at_guess - 1.0).abs() < CLOSE_ENOUGH { guess } else { solve(guess, at_guess) };
+        let third_cost = solve(second_cost, second_time);
+        let third_time = time(third_cost)?;
+        let is_close = (third_time - 1.0).abs() < CLOSE_ENOUGH;
+        let cost = if is_close { third_cost } else { solve(third_cost, third_time) };
         Ok(Fit { real, speed: Some(speed(cost)) })
     }
 
@@ -138,13 +139,19 @@ impl Fit {
     }
 }
 
+/// Limits a cost to [`COST_RATIO_MAX`] in both directions.
+fn plausible(cost: f64) -> f64 {
+    cost.clamp(1.0 / COST_RATIO_MAX, COST_RATIO_MAX)
+}
+
+/// The processor whose work takes `cost` times as long as the default one's.
 fn speed(cost: f64) -> Processor {
     Processor::Percent(NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN))
 }
 
 /// Simulates the load briefly, and returns the requests per second. `cost` is the inverse of the
 /// processor's speed.
-fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
+fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let short = Setup {
         cluster: ClusterOptions { cpu: Some(speed(cost)), ..setup.cluster.clone() },
         warm_up: Some(Duration::from_millis(300)),
@@ -168,7 +175,7 @@ fn rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
 }
 
 /// The values of [`FIGURES`] in the output of `benchmark`.
-fn read(file: &Path) -> Result<Vec<f64>, String> {
+fn read_benchmark(file: &Path) -> Result<Vec<f64>, String> {
     let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
     let text = String::from_utf8_lossy(&bytes);
     if text.contains("Error distribution") {

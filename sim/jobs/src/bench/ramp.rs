@@ -19,7 +19,8 @@ use super::usual_error;
 /// A constant load begins this long after the faults that precede it, so that elections are over.
 const RECOVERY: Duration = Duration::from_secs(10);
 /// Substrings of the errors that overload can cause. Any other frequent error means that the
-/// measurement is not valid.
+/// measurement is not valid. Clients see only these texts. `leader` covers the errors about a lost
+/// or changed leader, because overload can cause elections.
 const OVERLOAD_ERRORS: [&str; 4] =
     ["deadline exceeded", "timed out", "too many requests", "leader"];
 
@@ -44,46 +45,44 @@ pub(super) struct Ramp {
 impl Ramp {
     /// Finds the ramp of a scenario. `None` if it has no ramp, or has one only inside a `repeat`.
     pub fn of(scenario: &Loaded) -> Option<Ramp> {
-        let mut lines = Vec::new();
-        // The indices of the lines that schedule faults for the next `run`.
-        let mut scheduled = Vec::new();
-        // The ramp's workload with its first and last rate, once its line has been passed.
-        let mut ramp = None;
+        let mut rest = scenario.script.lines.iter();
+        let mut setup = Vec::new();
+        let (workload, from, to) = loop {
+            let line = rest.next()?;
+            if let Some(Statement::Workload(workload)) = &line.statement
+                && let Some(&Value::Ramp(from, to)) = workload.settings.get("rate")
+            {
+                break (workload, from.max(1), to.max(1));
+            }
+            setup.push(line.clone());
+        };
         let mut warm_up = Duration::ZERO;
-        for next in &scenario.script.lines {
-            match (&next.statement, &ramp) {
-                (Some(Statement::Workload(named)), None) => match named.settings.get("rate") {
-                    Some(&Value::Ramp(from, to)) => ramp = Some((named, from.max(1), to.max(1))),
-                    _ => lines.push(next.clone()),
-                },
-                (Some(Statement::WarmUp(time)), Some(_)) => warm_up += *time,
-                (Some(Statement::At(..) | Statement::Nemesis(_)), _) => {
-                    scheduled.push(lines.len());
-                    lines.push(next.clone());
-                }
-                (Some(Statement::Run(_)), None) => {
-                    scheduled.clear();
-                    lines.push(next.clone());
-                }
-                (&Some(Statement::Run(time)), &Some((workload, from, to))) => {
-                    for index in scheduled {
-                        lines[index] = Line::default();
-                    }
-                    let ramp = Ramp {
-                        setup: scenario.with_script(Script { lines }),
-                        workload: workload.clone(),
-                        rates: from.min(to)..=from.max(to),
-                        warm_up,
-                        time,
-                    };
-                    // If the ramp is inside a `repeat`, the setup leaves that block open.
-                    let trial = ramp.constant(from, time).to_string();
-                    return scenario.registry.parse("", &trial).is_ok().then_some(ramp);
-                }
-                _ => lines.push(next.clone()),
+        let time = loop {
+            let line = rest.next()?;
+            match line.statement {
+                Some(Statement::Run(time)) => break time,
+                Some(Statement::WarmUp(time)) => warm_up += time,
+                _ => setup.push(line.clone()),
+            }
+        };
+        // The faults that were scheduled since the previous `run` belong to the ramp.
+        for line in setup.iter_mut().rev() {
+            match line.statement {
+                Some(Statement::Run(_)) => break,
+                Some(Statement::At(..) | Statement::Nemesis(_)) => *line = Line::default(),
+                _ => {}
             }
         }
-        None
+        let ramp = Ramp {
+            setup: scenario.with_script(Script { lines: setup }),
+            workload: workload.clone(),
+            rates: from.min(to)..=from.max(to),
+            warm_up,
+            time,
+        };
+        // If the ramp is inside a `repeat`, the setup leaves that block open, and does not parse.
+        let trial = ramp.constant(from, time).to_string();
+        scenario.registry.parse("", &trial).is_ok().then_some(ramp)
     }
 
     /// Builds the script that runs the ramp's workload at a constant `rate` for `time`.
@@ -135,31 +134,31 @@ impl Ramp {
     pub fn confirm(
         &self,
         choice: &Choice,
-        ramp: &RunRecord,
+        ramp_record: &RunRecord,
         run: &mut Run,
     ) -> Result<(), Unconfirmed> {
-        let least = trial_time(idle_latency(&ramp.history, self.warm_up));
+        let least = trial_time(idle_latency(&ramp_record.history, self.warm_up));
         let guess = saturation::guess(&run.ramp);
         let found = saturation::search(self.rates.clone(), guess, |rate| {
-            let mut last = None;
-            let grows = keeps_growing(least, |time| {
+            let mut last_trial = None;
+            let is_overloaded = keeps_growing(least, |time| {
                 // If the user has asked for more than the least time, each trial is longer by the
                 // difference.
                 let time = time + self.time.saturating_sub(least);
                 // Free the previous record before the next one grows, because each can be large.
-                last = None;
+                last_trial = None;
                 let trial = self.setup.with_script(self.constant(rate, time));
-                let record = last.insert(run_in(choice, &trial, ramp.seed));
+                let record = last_trial.insert(run_in(choice, &trial, ramp_record.seed));
                 self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {
                     verdict,
                     why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),
                 })
             })?;
-            if grows {
+            if is_overloaded {
                 run.utilizations =
-                    last.and_then(|record| measurement(&record.history).utilizations);
+                    last_trial.and_then(|record| measurement(&record.history).utilizations);
             }
-            Ok(grows)
+            Ok(is_overloaded)
         })?;
         run.set_saturation(found);
         Ok(())

@@ -59,7 +59,7 @@ pub struct Options {
     pub tolerance_per_10k: u32,
     /// Whether the figures may be saved as a baseline. They then get as many seeds as a comparison
     /// needs.
-    pub is_kept: bool,
+    pub may_become_baseline: bool,
 }
 
 /// The scenarios and the world that are run for one subject of the report.
@@ -111,10 +111,12 @@ impl Options {
         context: &Context,
         scenarios: &[Vec<Placed>],
     ) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
+        let load_note = Load::read(&self.setup.load)?.note();
         let mut cases = Vec::new();
         let mut subjects = Vec::<Subject>::new();
         for plain in scenarios {
             let compared_with = if self.compare { 0 } else { cases.len() };
+            // The empty variant is the scenario as it was given.
             for text in [""].into_iter().chain(self.variants.iter().map(String::as_str)) {
                 let mut placed = plain.clone();
                 for Placed { scenario, .. } in &mut placed {
@@ -124,7 +126,8 @@ impl Options {
                 for (number, choice) in (1..).zip(choices(context, scenario)?) {
                     let mut subject = subject(&scenario.name, text, &choice);
                     subject.is_closed_loop = inputs::is_closed_loop(&scenario.script);
-                    subject.notes.extend(Load::read(&self.setup.load)?.note());
+                    subject.notes.extend(load_note.clone());
+                    // Two builds of one version are told apart by their positions.
                     if subjects.iter().any(|other| other.title() == subject.title()) {
                         subject.server += &format!(" ({number})");
                     }
@@ -145,11 +148,12 @@ impl Options {
         Ok((cases, subjects))
     }
 
+    /// The user's seeds, or the default that the field `seeds` describes.
     fn seeds(&self, context: &Context, cases: &[Case]) -> Seeds {
         let compares = cases.iter().enumerate().any(|(index, case)| case.compared_with != index);
         let has_ramp = cases.iter().any(|case| Ramp::of(case.scenario()).is_some());
         let zones = cases.iter().map(|case| case.placed.len() as u64).max().unwrap_or(1);
-        let last: u64 = if compares || self.baseline.is_some() || self.is_kept {
+        let last: u64 = if compares || self.baseline.is_some() || self.may_become_baseline {
             COMPARISON_SEEDS
         } else if context.cluster.is_some() || has_ramp {
             1
@@ -177,15 +181,14 @@ fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
 }
 
 /// For each subject, finds the matching subject in a stored baseline.
-fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
-    let wrong = |why: String| Usage(format!("--baseline: {}: {why}", shown(file)));
-    let text = std::fs::read_to_string(file).in_file(file).about("--baseline")?;
+fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, String> {
+    let text = std::fs::read_to_string(file).map_err(|error| error.to_string())?;
     if text.is_empty() {
         let why = "the file is empty. A shell empties the file after `>` before detsim can read \
             it, so send the new figures to another file";
-        return Err(wrong(why.to_owned()));
+        return Err(why.to_owned());
     }
-    let stored = report::read_baseline(&text).map_err(wrong)?;
+    let stored = report::read_baseline(&text)?;
     let counterpart = |now: &Subject| {
         let alike = stored
             .iter()
@@ -194,10 +197,7 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, Usage> {
         // with the old one.
         let found = alike.min_by_key(|then| then.server != now.server).cloned();
         found.ok_or_else(|| {
-            wrong(format!(
-                "the baseline has no figures of {}; save a new one with `--json`",
-                now.name()
-            ))
+            format!("the baseline has no figures of {}; save a new one with `--json`", now.name())
         })
     };
     subjects.iter().map(counterpart).collect()
@@ -212,6 +212,7 @@ struct Done {
     unconfirmed: Option<Unconfirmed>,
 }
 
+/// Runs and measures a case with one seed. A ramp causes further runs, which confirm its result.
 fn run_case(case: &Case, seed: u64) -> Done {
     let Placed { zone, scenario } = &case.placed[case.turn(seed)];
     let record = run_in(&case.choice, scenario, seed);
@@ -230,8 +231,10 @@ fn run_case(case: &Case, seed: u64) -> Done {
         marks: events.map(|event| Mark { at: event.at.0, what: event.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };
-    let unconfirmed = history.load.ramp.and_then(|_| {
-        match Ramp::of(&draw(&case.choice, scenario, seed).expect("it was run")) {
+    let mut unconfirmed = None;
+    if history.load.ramp.is_some() {
+        let drawn = draw(&case.choice, scenario, seed).expect("it was run");
+        unconfirmed = match Ramp::of(&drawn) {
             Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
             None => Some(Unconfirmed {
                 verdict: Verdict::Undecided,
@@ -239,8 +242,8 @@ fn run_case(case: &Case, seed: u64) -> Done {
                       Move it outside."
                     .to_owned(),
             }),
-        }
-    });
+        };
+    }
     Done { record, run, requests: measured.requests, unconfirmed }
 }
 
@@ -252,23 +255,25 @@ fn stem(scenario: &str) -> String {
     }
 }
 
-/// Saves a failed run, or only the HTML report of a run that `is_shown`. Returns the report's file
-/// name, if one was written. A run that is too large for a report is not saved, even if it failed.
+/// Saves a failed run, or only the HTML report of any other. Returns the report's file name, if one
+/// was written. A run that is too large for a report is not saved, even if it failed. The directory
+/// remembers a write error.
 fn save_run(
     directory: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
-    is_shown: bool,
-) -> Result<Option<String>, Usage> {
-    if record.operations > REPORT_OPERATIONS_MAX || !is_shown && !summary.has_failed() {
-        return Ok(None);
+) -> Option<String> {
+    if record.operations > REPORT_OPERATIONS_MAX {
+        return None;
     }
     let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
-        return directory.keep(&name, record, summary).map(|()| summary.html_report.clone());
+        directory.note(directory.keep(&name, record, summary))?;
+        return summary.html_report.clone();
     }
     let html_report = format!("{name}.html");
-    directory.put_run(&html_report, record, &summary.command).map(|_| Some(html_report))
+    directory.note(directory.put_run(&html_report, record, &summary.command))?;
+    Some(html_report)
 }
 
 /// Writes a scenario to a file, exactly as it is run. Returns it under that file's name, which
@@ -290,13 +295,16 @@ fn comparisons(
     subjects: &[Subject],
     stored: &[Subject],
 ) -> Vec<Comparison> {
-    let pairs = cases.iter().enumerate().filter(|(index, case)| case.compared_with != *index);
-    let mut comparisons = Vec::from_iter(
-        pairs.map(|(index, it)| Comparison::of(&subjects[it.compared_with], &subjects[index])),
-    );
+    let mut comparisons = Vec::new();
+    for (index, case) in cases.iter().enumerate() {
+        if case.compared_with != index {
+            comparisons.push(Comparison::of(&subjects[case.compared_with], &subjects[index]));
+        }
+    }
     let tolerance = f64::from(options.tolerance_per_10k) / 1e4;
-    let stored = stored.iter().zip(subjects);
-    comparisons.extend(stored.map(|(then, now)| Comparison::with_baseline(then, now, tolerance)));
+    for (then, now) in stored.iter().zip(subjects) {
+        comparisons.push(Comparison::with_baseline(then, now, tolerance));
+    }
     comparisons
 }
 
@@ -304,7 +312,9 @@ fn comparisons(
 ///
 /// # Errors
 ///
-/// If a scenario or the baseline cannot be read, or the setup does not describe a cluster.
+/// If a scenario or the baseline cannot be read, the setup does not describe a cluster, the speed
+/// of the processor cannot be fitted, a world is not available, or the scenarios cannot be written
+/// to the output directory.
 pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, Usage> {
     let options = &mut options.clone();
     let fit = match &options.setup.cluster.cpu {
@@ -319,7 +329,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
     let demands = Demands::of_selection(&context.criteria, &scenarios, &options.scenarios)?;
     let stored = match &options.baseline {
-        Some(file) => baselines(file, &subjects)?,
+        Some(file) => baselines(file, &subjects).in_file(file).about("--baseline")?,
         None => Vec::new(),
     };
     let gate = Gate::new(demands, &context.criteria);
@@ -357,14 +367,14 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     Ok(conclude(&campaign, report, html_report, rendered, runs))
 }
 
+/// A warning for the user, if the simulations are expected to take long.
 fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
-    let simulated = cases.iter().filter(|case| case.choice.is_deterministic());
-    let each = simulated.map(|case| {
+    let mut per_seed_s = 0.0;
+    for case in cases.iter().filter(|case| case.choice.is_deterministic()) {
         let share = if case.choice.kind().has(Capability::Cores) { 1.0 } else { cost::LOOP_SHARE };
-        cost::seconds(&case.scenario().script) * share
-    });
-    let count = seeds.count().unwrap_or(1) as f64;
-    cost::warning(count * each.sum::<f64>())
+        per_seed_s += cost::seconds(&case.scenario().script) * share;
+    }
+    cost::warning(seeds.count().unwrap_or(1) as f64 * per_seed_s)
 }
 
 /// The test cases that a measurement gives.
@@ -384,10 +394,10 @@ fn measure(
     subjects: &mut [Subject],
 ) -> Result<Outcomes, Usage> {
     let directory = &campaign.directory;
-    let save_all =
+    let write_all =
         |case: &Case| case.placed.iter().map(|placed| write_scenario(directory, placed)).collect();
-    let files: Vec<Vec<Loaded>> = cases.iter().map(save_all).collect::<Result<_, _>>()?;
-    let mut unknown = Vec::new();
+    let files: Vec<Vec<Loaded>> = cases.iter().map(write_all).collect::<Result<_, _>>()?;
+    let mut unconfirmed_cases = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
@@ -411,25 +421,26 @@ fn measure(
         }
         if let Some(Unconfirmed { verdict, why }) = unconfirmed {
             subject.problem.get_or_insert(why.clone());
-            unknown.push(own_case("saturation", verdict, why));
+            unconfirmed_cases.push(own_case("saturation", verdict, why));
         }
-        let is_shown = record.seed == seeds.first && record.verdict != Verdict::Skipped;
-        let html_report = directory.note(save_run(directory, &record, &mut summary, is_shown));
-        if is_shown {
-            subject.html_report = html_report.flatten();
+        // The first seed's run is the subject's example. Other runs are saved only if they fail.
+        if record.seed == seeds.first && record.verdict != Verdict::Skipped {
+            subject.html_report = save_run(directory, &record, &mut summary);
+        } else if summary.has_failed() {
+            save_run(directory, &record, &mut summary);
         }
         summaries[index].push(summary);
         record.verdict
     });
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
         campaign.gate.judge(runs, &case.choice);
-        if (1..case.placed.len()).contains(&runs.len()) {
-            let zones = case.placed.len();
+        let zones = case.placed.len();
+        if (1..zones).contains(&runs.len()) {
             subject.note(format!(
                 "The leader's zone matters here. Use {zones} seeds to try each zone, or choose \
                  one with --leader."
             ));
         }
     }
-    Ok(Outcomes { runs: summaries.concat(), unconfirmed: unknown })
+    Ok(Outcomes { runs: summaries.concat(), unconfirmed: unconfirmed_cases })
 }

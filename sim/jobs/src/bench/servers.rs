@@ -48,7 +48,7 @@ const SETTINGS: [Legal; 4] = [
 ];
 
 /// One measured part of a round: a load of the set `small`, or a phase of the set `kubernetes`.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy)]
 enum Part {
     Load(Load),
     Phase(Phase),
@@ -83,6 +83,7 @@ pub struct ServerOptions {
 struct Plan<'a> {
     context: &'a Context,
     is_kubernetes: bool,
+    /// The numbers of clients with which each load runs. The list is never empty.
     clients: Vec<usize>,
     connections: usize,
     /// The writes per second of the load that sends at a fixed rate.
@@ -129,14 +130,17 @@ impl<'a> Plan<'a> {
     /// The loads in order. Reads come right after the initial fill, the only time at which all
     /// servers hold the same data: in a timed load, a faster server writes more.
     fn loads(&self) -> Vec<(String, Load)> {
-        let time = self.time;
-        let pace = Pace::Closed;
         let keys = self.keys;
-        let usual =
-            Load { clients: WRITERS, ask: RequestKind::Put, pace, time, calls_max: u64::MAX, keys };
+        let usual = Load {
+            clients: WRITERS,
+            ask: RequestKind::Put,
+            pace: Pace::Closed,
+            time: self.time,
+            calls_max: u64::MAX,
+            keys,
+        };
         let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
         let mut loads = vec![(format!("put, {keys} new keys of {} B", VALUE.len()), fill)];
-        let clients = || self.clients.iter().copied();
         for (name, ask) in [
             ("get", RequestKind::Get),
             ("get, at the leader", RequestKind::GetAtLeader),
@@ -144,10 +148,11 @@ impl<'a> Plan<'a> {
             ("put", RequestKind::Put),
             (&format!("put, seen by {WATCHERS} watchers"), RequestKind::PutWatched(WATCHERS)),
         ] {
-            loads
-                .extend(clients().map(|clients| (name.to_owned(), Load { clients, ask, ..usual })));
+            for &clients in &self.clients {
+                loads.push((name.to_owned(), Load { clients, ask, ..usual }));
+            }
         }
-        let clients = clients().max().unwrap_or(1);
+        let clients = *self.clients.iter().max().expect("a plan has a number of clients");
         let pace = Pace::Open(self.rate);
         loads.push((format!("put, {} per second", self.rate), Load { clients, pace, ..usual }));
         loads
@@ -165,6 +170,7 @@ struct Cluster {
 }
 
 impl Cluster {
+    /// Starts a new cluster, and waits until every member knows a leader.
     fn start(
         program: &Path,
         members: u8,
@@ -178,10 +184,9 @@ impl Cluster {
             world.add_member(&MemberName(format!("n{number}")))?;
         }
         let indices = MemberIndex::below(usize::from(members));
-        let all = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
-        let all = all.collect::<Vec<_>>().join(",");
+        let peers = indices.clone().map(|at| format!("n{}={}", at.number(), world.peer_url(at)));
         let flags = vec![
-            ("initial-cluster".to_owned(), all),
+            ("initial-cluster".to_owned(), Vec::from_iter(peers).join(",")),
             ("quota-backend-bytes".to_owned(), QUOTA_BYTES.to_string()),
         ];
         let launch = Launch { flags, ..Launch::default() };
@@ -214,20 +219,36 @@ impl Cluster {
         self.processes().filter_map(cpu_time).sum()
     }
 
+    /// Runs and measures the parts in order, and then stops the cluster. An error names its part.
+    fn run_all(mut self, parts: &[(String, Part)], plan: &Plan<'_>) -> Result<Vec<Round>, String> {
+        let count = parts.len();
+        let mut measured = Vec::new();
+        for (number, (name, part)) in (1..).zip(parts) {
+            let clients = part.clients();
+            let progress = format!("  load {number} of {count}, clients: {clients}: {name}");
+            plan.context.monitor.note(&progress);
+            measured.push(self.run(*part, plan).map_err(|why| format!("{name}: {why}"))?);
+        }
+        Ok(measured)
+    }
+
     /// Runs and measures one part.
     fn run(&mut self, part: Part, plan: &Plan<'_>) -> io::Result<Round> {
         let phase = match part {
-            Part::Load(load) => return self.load(load, plan),
+            Part::Load(load) => return self.run_load(load, plan),
             Part::Phase(phase) => phase,
         };
-        let connect = || ApiServer::connect(&self.addresses, plan.keys as usize, self.tls);
-        let mut api_server = self.api_server.take().map_or_else(connect, Ok)?;
+        let mut api_server = match self.api_server.take() {
+            Some(connected) => connected,
+            None => ApiServer::connect(&self.addresses, plan.keys as usize, self.tls)?,
+        };
         let round = self.measure(|| api_server.run(phase).map(Latencies::from_iter));
         self.api_server = Some(api_server);
         round
     }
 
-    fn load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Round> {
+    /// Connects new clients, and measures a load of the set `small`.
+    fn run_load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Round> {
         let addresses = match load.ask {
             RequestKind::GetAtLeader => {
                 let leader = self.world.status(MemberIndex(0)).leader;
@@ -244,12 +265,12 @@ impl Cluster {
     /// Measures one round. `calls` sends the requests, and returns their latencies.
     fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
         let began = self.world.now();
-        let cpu = self.cpu();
-        let own = thread_cpu_time();
+        let cpu_before = self.cpu();
+        let generator_cpu_before = thread_cpu_time();
         let latencies = calls()?;
         let took = self.world.now().since(began);
-        let cpu = self.cpu().saturating_sub(cpu);
-        let generator_cpu = thread_cpu_time() - own;
+        let cpu = self.cpu().saturating_sub(cpu_before);
+        let generator_cpu = thread_cpu_time() - generator_cpu_before;
         Ok(Round {
             latencies,
             took,
@@ -267,7 +288,8 @@ impl Cluster {
 ///
 /// # Errors
 ///
-/// If a server cannot be found, or the load cannot be read.
+/// If a server cannot be found, the load cannot be read, or the output directory cannot be opened.
+/// A cluster that fails is a failed test case, and not an error.
 pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Report>, Usage> {
     let plan = Plan::of(context, options)?;
     let mut servers: Vec<Server> = Vec::new();
@@ -308,35 +330,24 @@ fn measure_in_turn(
 ) -> Vec<report::Load> {
     let monitor = plan.context.monitor;
     let tls = plan.context.tls.then(Tls::get);
-    let unmeasured = |(name, part): (String, Part)| {
+    let mut loads = Vec::new();
+    for (name, part) in parts.iter().cloned() {
         let offered = match part {
             Part::Load(Load { pace: Pace::Open(rate), .. }) => Some(rate),
             _ => None,
         };
         let rounds = vec![Vec::new(); servers.len()];
-        report::Load { members, name, clients: part.clients(), offered, rounds }
-    };
-    let mut loads: Vec<_> = parts.iter().cloned().map(unmeasured).collect();
+        loads.push(report::Load { members, name, clients: part.clients(), offered, rounds });
+    }
     let seeds = plan.rounds;
-    let run_loads = |server: usize, round: u64| -> Result<Vec<Round>, String> {
-        let Server { version: name, program, .. } = &servers[server];
-        monitor.note(&format!("members: {members}, round {round} of {seeds}: {name}"));
-        let mut cluster =
-            Cluster::start(program, members, tls).map_err(|error| error.to_string())?;
-        let mut measured = Vec::new();
-        for (index, (name, part)) in parts.iter().enumerate() {
-            monitor.note(&format!(
-                "  load {} of {}, clients: {}: {name}",
-                index + 1,
-                parts.len(),
-                part.clients()
-            ));
-            measured.push(cluster.run(*part, plan).map_err(|why| format!("{name}: {why}"))?);
-        }
-        Ok(measured)
+    let run_round = |server: usize, round: u64| -> Result<Vec<Round>, String> {
+        let Server { version, program, .. } = &servers[server];
+        monitor.note(&format!("members: {members}, round {round} of {seeds}: {version}"));
+        let cluster = Cluster::start(program, members, tls).map_err(|error| error.to_string())?;
+        cluster.run_all(parts, plan)
     };
     let series = Vec::from_iter((0..servers.len()).map(|case| Series { case, seeds }));
-    let work = |server: &usize, round| (round, run_loads(*server, round));
+    let work = |server: &usize, round| (round, run_round(*server, round));
     campaign.run(&series, None, work, |&server, (seed, result)| {
         let name = format!("{}, members: {members}", servers[server].version);
         let case = match result {

@@ -32,7 +32,7 @@ pub struct Options {
 }
 
 /// What the runs of one build have shown.
-#[derive(Clone, Debug, Serialize)]
+#[derive(Debug, Serialize)]
 pub struct Tested {
     /// The build's release, or the path of its binary.
     pub build: String,
@@ -50,7 +50,7 @@ pub struct Tested {
 }
 
 /// The result of [`bisect`].
-#[derive(Clone, Debug, Serialize)]
+#[derive(Debug, Serialize)]
 pub struct Change {
     /// The failure that was looked for.
     pub finding: String,
@@ -117,6 +117,26 @@ impl Build {
     }
 }
 
+/// A finding that may distinguish the first build from the last. The greatest is the best, so the
+/// fields are in the order of their importance.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    /// Whether one of the two builds has never had the finding.
+    is_one_sided: bool,
+    /// The number of runs that had the finding, in the build that had it more often.
+    failed: u64,
+    finding: String,
+}
+
+impl Candidate {
+    fn of(finding: &str, ends: &[Build; 2]) -> Candidate {
+        let [one, other] = ends.each_ref().map(|end| end.failing_seeds(Some(finding)).len() as u64);
+        let is_one_sided = one.min(other) == 0;
+        Candidate { is_one_sided, failed: one.max(other), finding: finding.to_owned() }
+    }
+}
+
+/// Runs the scenario on builds of etcd.
 struct Tester<'a> {
     options: &'a Options,
     scenario: Loaded,
@@ -145,12 +165,12 @@ impl<'a> Tester<'a> {
                 )));
             }
         }
-        let own = header::read(&scenario.story).about(&scenario.name)?.unwrap_or_default();
-        let others = own.servers.iter().skip(1);
+        let header = header::read(&scenario.story).about(&scenario.name)?.unwrap_or_default();
+        let others = header.servers.iter().skip(1);
         let context = Context {
             world: Some(detsim_sandbox::NAME.to_owned()),
             server: others.map(|server| format!("{}={}", server.name, server.version)).collect(),
-            tls: own.has_tls,
+            tls: header.has_tls,
             ..context.clone()
         };
         Ok(Tester { options, scenario, context })
@@ -161,6 +181,7 @@ impl<'a> Tester<'a> {
         let mut context = self.context.clone();
         context.server.insert(0, format!("etcd={name}"));
         let choice = Choice::new(&context);
+        // The user has not written `--server`, so the message must not name that option.
         let obstacle = choice.as_ref().err().map(|error| error.0.replacen("--server: ", "", 1));
         Build { name: name.to_owned(), choice: choice.ok(), obstacle, ..Build::default() }
     }
@@ -168,14 +189,14 @@ impl<'a> Tester<'a> {
     /// Runs a build's next seeds, one on each thread. Returns false if the build has no seeds left,
     /// or is unavailable.
     fn run_more(&self, build: &mut Build) -> bool {
+        let Some(choice) = &build.choice else { return false };
         let workers = self.context.workers();
         // A plan's own seed is the likeliest to fail.
-        let own = detsim::run::planned_seed(&self.scenario.script);
+        let planned = detsim::run::planned_seed(&self.scenario.script);
         let given = self.options.seeds;
-        let all = own.into_iter().chain(given.iter().filter(|seed| Some(*seed) != own));
+        let all = planned.into_iter().chain(given.iter().filter(|seed| Some(*seed) != planned));
         let all = all.take(given.count().map_or(usize::MAX, |count| count as usize));
         let seeds = Vec::from_iter(all.skip(build.runs as usize).take(workers.threads));
-        let Some(choice) = &build.choice else { return false };
         if seeds.is_empty() {
             return false;
         }
@@ -192,27 +213,26 @@ impl<'a> Tester<'a> {
     /// fails for another reason proves nothing. If more than `needed / 2` runs do that, the result
     /// is unknown.
     fn test(&self, build: &mut Build, finding: Option<&str>, needed: u64) -> Tested {
-        let is_open =
-            |build: &Build| build.passed < needed && build.runs - build.passed <= needed / 2;
-        let mut has_more = true;
-        while has_more && build.failing_seeds(finding).is_empty() && is_open(build) {
-            has_more = self.run_more(build);
+        while build.failing_seeds(finding).is_empty()
+            && build.passed < needed
+            && build.runs - build.passed <= needed / 2
+        {
+            let has_run = self.run_more(build);
+            if !has_run {
+                break;
+            }
         }
         let failed = build.failing_seeds(finding);
         let runs = counted(build.runs as usize, "runs");
-        let (fails, text) = match (failed.first(), &build.obstacle) {
-            (Some(seed), _) => {
-                (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
-            }
-            (_, why) if build.passed >= needed => {
-                let why = String::from_iter(why.iter().map(|obstacle| format!("; {obstacle}")));
-                (Some(false), format!("passes   {} of {runs}{why}", build.passed))
-            }
-            (_, Some(why)) => (None, format!("unknown  {why}")),
-            _ => (
-                None,
-                format!("unknown  {runs} passed, but {needed} are needed: give more --seeds"),
-            ),
+        let (fails, text) = if let Some(seed) = failed.first() {
+            (Some(true), format!("fails    {} of {runs}, first with seed {seed}", failed.len()))
+        } else if build.passed >= needed {
+            let why = build.obstacle.as_ref().map(|why| format!("; {why}")).unwrap_or_default();
+            (Some(false), format!("passes   {} of {runs}{why}", build.passed))
+        } else if let Some(why) = &build.obstacle {
+            (None, format!("unknown  {why}"))
+        } else {
+            (None, format!("unknown  {runs} passed, but {needed} are needed: give more --seeds"))
         };
         let Build { runs, passed, .. } = *build;
         let findings = build.findings.clone();
@@ -223,19 +243,16 @@ impl<'a> Tester<'a> {
     /// and how many runs must pass to rule it out.
     fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
         loop {
-            let has_run = ends.each_mut().map(|end| self.run_more(end));
-            let has_more = has_run == [true; 2];
+            let mut has_more = true;
+            for end in &mut *ends {
+                has_more &= self.run_more(end);
+            }
             let candidates: Vec<&String> = match &self.options.finding {
                 Some(finding) => vec![finding],
                 None => ends.iter().flat_map(|end| &end.primary).collect(),
             };
-            // A finding that only one of the builds has is best, and then the most frequent one.
-            let rank = |finding: &String| {
-                let [one, other] =
-                    ends.each_ref().map(|end| end.failing_seeds(Some(finding)).len() as u64);
-                (one.min(other) == 0, one.max(other), finding.clone())
-            };
-            if let Some((_, failed @ 1.., finding)) = candidates.into_iter().map(rank).max()
+            let best = candidates.into_iter().map(|finding| Candidate::of(finding, ends)).max();
+            if let Some(Candidate { failed: failed @ 1.., finding, .. }) = best
                 && (failed >= FAILURES || !has_more)
             {
                 return Ok((finding, runs_needed(failed, ends[0].runs)));
@@ -249,7 +266,7 @@ impl<'a> Tester<'a> {
             "neither {} nor {} shows the failure in {} runs",
             first.name, last.name, first.runs
         );
-        for Build { name, obstacle, .. } in [first, last] {
+        for Build { name, obstacle, .. } in &*ends {
             why.extend(obstacle.iter().map(|obstacle| format!("\n{name}: {obstacle}")));
         }
         Err(Usage(why))
@@ -281,6 +298,7 @@ pub fn bisect(
         ));
     };
     let mut ends = [first, last].map(|name| tester.obtain(name));
+    // No run has been made yet, so an obstacle means that the build is unavailable.
     if let Some(why) = ends.iter().find_map(|build| build.obstacle.clone()) {
         return Err(Usage(why));
     }
@@ -325,7 +343,8 @@ pub fn bisect(
 ///
 /// # Errors
 ///
-/// If the scenario cannot be read, or the rate is 0.
+/// If the scenario cannot be read or expects its finding, the finding is no rule, or the rate is 0.
+/// A build that is unavailable gives an unknown result, and not an error.
 pub fn test_build(
     context: &Context,
     options: &Options,

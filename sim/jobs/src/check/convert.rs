@@ -16,13 +16,15 @@ pub fn locate(history: &History, checks: &mut [CheckReport], locations: Vec<Stri
         is_linearizable &= finding.checker != Checker::Linearizability.name();
         finding.explanation = with_locations(&finding.explanation, &locations);
     }
-    // A restore begins a new history, so no single order can span both sides of it.
-    let has_order = !is_linearizable && history.restored.is_empty() && history.imported == 0;
-    let order = if has_order { check::longest_order(history) } else { None };
+    // The longest valid order only serves to explain a violation. A restore begins a new history,
+    // so no single order can span both sides of it.
+    let shows_order = !is_linearizable && history.restored.is_empty() && history.imported == 0;
+    let order = if shows_order { check::longest_order(history) } else { None };
     Source { locations, clock: Clock::Nanoseconds, order }
 }
 
-/// Replaces the number in each `op 4 (put …)` by the operation's location.
+/// Replaces the `op 4` in each `op 4 (put …)` by the operation's location. Only the displayed
+/// text depends on this match, and never a verdict.
 fn with_locations(text: &str, locations: &[String]) -> String {
     let mut parts = text.split("op ");
     let mut located = parts.next().unwrap_or_default().to_owned();
@@ -54,12 +56,14 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
     let clock = clock(&history.operations);
     let mut sorted: Vec<_> = history.operations.iter().enumerate().collect();
     sorted.sort_by_key(|(_, operation)| operation.invoked);
+    // The new ID of each operation, by its index in the original history.
     let mut ids = vec![OpId(0); sorted.len()];
     for ((index, _), id) in sorted.iter().zip(0..) {
         ids[*index] = OpId(id);
     }
     let operations: Vec<Operation> =
-        sorted.iter().map(|(index, it)| operation(it, ids[*index], clock)).collect();
+        sorted.iter().map(|(index, it)| shown_operation(it, ids[*index], clock)).collect();
+    // An operation that never returned ends at its invocation.
     let end = |op: &Operation| if op.completed == Time::NEVER { op.invoked } else { op.completed };
     for finding in &mut report.findings {
         for op in &mut finding.operations {
@@ -85,6 +89,7 @@ fn clock(operations: &[objects::Operation]) -> Clock {
     let ends = |op: &objects::Operation| [(op.invoked, op.times.0), (op.returned, op.times.1)];
     let mut events: Vec<(u64, u64)> = operations.iter().flat_map(ends).collect();
     events.sort_unstable();
+    // A file without timestamps has the positions of its events as their times.
     let is_timed = events.iter().any(|(position, time)| position != time);
     if is_timed && events.is_sorted_by_key(|(_, time)| time) {
         Clock::Nanoseconds
@@ -93,7 +98,8 @@ fn clock(operations: &[objects::Operation]) -> Clock {
     }
 }
 
-fn operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operation {
+/// Converts one operation, with the times that `clock` selects.
+fn shown_operation(operation: &objects::Operation, id: OpId, clock: Clock) -> Operation {
     let header = Header { revision: UNRECORDED, ..Header::default() };
     let (invoked, completed) = match clock {
         Clock::Nanoseconds => operation.times,

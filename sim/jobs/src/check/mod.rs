@@ -44,7 +44,7 @@ pub struct Checked {
 ///
 /// # Errors
 ///
-/// If the report of a violation cannot be written.
+/// If the context's criteria are invalid, or the report of a violation cannot be written.
 pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
     let gate = Gate::of(&context.criteria, None)?;
     let mut results = Results { context, gate, directory: None, cases: Vec::new() };
@@ -93,7 +93,7 @@ struct Results<'a> {
     gate: Gate,
     /// The output directory, which is created only when a failure needs an HTML report.
     directory: Option<OutputDirectory>,
-    /// One test case for each part of each file.
+    /// One test case for each part of each file, or for the file if nothing in it was checked.
     cases: Vec<RunSummary>,
 }
 
@@ -116,7 +116,8 @@ impl Results<'_> {
         let operations: usize = parts.iter().map(|part| part.evidence.operations()).sum();
         say(format!("{}: {format}, {}", shown(path), counted(operations, "operations")));
         let is_checkable = parts.iter().any(|part| part.evidence.is_checkable());
-        let first = self.cases.len();
+        let first_case = self.cases.len();
+        // A file has several parts only if its keys are checked separately.
         let keys = parts.len();
         let mut failed = 0;
         for part in parts {
@@ -134,6 +135,7 @@ impl Results<'_> {
                 let report = self.write_report(&record, path)?;
                 say(shown(&report));
             }
+            // A file with nothing to check must not get a passed test case.
             if is_checkable || !record.verdict.is_green() {
                 self.add(path, &record);
             }
@@ -146,7 +148,7 @@ impl Results<'_> {
             say(format!("undecided    {why}"));
             self.add_undecided(path, why.to_owned());
         }
-        say(worst(&self.cases[first..]).name().to_owned());
+        say(worst(&self.cases[first_case..]).name().to_owned());
         Ok(())
     }
 
@@ -199,7 +201,7 @@ fn check_part(
     conventions: &[Convention],
 ) -> (RunRecord, Option<String>) {
     let Part { of, evidence } = part;
-    let mut reason = "a checker reached its search limit".to_owned();
+    let mut undecided_reason = "a checker reached its search limit".to_owned();
     let mut note = None;
     let (history, internals, checks, source) = match evidence {
         Evidence::Run(mut run) => {
@@ -219,7 +221,7 @@ fn check_part(
                     Some(Dissent::Undecided(why)) => {
                         report.findings.clear();
                         report.undecided = true;
-                        reason = why;
+                        undecided_reason = why;
                     }
                     Some(Dissent::Note(why)) => note = Some(why),
                     None => {}
@@ -229,14 +231,14 @@ fn check_part(
             (history, None, vec![report], source)
         }
     };
-    let is_open = checks.iter().any(|report| report.undecided);
-    let least = if is_open { Verdict::Undecided } else { Verdict::Passed };
+    let is_undecided = checks.iter().any(|report| report.undecided);
     let name = path.file_name().map_or_else(|| shown(path), |name| name.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
     let mut record = RunRecord {
         world: format.to_owned(),
-        verdict: least,
-        reason: if is_open { reason } else { String::new() },
+        // `diagnosis::rank` raises the verdict if there are findings.
+        verdict: if is_undecided { Verdict::Undecided } else { Verdict::Passed },
+        reason: if is_undecided { undecided_reason } else { String::new() },
         simulated_ns: history.ended.0,
         operations: history.operations.len() as u64,
         source: Some(source),

@@ -18,7 +18,7 @@ use detsim::check::{self, Uninterrupted};
 use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
-use detsim::language::value::show_duration;
+use detsim::language::value::{Settings, show_duration};
 use detsim_campaign::job::{draw, inspect};
 use detsim_campaign::{
     Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
@@ -63,6 +63,16 @@ impl Options {
             budget: None,
             restart: Duration::from_millis(200),
         }
+    }
+
+    /// Whether the member or application with this name is to be crashed.
+    fn selects(&self, name: &str, script: &Script) -> bool {
+        let is_named = |name: &str| self.members.iter().any(|member| member == name);
+        let host = app_settings(script, name).and_then(|settings| settings.text("on"));
+        // `--at N` means one operation of one process, so it does not select a member's
+        // applications.
+        let includes_apps = matches!(self.at, Operations::Every(_));
+        self.members.is_empty() || is_named(name) || (includes_apps && host.is_some_and(is_named))
     }
 }
 
@@ -175,7 +185,8 @@ impl Point<'_> {
 ///
 /// # Errors
 ///
-/// If the scenario cannot be read or does not pass unmodified, or an option names nothing in it.
+/// If the scenario cannot be read or does not pass unmodified, an option names nothing in it, its
+/// world is not deterministic, or the output directory cannot be opened.
 pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usage> {
     let seed = options.seed;
     let scenario = context.library().one(&options.scenario)?;
@@ -186,11 +197,12 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let gate = Gate::of(&context.criteria, Some(&scenario))?;
     let crash_free = run_crash_free(&scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
-    let operations = operations(&scenario, options, &choice)?;
+    let operations = count_operations(&scenario, options, &choice)?;
     let listed = Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}")));
     let name = &scenario.name;
     let listed = listed.join(", ");
     context.monitor.announce(&format!("{name} with seed {seed}: disk operations of {listed}"));
+
     let mut points = points(&scenario, &operations, options);
     let scripted = ScriptOperations::of(&crash_free);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
@@ -206,13 +218,13 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let mut done = Enumerated { points: points.len(), ..Enumerated::default() };
     let began = Instant::now();
     let reference = Uninterrupted::new(&crash_free);
-    let compared = |point: &Point<'_>| {
+    let run_and_compare = |point: &Point<'_>| {
         let mut record = run_in(&choice, &point.scenario, seed);
         compare(&reference, &mut record);
         record
     };
     let goal = Goal { runs: Some(points.len() as u64), time: options.budget, runs_min: 1 };
-    let work = |point| (point, compared(point));
+    let work = |point| (point, run_and_compare(point));
     campaign.run_each(points.iter(), goal, work, |(point, record)| {
         done.healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(&record));
         let command = point.command(context, options, &choice);
@@ -240,8 +252,10 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
 /// to the scenario as a whole, so all runs have the scenario's name while the gate sees them. A run
 /// that the gate overrules keeps that name, which is the one that the user can excuse.
 fn judge_as_one(gate: &Gate, runs: &mut [RunSummary], scenario: &str, choice: &Choice) -> Verdict {
-    let rename = |run: &mut RunSummary| std::mem::replace(&mut run.scenario, scenario.to_owned());
-    let own_names = Vec::from_iter(runs.iter_mut().map(rename));
+    let mut own_names = Vec::new();
+    for run in &mut *runs {
+        own_names.push(std::mem::replace(&mut run.scenario, scenario.to_owned()));
+    }
     let worst = gate.judge(runs, choice);
     for (run, own) in runs.iter_mut().zip(own_names) {
         if run.overruled.is_none() {
@@ -330,7 +344,8 @@ fn with_heal(mut scenario: Loaded, crash_free: &RunRecord) -> Loaded {
 }
 
 /// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
-fn operations(
+/// Returns the name and the count of each selected member or application.
+fn count_operations(
     scenario: &Loaded,
     options: &Options,
     choice: &Choice,
@@ -349,18 +364,15 @@ fn operations(
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));
     }
     let counted = names.into_iter().zip(counts);
-    let is_named = |name: &str| options.members.iter().any(|member| member == name);
-    // `--at N` means one operation of one process, so it does not select a member's applications.
-    let is_on_named_member = |app: &String| {
-        matches!(options.at, Operations::Every(_))
-            && scenario.script.statements().any(|(_, statement)| {
-                matches!(statement, Statement::App { name, settings }
-                if name == app && settings.text("on").is_some_and(is_named))
-            })
-    };
-    let is_selected =
-        |name: &String| options.members.is_empty() || is_named(name) || is_on_named_member(name);
-    Ok(counted.filter(|(name, _)| is_selected(name)).collect())
+    Ok(counted.filter(|(name, _)| options.selects(name, &scenario.script)).collect())
+}
+
+/// The settings of the application with this name, or `None` if the script has no such application.
+fn app_settings<'a>(script: &'a Script, app: &str) -> Option<&'a Settings> {
+    script.statements().find_map(|(_, statement)| match statement {
+        Statement::App { name, settings } if name == app => Some(settings),
+        _ => None,
+    })
 }
 
 /// The crash points that the command selects.
@@ -374,10 +386,7 @@ fn points<'a>(
         // A script renames a file only once, so a random loss of unsynced data would often miss the
         // worst case, which `Names` forces. A server repeats its operations, and does not need
         // that.
-        let mut statements = scenario.script.statements();
-        let is_app = statements.any(
-            |(_, statement)| matches!(statement, Statement::App { name, .. } if name == member),
-        );
+        let is_app = app_settings(&scenario.script, member).is_some();
         let kinds = options.ending.iter().filter(|kind| is_app || **kind != CrashKind::Names);
         let is_selected = |at: &u32| match options.at {
             Operations::Every(step) => (at - 1) % step == 0,
@@ -409,6 +418,7 @@ fn with_crash_point(
         matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })
             if name == member)
     };
+    // A member of the `cluster` statement has no declaration of its own.
     let declared = script.lines.iter().position(declares).unwrap_or(0);
     let rest = Script { lines: script.lines.split_off(declared) };
     script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_declaration(line)).lines);

@@ -33,7 +33,7 @@ fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
 fn each_operation_of_each_member_is_a_point_for_each_ending() {
     let scenario = scenario(SCRIPT);
     let options = options();
-    let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
+    let counted = count_operations(&scenario, &options, &Choice::default()).expect("it passes");
     let [(name, count)] = &counted[..] else { panic!("one member: {counted:?}") };
     assert_eq!(name, "n1");
     assert!(*count > 10, "a start and a put take more than {count} operations");
@@ -67,7 +67,7 @@ fn the_command_of_a_point_names_only_that_point() {
 fn members_crash_and_restart_at_every_point() {
     let scenario = scenario(SCRIPT);
     let options = options();
-    let counted = operations(&scenario, &options, &Choice::default()).expect("it passes");
+    let counted = count_operations(&scenario, &options, &Choice::default()).expect("it passes");
     let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
     let reference = Uninterrupted::new(&crash_free);
     let mut crashed = 0;
@@ -101,7 +101,7 @@ fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_
 #[test]
 fn an_unknown_member_is_reported_with_a_suggestion() {
     let options = Options { members: vec!["n11".to_owned()], ..options() };
-    let Usage(text) =
-        operations(&scenario(SCRIPT), &options, &Choice::default()).expect_err("there is no n11");
+    let Usage(text) = count_operations(&scenario(SCRIPT), &options, &Choice::default())
+        .expect_err("there is no n11");
     assert_eq!(text, "--members: there is no member `n11`; did you mean `n1`?");
 }

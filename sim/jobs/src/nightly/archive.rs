@@ -60,7 +60,7 @@ impl Archive {
     ///
     /// If it cannot be created or read, or waiting for its lock fails.
     pub fn open(directory: &Path, monitor: &dyn Monitor) -> Result<Archive, Usage> {
-        let fail = failure_in(directory);
+        let fail = archive_error(directory);
         let lock = lock(directory, monitor).map_err(fail)?;
         let nights = Archive::read(directory)?;
         fs::create_dir_all(directory.join(NIGHTS)).map_err(fail)?;
@@ -87,7 +87,7 @@ impl Archive {
     ///
     /// If the directory is not an archive of this format, or one of its JSON files cannot be read.
     pub fn read(directory: &Path) -> Result<Vec<Night>, Usage> {
-        let fail = failure_in(directory);
+        let fail = archive_error(directory);
         require_archive(directory).map_err(fail)?;
         let mut nights = Vec::new();
         let mut unreadable = String::new();
@@ -111,29 +111,31 @@ impl Archive {
         )))
     }
 
-    /// Stores a nightly run. `runs` must call its argument with the result of each seed. If
-    /// `oldest` is given, the results of all nightly runs before that one are removed.
+    /// Stores a nightly run. `for_each_run` must call its argument with the result of each seed. If
+    /// `oldest_kept` is given, the results of all nightly runs before that one are removed.
     ///
     /// # Errors
     ///
-    /// If the archive cannot be written, or `runs` fails.
+    /// If the archive cannot be written, or `for_each_run` fails. The nightly run's file is written
+    /// first, so it may exist without the results of its seeds.
     pub fn keep(
         &self,
         night: &Night,
-        runs: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
-        oldest: Option<&Night>,
+        for_each_run: impl FnOnce(&mut dyn FnMut(SeedResult)) -> Result<(), Usage>,
+        oldest_kept: Option<&Night>,
     ) -> Result<(), Usage> {
         let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
         write(&file_of(&self.directory, night.number), json)?;
+        // The callback cannot fail, so the first error is kept here, and ends the writing.
         let mut written = Ok(());
-        runs(&mut |run| {
+        for_each_run(&mut |run| {
             if written.is_ok() {
                 written = self.put_run(night.number, run);
             }
         })?;
-        let fail = failure_in(&self.directory);
+        let fail = archive_error(&self.directory);
         written.map_err(fail)?;
-        if let Some(oldest) = oldest {
+        if let Some(oldest) = oldest_kept {
             self.remove_runs(oldest).map_err(fail)?;
         }
         self.database.flush().map(drop).map_err(|error| fail(error.into()))
@@ -193,26 +195,26 @@ pub fn find_run(
             shown(directory)
         )));
     }
-    let runs = runs_of_seed(directory, seed, monitor).map_err(failure_in(directory))?;
-    let by_seed = nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
+    let runs = runs_of_seed(directory, seed, monitor).map_err(archive_error(directory))?;
+    let night_of_seed =
+        nights.iter().find(|night| (night.first_seed..night.next_seed).contains(&seed));
     let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
     let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
-    let why = match (matching.max_by_key(|stored| stored.night), by_seed) {
-        (Some(StoredRun { night: number, run }), _) => {
-            let numbered = |number| nights.iter().find(|night| night.number == number);
-            match number.map_or(by_seed, numbered) {
-                Some(night) => return Ok((night.clone(), run.clone())),
-                None => "the file of the nightly run that had it was removed from the archive"
-                    .to_owned(),
-            }
+    let why = if let Some(latest) = matching.max_by_key(|stored| stored.night) {
+        let night = match latest.night {
+            Some(number) => nights.iter().find(|night| night.number == number),
+            None => night_of_seed,
+        };
+        if let Some(night) = night {
+            return Ok((night.clone(), latest.run.clone()));
         }
-        (None, _) if !runs.is_empty() => {
-            format!("that seed ran only {}", and(runs.iter().map(name).collect()))
-        }
-        (None, Some(night)) => {
-            format!("nightly run {} did not run it, or its result was not kept", night.number)
-        }
-        (None, None) => "no nightly run has used that seed".to_owned(),
+        "the file of the nightly run that had it was removed from the archive".to_owned()
+    } else if !runs.is_empty() {
+        format!("that seed ran only {}", and(runs.iter().map(name).collect()))
+    } else if let Some(night) = night_of_seed {
+        format!("nightly run {} did not run it, or its result was not kept", night.number)
+    } else {
+        "no nightly run has used that seed".to_owned()
     };
     Err(Usage(format!("{} has no run of {scenario} with seed {seed}: {why}", shown(directory))))
 }
@@ -238,7 +240,8 @@ fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
     Ok(lock)
 }
 
-/// Fails unless the directory is missing, empty, or an archive of the current format.
+/// Fails unless the directory is missing, is an archive of the current format, or holds only names
+/// that an archive or a file system would create.
 fn require_archive(directory: &Path) -> io::Result<()> {
     // A user's directory may also contain `db` or `nights`. Only sled's settings file identifies an
     // archive reliably.
@@ -333,7 +336,7 @@ fn move_database_aside(directory: &Path) -> io::Result<String> {
 }
 
 /// Returns a function that turns an I/O error into a message that names the archive.
-fn failure_in(directory: &Path) -> impl Fn(io::Error) -> Usage + Copy {
+fn archive_error(directory: &Path) -> impl Fn(io::Error) -> Usage + Copy {
     move |error| Usage(format!("cannot use the archive in {}: {error}", shown(directory)))
 }
 

@@ -77,7 +77,7 @@ pub struct Nights {
     /// The exit code and the directory.
     pub conclusion: Conclusion,
     /// The path of the file of muted failures.
-    file: String,
+    mutes_file: String,
     /// The problems with that file.
     warnings: Vec<String>,
     code: Option<CodeCoverage>,
@@ -89,7 +89,7 @@ impl Nights {
         Report {
             nights: &self.nights,
             shard: self.shard.clone(),
-            file: &self.file,
+            file: &self.mutes_file,
             warnings: self.warnings.clone(),
             code: self.code.as_ref(),
         }
@@ -127,7 +127,9 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     };
     // An interrupted nightly run is already in the archive. Resuming it replaces that entry.
     let resumes = context.out.as_ref().is_some_and(|out| out.join(Campaign::UNFINISHED).exists());
-    earlier.pop_if(|last| resumes && shard.is_none() && last.is_interrupted());
+    if resumes && shard.is_none() {
+        earlier.pop_if(|last| last.is_interrupted());
+    }
     let mut night = next_night(&earlier);
     let first = night.first_seed;
     let last = options.count.map(|count| first.saturating_add(count.get() - 1));
@@ -144,6 +146,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
         ..options.sweep.clone()
     };
     let (recorder, campaign) = sweep::execute(context, &sweep, &suite)?;
+    // The work that does not depend on new seeds is done only once.
     if shard.unwrap_or_default().is_first() {
         test_harness(context, &suite, &mut night)?;
         performance::measure(context, &suite, &recorder, &mut night);
@@ -176,7 +179,8 @@ pub(crate) fn is_shard(directory: &Path) -> bool {
 ///
 /// # Errors
 ///
-/// If the shards belong to different nightly runs, or not to the one that the archive expects next.
+/// If no shard has finished, the archive cannot be opened, or the shards belong to different
+/// nightly runs, or not to the one that the archive expects next.
 pub(crate) fn merge(
     context: &Context,
     directories: &[PathBuf],
@@ -225,12 +229,15 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
             gaps.push(format!("the shard in {} did not finish", shown(directory)));
             continue;
         };
+        let from = format!("{named}/");
+        let to = format!("{}/", shown(into.path()));
         for failure in part.failures.values_mut() {
-            let from = format!("{named}/");
-            let to = format!("{}/", shown(into.path()));
             failure.command = failure.command.replacen(&from, &to, 1);
         }
-        let night = joined.get_or_insert_with(|| part.clone());
+        let Some(night) = &mut joined else {
+            joined = Some(part);
+            continue;
+        };
         if part.number != night.number || part.first_seed != night.first_seed {
             return Err(Usage(format!(
                 "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: \
@@ -246,7 +253,10 @@ fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage>
         night.remarks.extend(part.remarks);
         night.limits.extend(part.limits);
         night.is_blind |= part.is_blind;
-        night.found_defect = part.found_defect.max(night.found_defect.clone());
+        // Only one shard tests the harness.
+        if night.found_defect.is_empty() {
+            night.found_defect = part.found_defect;
+        }
     }
     let night = joined.ok_or_else(|| {
         Usage(format!(
@@ -354,12 +364,12 @@ impl FinalPhase<'_> {
         night.remarks.extend(tally::other_servers(&night, &nights));
         night.muted = mutes.reasons();
         performance::judge(&nights, &mut night, &recorder);
+        // If the user has built the server, only the bundle has it, so the command replays that.
         for failure in night.failures.values_mut() {
-            let is_custom = recorder
-                .head
-                .environment_of_test(&failure.test)
-                .is_some_and(Environment::has_custom_build);
-            if is_custom && let Some(bundle) = &failure.bundle {
+            let environment = recorder.head.environment_of_test(&failure.test);
+            if environment.is_some_and(Environment::has_custom_build)
+                && let Some(bundle) = &failure.bundle
+            {
                 let bundle = shown(&recorder.directory.path().join(bundle));
                 failure.command = self.context.command(&["replay", &bundle], &[]);
             }
@@ -385,7 +395,7 @@ impl FinalPhase<'_> {
             nights,
             shard: self.shard,
             conclusion: Conclusion::default(),
-            file: shown(&mutes.file),
+            mutes_file: shown(&mutes.file),
             code: recorder.results.code.clone(),
         };
         let report = done.report();
@@ -397,6 +407,7 @@ impl FinalPhase<'_> {
         Nights { conclusion: self.campaign.finish(exit_code), ..done }
     }
 
+    /// The problems with the file of muted failures.
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let mutes = &self.context.criteria.mutes;
         let mut warnings = mutes.warnings(nights);

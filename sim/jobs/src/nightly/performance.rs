@@ -54,8 +54,9 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
             }
         };
         let (runs, failed) = run_seeds(context, choice, scenario);
-        let failures = failed.iter().flat_map(|run| tally::keep(context, recorder, scenario, run));
-        night.failures.extend(failures);
+        if let Some(record) = failed {
+            night.failures.extend(tally::keep(context, recorder, scenario, &record));
+        }
         if runs.is_empty() || interrupt::is_requested() {
             continue;
         }
@@ -113,12 +114,12 @@ fn binaries(choice: &Choice) -> String {
 
 /// Compares the current figures with their baselines, and adds a failure for each regression. The
 /// baseline of a regression is saved with the report, because the command that reproduces the
-/// regression needs it.
+/// regression needs it. For any other measured test, an earlier regression counts as refuted.
 pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
     for (test, mut now) in night.measured.clone() {
         let name = failure_name(REGRESSION, &test);
-        let since = since_baseline(earlier, night, &test);
-        let changes = match since.first() {
+        let samples = since_baseline(earlier, night, &test);
+        let changes = match samples.first() {
             // The speed of real processes varies from day to day, so their figures are compared
             // only if the binary or the script has changed.
             Some(Sample { measured: then, .. })
@@ -134,29 +135,34 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
         let has_improved = worse.is_empty() && changes.iter().any(is_gain);
-        if !has_improved && let Some(baseline) = since.first() {
+        if !has_improved && let Some(baseline) = samples.first() {
             now.baseline = baseline.night.number;
         }
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
-            let mut failure = regression(&test, &since, &Sample { night, measured: &now }, &worse);
-            let then = Subject {
-                scenario: now.scenario.clone(),
-                server: since[0].measured.binary.clone(),
-                world: "same".to_owned(),
-                ..subject(since[0].measured)
-            };
+            let mut failure =
+                regression(&test, &samples, &Sample { night, measured: &now }, &worse);
             let file = format!("baseline-{}.json", night.failures.len() + 1);
-            recorder
-                .directory
-                .save(&file, Report { subjects: vec![then], ..Report::default() }.json());
+            recorder.directory.save(&file, baseline_json(samples[0].measured, &now));
             let path = shown(&recorder.directory.path().join(file));
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);
         }
         night.measured.insert(test, now);
     }
+}
+
+/// The figures of `then` as a file for `detsim bench --baseline`. That command finds them by the
+/// scenario's name, so they get its current one.
+fn baseline_json(then: &Measured, now: &Measured) -> String {
+    let baseline = Subject {
+        scenario: now.scenario.clone(),
+        server: then.binary.clone(),
+        world: "same".to_owned(),
+        ..subject(then)
+    };
+    Report { subjects: vec![baseline], ..Report::default() }.json()
 }
 
 /// The earlier measurements of a test, beginning with its baseline. The list is empty if the test
@@ -185,21 +191,22 @@ fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<Sa
     all
 }
 
-/// Creates the failure for the figures that are `worse` than their baseline. `since` has the
+/// Creates the failure for the figures that are `worse` than their baseline. `samples` has the
 /// earlier measurements, of which the first is the baseline.
 fn regression(
     test: &str,
-    since: &[Sample<'_>],
+    samples: &[Sample<'_>],
     tonight: &Sample<'_>,
     worse: &[&Change],
 ) -> Failure {
     let name = failure_name(REGRESSION, test);
-    let baseline = since[0].night.number;
-    // The regression began with the measurement after the last one that did not show it.
-    let good =
-        since.iter().rposition(|sample| !sample.night.failures.contains_key(&name)).unwrap_or(0);
-    let bad = since.get(good + 1).unwrap_or(tonight);
-    let mut causes = differences(since[good].measured, bad.measured);
+    let baseline = samples[0].night.number;
+    // The regression began with the measurement after the last one that did not show it. The
+    // baseline counts as good, even if it showed a regression that the user has since accepted.
+    let last_good =
+        samples.iter().rposition(|sample| !sample.night.failures.contains_key(&name)).unwrap_or(0);
+    let first_bad = samples.get(last_good + 1).unwrap_or(tonight);
+    let mut causes = differences(samples[last_good].measured, first_bad.measured);
     if causes.is_empty() {
         causes.push("something changed that detsim does not record, such as an application".into());
     }
@@ -207,7 +214,7 @@ fn regression(
         "Performance is worse than in nightly run {baseline}: {}. It first became worse in \
          nightly run {}, when {}.",
         and(worse.iter().map(|change| describe_change(change)).collect()),
-        bad.night.number,
+        first_bad.night.number,
         causes.join("; ")
     );
     let mut failure =
@@ -215,6 +222,7 @@ fn regression(
     for Change { figure, estimates, .. } in worse {
         // A greater badness is worse, so a rate counts negatively. Two decimals are kept.
         let sign = if figure.unit == Unit::Rate { -1.0 } else { 1.0 };
+        // The second estimate is tonight's.
         let badness = (sign * estimates[1].median * 100.0) as i64;
         failure.expectations.insert(format!("{} against night {baseline}", figure.name), badness);
     }
@@ -262,9 +270,9 @@ fn difference(what: &str, old: Vec<&String>, new: Vec<&String>) -> Option<String
             details.push(format!("it {verb} {}", and(quoted.collect())));
         }
     }
-    let mut clause = format!("the {what} changed");
-    if !details.is_empty() {
-        clause += &format!(" ({})", details.join(", and "));
-    }
-    Some(clause)
+    Some(if details.is_empty() {
+        format!("the {what} changed")
+    } else {
+        format!("the {what} changed ({})", details.join(", and "))
+    })
 }

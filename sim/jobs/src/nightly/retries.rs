@@ -8,7 +8,7 @@ use detsim_campaign::library::Form;
 use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
-    Failure, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
+    Failure, FailureHistory, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
 };
 
 use super::tally;
@@ -51,23 +51,25 @@ pub fn retry(
             continue;
         };
         let Some(last) = scripts.last() else { continue };
+
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
-        let count = if has_one_seed(last) {
+        let other_seeds = if has_one_seed(last) {
             0
         } else if is_deterministic {
             SEEDS
         } else {
             REAL_TIME_SEEDS
         };
-        let own = scripts
+        let original_runs = scripts
             .iter()
             .map(|script| (script, planned_seed(&script.script).unwrap_or(known.failure.seed)));
-        let others = (1..=count).map(|nth| (last, night.number * SEED_STRIDE + nth));
-        let runs = Vec::from_iter(own.chain(others));
+        let other_runs = (1..=other_seeds).map(|nth| (last, night.number * SEED_STRIDE + nth));
+        let runs = Vec::from_iter(original_runs.chain(other_runs));
+        let failed = run_until_recurrence(context, suite, &runs, &known);
         let mut has_recurred = false;
-        for (scenario, record) in failing(context, suite, &runs, known.name, known.failure) {
+        for (scenario, record) in failed {
             for (name, again) in tally::keep(context, recorder, scenario, &record) {
-                if is_same(known.name, known.failure, &name, again.verdict) && !has_recurred {
+                if is_same(&known, &name, again.verdict) && !has_recurred {
                     has_recurred = true;
                     night.failures.insert(known.name.to_owned(), recurred(known.failure, again));
                 } else if is_server_bug(again.verdict) {
@@ -75,14 +77,17 @@ pub fn retry(
                 }
             }
         }
+
         // A script with one seed repeats exactly, unless it runs in real time. For a saved plan,
         // shrinking has measured the failure rate. For a user's file, earlier nightly runs have.
+        let has_saved_plan = last.name == sweep::NAME || scripts.len() > 1;
         let would_have_recurred = if has_one_seed(&scripts[0]) {
             is_deterministic
-        } else if last.name == sweep::NAME || scripts.len() > 1 {
+        } else if has_saved_plan {
             known.failure.failing_seeds >= RELIABLE
         } else {
-            !matches!(last.form, Form::Drawn) && known.runs_to_resolve(earlier) <= Some(count)
+            !matches!(last.form, Form::Drawn)
+                && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= other_seeds)
         };
         if would_have_recurred && !has_recurred && !interrupt::is_requested() {
             night.refuted.insert(known.name.to_owned());
@@ -95,8 +100,9 @@ fn has_one_seed(scenario: &Loaded) -> bool {
     !matches!(scenario.form, Form::Drawn) && planned_seed(&scenario.script).is_some()
 }
 
-/// The scripts with which a failure is retried. The last one is also run with further seeds. The
-/// list is empty if there is nothing to retry.
+/// The scripts with which a failure is retried. The last one is also run with further seeds. A
+/// second script is always the failure's saved plan. The list is empty if the failure is an
+/// undecided run, or its test is no longer in the suite.
 ///
 /// # Errors
 ///
@@ -139,35 +145,34 @@ fn scripts(
     Ok(scripts)
 }
 
-/// Does the runs until one shows the known failure. Returns the runs that failed, in their original
-/// order.
-fn failing<'a>(
+/// Does the runs until one shows the known failure. Returns those that showed it or another bug of
+/// the server, in their original order.
+fn run_until_recurrence<'a>(
     context: &Context,
     suite: &Suite,
     runs: &[(&'a Loaded, u64)],
-    name: &str,
-    known: &Failure,
+    known: &FailureHistory<'_>,
 ) -> Vec<(&'a Loaded, RunRecord)> {
     let has_recurred = AtomicBool::new(false);
     let work = |&(scenario, seed): &(&'a Loaded, u64)| {
         let record = run_in(&suite.choice, scenario, seed);
         let failures = sweep::summary(scenario, &record).by_failure();
         let is_known = failures.iter().any(|run| {
-            is_same(name, known, &failure_name(run.failure(), &known.test), run.verdict)
+            is_same(known, &failure_name(run.failure(), &known.failure.test), run.verdict)
         });
         has_recurred.fetch_or(is_known, Ordering::Relaxed);
         (is_known || is_server_bug(record.verdict)).then_some((scenario, record))
     };
     let left = runs.iter().take_while(|_| !has_recurred.load(Ordering::Relaxed));
-    context.monitor.note(&format!("retrying {name}"));
+    context.monitor.note(&format!("retrying {}", known.name));
     let goal = Goal { runs: Some(runs.len() as u64), ..Goal::default() };
     context.workers().begin(goal).map(left, work, Option::is_some).into_iter().flatten().collect()
 }
 
 /// Whether a retry has shown the known failure. Any safety violation counts as the same as another,
 /// because one wrong state violates different safety rules with different seeds.
-fn is_same(known_name: &str, known: &Failure, name: &str, verdict: Verdict) -> bool {
-    name == known_name || known.verdict == Verdict::Safety && verdict == Verdict::Safety
+fn is_same(known: &FailureHistory<'_>, name: &str, verdict: Verdict) -> bool {
+    name == known.name || (known.failure.verdict == Verdict::Safety && verdict == Verdict::Safety)
 }
 
 /// Whether a verdict shows a bug in the server, whatever the script. A failed expectation does not:

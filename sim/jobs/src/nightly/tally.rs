@@ -20,13 +20,9 @@ const UNDECIDED_ONE_IN: u64 = 50;
 /// Adds the figures, the coverage and the failures of the runs.
 pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     let mut seeds = BTreeSet::new();
-    let mut skipped = BTreeMap::<_, Vec<_>>::new();
     for run in &recorder.results.runs {
         night.cpu_ns += run.cpu_ns;
-        let test = recorder.head.test(&run.scenario);
-        if run.verdict == Verdict::Skipped {
-            skipped.entry(test.clone()).or_default().push(run);
-        }
+        let test = recorder.head.test_name(&run.scenario);
         *night.tests.entry(test).or_default() += u64::from(!run.was_skipped());
         if !recorder.head.has_own_seed(&run.scenario) {
             seeds.insert(run.seed);
@@ -36,23 +32,11 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     night.tally = Tally::of(&recorder.results.runs);
     night.seeds = seeds.len() as u64;
     night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last.saturating_add(1)));
-    for (test, runs) in skipped {
-        let why = &runs[0].explanation;
-        let often = if night.runs_of(&test) == 0 {
-            String::new()
-        } else {
-            format!(" in {} of its runs", runs.len())
-        };
-        // The user cannot fix a generated scenario, so its skips are a limit of the run and not a
-        // remark.
-        let is_limit = test == recorder.head.test(sweep::NAME) && night.runs_of(&test) > 0;
-        let list = if is_limit { &mut night.limits } else { &mut night.remarks };
-        list.push(format!("{test} was skipped{often}: {why}"));
-    }
+    add_skips(night, recorder);
     let all = recorder.coverage();
     night.limits.extend(limits(&recorder.results, &all));
     for (profile, line) in weak_profiles(&recorder.results) {
-        // Likewise, a weak profile is a remark only if the user has selected it by name.
+        // A weak profile is a remark only if the user has selected it by name.
         let mut stems =
             recorder.results.runs.iter().filter_map(|run| Path::new(&run.scenario).file_stem());
         let is_named = stems.any(|stem| stem == profile);
@@ -78,6 +62,25 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
     add_failures(night, recorder);
 }
 
+/// Says which tests were skipped, and why. `night.tests` must already count the runs.
+fn add_skips(night: &mut Night, recorder: &SweepRecorder) {
+    let mut skipped = BTreeMap::<_, Vec<_>>::new();
+    for run in recorder.results.runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
+        skipped.entry(recorder.head.test_name(&run.scenario)).or_default().push(run);
+    }
+    for (test, runs) in skipped {
+        let why = &runs[0].explanation;
+        let has_run = night.runs_of(&test) > 0;
+        let often = if has_run { format!(" in {} of its runs", runs.len()) } else { String::new() };
+        // The user cannot fix a generated scenario, so its skips are a limit of the run and not a
+        // remark.
+        let is_limit = has_run && test == recorder.head.test_name(sweep::NAME);
+        let list = if is_limit { &mut night.limits } else { &mut night.remarks };
+        list.push(format!("{test} was skipped{often}: {why}"));
+    }
+}
+
+/// Adds the sweep's failures. `night.tests` must already count the runs.
 fn add_failures(night: &mut Night, recorder: &SweepRecorder) {
     for (name, failure) in failures(recorder) {
         // A rare undecided run is only a remark: it shows no bug, and the other runs have tested
@@ -134,7 +137,7 @@ pub fn keep(
 fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     let mut failed: BTreeMap<String, Vec<RunSummary>> = BTreeMap::new();
     for run in runs.iter().filter(|run| run.has_failed()) {
-        failed.entry(recorder.head.test(&run.scenario)).or_default().extend(run.by_failure());
+        failed.entry(recorder.head.test_name(&run.scenario)).or_default().extend(run.by_failure());
     }
     let mut failures = BTreeMap::new();
     for (test, runs) in &failed {
@@ -150,15 +153,16 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let directory = &recorder.directory;
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
-    let beside =
+    let beside_report =
         |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
     // Later nightly runs retry this script. A scenario of the user's needs none, because it has a
     // file.
-    let script = match &run.small {
+    let script_file = match &run.small {
         Some(small) => Some(small.scenario.clone()),
-        None if run.scenario == sweep::NAME => beside("plan"),
+        None if run.scenario == sweep::NAME => beside_report("plan"),
         None => None,
     };
+    // The worst result of each expectation that belongs to this failure.
     let mut expectations = BTreeMap::new();
     for unmet in
         group.runs.iter().flat_map(|run| &run.unmet).filter(|unmet| unmet.signature == group.name)
@@ -169,15 +173,13 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     Failure {
         runs: group.runs.len() as u64,
         seed: run.seed,
-        needs: run
-            .small
-            .iter()
-            .filter(|small| !small.has_untested)
-            .map(|small| &*small.needs)
-            .collect(),
+        needs: match &run.small {
+            Some(small) if !small.has_untested => small.needs.clone(),
+            _ => String::new(),
+        },
         html_report: run.html_report.clone(),
-        bundle: beside("bundle").filter(|file| directory.path().join(file).is_file()),
-        plan: script.and_then(|file| directory.read(&file)).unwrap_or_default(),
+        bundle: beside_report("bundle").filter(|file| directory.path().join(file).is_file()),
+        plan: script_file.and_then(|file| directory.read(&file)).unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),
         expectations,

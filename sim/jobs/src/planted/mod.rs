@@ -5,8 +5,8 @@
 //! Turning the trigger off removes the nemeses, and replaces every line that has a `quiet:` comment
 //! with the rest of that comment.
 //!
-//! Each measurement announces its rows to the monitor, and fails with a usage error in a build
-//! without the feature `planted`.
+//! Each measurement announces its rows to the monitor, and needs a build with the feature
+//! `planted`.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
 mod sweep;
@@ -48,7 +48,9 @@ struct Claim {
 
 /// The result of the search for one planted bug.
 struct Search {
+    /// The first run that showed the bug.
     found: Option<RunRecord>,
+    /// The number of seeds that were run.
     seeds: u64,
     cpu: Duration,
 }
@@ -66,9 +68,15 @@ fn require_defects() -> Result<(), Usage> {
 }
 
 /// Searches for every planted bug. Returns true if every bug is found, stays found when unrelated
-/// events are added to its record, and all control runs pass.
+/// events are added to its record, and all control runs pass. `budget` limits the search for each
+/// bug.
+///
+/// # Errors
+///
+/// If this build has no planted bugs, or a scenario cannot be read, plants no bug or lacks its
+/// claims.
 pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<bool, Usage> {
-    let scenarios = chosen(context, selected)?;
+    let scenarios = select(context, selected)?;
     let mut is_sound = true;
     // The mechanism of each bug that was tried, and of each that was found.
     let mut tried = Vec::new();
@@ -87,19 +95,17 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
             is_sound = false;
         }
         let seeds = search.seeds.clamp(CONTROL_SEEDS_MIN, CONTROL_SEEDS_MAX);
-        for (what, quiet) in
+        for (what, control) in
             [("trigger", without_trigger(scenario)?), ("defect", without_bug(scenario)?)]
         {
-            let failure = first_failure(&quiet, seeds);
+            let failure = first_failure(&control, seeds);
             is_sound &= failure.is_none();
             context.monitor.announce(&control_row(scenario, what, failure.as_ref()));
         }
     }
-    let shares = MECHANISMS.map(|name| {
-        let [found, tried] =
-            [&found, &tried].map(|all| all.iter().filter(|own| **own == name).count());
-        format!("{name} {found} of {tried}")
-    });
+    let count = |bugs: &[&str], mechanism: &str| bugs.iter().filter(|it| **it == mechanism).count();
+    let shares =
+        MECHANISMS.map(|name| format!("{name} {} of {}", count(&found, name), count(&tried, name)));
     context.monitor.announce(&format!(
         "found {} of {}: {}",
         found.len(),
@@ -112,13 +118,18 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
 /// Finds every planted bug, shrinks its failing run within the time `each`, and reports the size
 /// and the time. Returns whether every shrunk scenario passes without its bug. A bug that is not
 /// found is only reported, because [`test()`] checks that.
+///
+/// # Errors
+///
+/// If this build has no planted bugs, or a scenario cannot be read or lacks its claims, or
+/// shrinking fails.
 pub fn shrink(
     context: &Context,
     selected: &[String],
     budget: Duration,
     each: Duration,
 ) -> Result<bool, Usage> {
-    let scenarios = chosen(context, selected)?;
+    let scenarios = select(context, selected)?;
     let mut lines = Vec::new();
     let mut seconds = Vec::new();
     let mut fail_without_bug = 0;
@@ -135,13 +146,13 @@ pub fn shrink(
         let Shrunk { script, record, ingredients, .. } = small;
         let length = script.lines.iter().filter(|line| line.statement.is_some()).count() as u64;
         lines.push(length);
-        let without = without_bug(&scenario.with_script(script))?;
-        let controls_pass = simulate(&without, record.seed).verdict == Verdict::Passed;
-        fail_without_bug += u64::from(!controls_pass);
+        let control = without_bug(&scenario.with_script(script))?;
+        let passes_without_bug = simulate(&control, record.seed).verdict == Verdict::Passed;
+        fail_without_bug += u64::from(!passes_without_bug);
         context.monitor.announce(&format!(
             "{:32} {length:3} lines after {took:3} s: {ingredients}{}",
             scenario.name,
-            if controls_pass { "" } else { "; FAILS WITHOUT ITS BUG" }
+            if passes_without_bug { "" } else { "; FAILS WITHOUT ITS BUG" }
         ));
     }
     context.monitor.announce(&format!(
@@ -155,17 +166,22 @@ pub fn shrink(
 
 /// Reports the signatures of each planted bug's first `seeds` failing runs, or of as many as fit
 /// into the budget. Ideally each bug has one signature, and few bugs share a signature.
+///
+/// # Errors
+///
+/// If this build has no planted bugs, or a scenario cannot be read or plants no bug.
 pub fn signatures(
     context: &Context,
     selected: &[String],
     budget: Duration,
     seeds: usize,
 ) -> Result<(), Usage> {
-    let scenarios = chosen(context, selected)?;
-    let mut all = BTreeSet::new();
-    let mut split = 0;
-    let mut short = 0;
+    let scenarios = select(context, selected)?;
+    let mut distinct = BTreeSet::new();
+    let mut with_several_signatures = 0;
+    let mut with_few_failures = 0;
     for scenario in &scenarios {
+        // This refuses a scenario that plants no bug.
         defect_of(scenario)?;
         let began = Instant::now();
         let runs =
@@ -181,16 +197,16 @@ pub fn signatures(
             scenario.name,
             shown.join(", ")
         ));
-        split += usize::from(counts.len() > 1);
-        short += usize::from(failed < seeds);
-        all.extend(counts.into_keys());
+        with_several_signatures += usize::from(counts.len() > 1);
+        with_few_failures += usize::from(failed < seeds);
+        distinct.extend(counts.into_keys());
     }
     context.monitor.announce(&format!(
-        "bugs with more than one signature: {split} of {}\n\
+        "bugs with more than one signature: {with_several_signatures} of {}\n\
          distinct signatures: {}\n\
-         bugs with fewer than {}: {short}",
+         bugs with fewer than {}: {with_few_failures}",
         scenarios.len(),
-        all.len(),
+        distinct.len(),
         counted(seeds, "failing seeds")
     ));
     Ok(())
@@ -203,7 +219,7 @@ fn median(measurements: &mut [u64]) -> u64 {
 }
 
 /// The named scenarios, or the whole group `planted` if none is named.
-fn chosen(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> {
+fn select(context: &Context, selected: &[String]) -> Result<Vec<Loaded>, Usage> {
     require_defects()?;
     let all = ["planted".to_owned()];
     context.library().select(if selected.is_empty() { &all } else { selected })
@@ -220,8 +236,9 @@ fn defect_of(scenario: &Loaded) -> Result<String, Usage> {
 /// Reads the claims in a scenario's header comment.
 fn claim_of(scenario: &Loaded) -> Result<Claim, Usage> {
     let story = scenario.story.join(" ");
-    let given = |what: &str| {
-        let (_, rest) = story.split_once(what)?;
+    // The text between a label and the next full stop.
+    let given = |label: &str| {
+        let (_, rest) = story.split_once(label)?;
         rest.split_once('.').map(|(given, _)| given.trim().to_owned())
     };
     let seeds = given("Within:").and_then(|given| given.split_once(" seed")?.0.parse().ok());
@@ -276,13 +293,12 @@ fn first_failure(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
 
 /// Returns the scenario with its bug, but without the faults that trigger the bug.
 fn without_trigger(scenario: &Loaded) -> Result<Loaded, Usage> {
-    let name = format!("{} without its trigger", scenario.name);
     let quiet = |line: &str| match line.split_once(" # quiet:") {
         Some((_, instead)) => instead.trim().to_owned(),
         None if line.starts_with("nemesis ") => String::new(),
         None => line.to_owned(),
     };
-    changed(scenario, name, quiet)
+    without("trigger", scenario, quiet)
 }
 
 /// Returns the scenario without its planted bug.
@@ -295,16 +311,17 @@ fn without_bug(scenario: &Loaded) -> Result<Loaded, Usage> {
             line.to_owned()
         }
     };
-    changed(scenario, format!("{} without its bug", scenario.name), unplanted)
+    without("bug", scenario, unplanted)
 }
 
-/// Applies `change` to each line of a scenario. An `option` line that has lost all its options is
-/// dropped, because it would not parse.
-fn changed(
+/// Returns the scenario without `what`, which `change` removes from each line. An `option` line
+/// that has lost all its options is dropped, because it would not parse.
+fn without(
+    what: &str,
     scenario: &Loaded,
-    name: String,
     change: impl Fn(&str) -> String,
 ) -> Result<Loaded, Usage> {
+    let name = format!("{} without its {what}", scenario.name);
     let text = scenario.text();
     let lines: Vec<String> = text.lines().map(change).filter(|line| line != "option").collect();
     Ok(parse(&name, &name, &lines.join("\n"), scenario.registry)?.0)
@@ -321,12 +338,12 @@ fn search_row(scenario: &Loaded, defect: &str, search: &Search) -> String {
     }
 }
 
-fn control_row(scenario: &Loaded, without: &str, failure: Option<&RunRecord>) -> String {
+fn control_row(scenario: &Loaded, what: &str, failure: Option<&RunRecord>) -> String {
     let name = &scenario.name;
     match failure {
-        None => format!("{name:32} no failure without its {without}"),
+        None => format!("{name:32} no failure without its {what}"),
         Some(record) => format!(
-            "{name:32} DOES NOT PASS without its {without}: {} {} with seed {}",
+            "{name:32} DOES NOT PASS without its {what}: {} {} with seed {}",
             record.verdict.name(),
             record.signature,
             record.seed

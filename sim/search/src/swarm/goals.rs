@@ -16,6 +16,7 @@ use detsim_record::{
     Body, Call, Command, Leadership, Operation, Outcome, RaftRole, RunRecord, Time,
 };
 use detsim_spec::exits;
+use detsim_spec::model::Refusal;
 
 use self::evidence::Evidence;
 
@@ -143,10 +144,10 @@ pub const GOALS: &[Goal] = &[
         })
     }),
     goal("read-compacted", "a read asked for a revision that was compacted", |run| {
-        run.error(&["required revision has been compacted"])
+        run.refused_read(Refusal::Compacted)
     }),
     goal("read-future", "a read asked for a future revision", |run| {
-        run.error(&["required revision is a future revision"])
+        run.refused_read(Refusal::FutureRevision)
     }),
     goal("compaction-met-watch", "a watch was canceled by a compaction", |run| {
         run.watch_message(|message| message.canceled && message.compact_revision > 0)

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState, Reply,
-    ResourceSample, RunRecord, Time, WatchMessage,
+    Applied, Call, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState,
+    Reply, ResourceSample, RunRecord, Time, WatchMessage,
 };
+use detsim_spec::model::Refusal;
 
 /// A record with the facts derived from it.
 pub struct Evidence<'a> {
@@ -54,6 +55,14 @@ impl<'a> Evidence<'a> {
                 texts.iter().any(|text| what.contains(text))
             }
             _ => false,
+        })
+    }
+
+    /// When the first range or transaction was invoked that was refused for this reason.
+    pub fn refused_read(&self, refusal: Refusal) -> Option<Time> {
+        self.invocation(|operation| {
+            matches!(operation.call, Call::Range(_) | Call::Txn(_))
+                && operation.outcome.as_ref().is_some_and(|it| it.failed_with(refusal.text()))
         })
     }
 

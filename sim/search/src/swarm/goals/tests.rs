@@ -200,3 +200,17 @@ fn a_goal_has_the_moment_at_which_it_was_first_reached() {
     committed(&mut run, 30, Command::LeaseExpired { id: 2 }, None);
     assert_eq!(reached(&run), [("lease-expired", ms(20))]);
 }
+
+#[test]
+fn a_refused_compaction_is_not_a_read() {
+    for (goal, refusal) in
+        [("read-compacted", Refusal::Compacted), ("read-future", Refusal::FutureRevision)]
+    {
+        let mut run = run();
+        let refused = || Outcome::Fail(refusal.text().to_owned());
+        operation(&mut run, (1, 2), Call::Compact { revision: 5, physical: false }, refused());
+        assert!(!has(&run, goal));
+        operation(&mut run, (3, 4), Call::Range(Default::default()), refused());
+        assert!(has(&run, goal));
+    }
+}

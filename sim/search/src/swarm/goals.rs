@@ -76,9 +76,7 @@ pub(super) const REPLACED_GOALS: [(&str, &str); 11] = [
 
 /// All coverage goals.
 pub const GOALS: &[Goal] = &[
-    goal("two-leaders", "two members acted as leader at once, in different terms", |run| {
-        run.succession(|old, new| old.holds(new.from))
-    }),
+    goal("two-leaders", "two members acted as leader at once, in different terms", two_leaders),
     goal("stale-leader-asked", "a client sent a request to a deposed leader", |run| {
         run.invocation(|operation| goes_to_deposed_leader(run, operation))
     }),
@@ -324,13 +322,25 @@ pub fn reached(run: &RunRecord) -> Vec<(&'static str, Time)> {
     visible.filter_map(|goal| Some((goal.name, (goal.moment)(&evidence)?))).collect()
 }
 
+fn two_leaders(run: &Evidence<'_>) -> Option<Time> {
+    run.leaderships.iter().filter_map(|leadership| deposed_at(run, leadership)).min()
+}
+
 fn goes_to_deposed_leader(run: &Evidence<'_>, operation: &Operation) -> bool {
-    let at = operation.invoked;
-    let is_led =
-        |leadership: &&Leadership| leadership.member == operation.member && leadership.holds(at);
-    run.leaderships.iter().filter(is_led).any(|leadership| {
-        run.leaderships.iter().any(|other| other.term > leadership.term && other.from <= at)
+    run.leaderships.iter().any(|leadership| {
+        leadership.member == operation.member
+            && leadership.holds(operation.invoked)
+            && deposed_at(run, leadership).is_some_and(|deposed| deposed <= operation.invoked)
     })
+}
+
+/// When the cluster first elected a leader of a later term while `old` still acted as leader. The
+/// terms of another cluster do not count, because terms start again after a restore.
+fn deposed_at(run: &Evidence<'_>, old: &Leadership) -> Option<Time> {
+    let deposes = |new: &&Leadership| {
+        new.cluster == old.cluster && new.term > old.term && old.holds(new.from)
+    };
+    Some(run.leaderships.iter().find(deposes)?.from)
 }
 
 fn split_vote(run: &Evidence<'_>) -> Option<Time> {

@@ -81,11 +81,6 @@ impl<'a> Evidence<'a> {
         Some(self.record.internals.committed.iter().find(|entry| predicate(entry))?.at)
     }
 
-    /// The time of the first matching change from one leader to the next.
-    pub fn succession(&self, predicate: impl Fn(&Leadership, &Leadership) -> bool) -> Option<Time> {
-        Some(self.leaderships.windows(2).find(|pair| predicate(&pair[0], &pair[1]))?[1].from)
-    }
-
     /// When the entry of an operation was committed, if it was.
     pub fn committed_at(&self, op: OpId) -> Option<Time> {
         self.committed.get(&op).copied()

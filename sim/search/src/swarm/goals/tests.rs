@@ -214,3 +214,13 @@ fn a_refused_compaction_is_not_a_read() {
         assert!(has(&run, goal));
     }
 }
+
+#[test]
+fn the_leader_of_another_cluster_deposes_nobody() {
+    let mut run = run();
+    raft(&mut run, 10, 1, (9, RaftRole::Leader), 1);
+    raft(&mut run, 100, 0, (2, RaftRole::Leader), 1);
+    run.internals.raft[1].cluster = 2;
+    operation(&mut run, (150, 160), put(), Outcome::Unknown(String::new()));
+    assert!(!has(&run, "two-leaders") && !has(&run, "stale-leader-asked"));
+}

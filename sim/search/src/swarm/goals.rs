@@ -18,7 +18,7 @@ use detsim_record::{
 use detsim_spec::exits;
 use detsim_spec::model::Refusal;
 
-use self::evidence::Evidence;
+use self::evidence::{Evidence, pairs};
 
 /// A coverage goal: a condition that some runs of a sweep should reach.
 #[derive(Clone, Copy, Debug)]
@@ -441,22 +441,22 @@ fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
-/// Entries are matched by their index alone, so the result is reliable only for a run with one log.
-/// A restore begins another.
+/// An expiry advances the revision only if the lease has keys.
 fn lease_takes_keys(run: &Evidence<'_>) -> Option<Time> {
-    // The expiry of a lease with keys is the only internal entry that advances the revision.
-    let expiries = run
-        .record
-        .internals
-        .committed
-        .iter()
-        .filter(|entry| matches!(entry.command, Command::LeaseExpired { .. }));
-    let expiries = Vec::from_iter(expiries.map(|entry| entry.index));
-    run.apply_step(|before, after| {
+    let internals = &run.record.internals;
+    let mut expiries = BTreeSet::new();
+    for entry in &internals.committed {
+        if let Command::LeaseExpired { .. } = entry.command {
+            expiries.insert((entry.cluster, entry.index));
+        }
+    }
+    let mut steps = pairs(&internals.applied, |applied| applied.member);
+    let (_, expiry) = steps.find(|(before, after)| {
         after.index == before.index + 1
             && after.revision > before.revision
-            && expiries.binary_search(&after.index).is_ok()
-    })
+            && expiries.contains(&(after.cluster, after.index))
+    })?;
+    Some(expiry.at)
 }
 
 fn lease_outlived_leader(run: &Evidence<'_>) -> Option<Time> {

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Call, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState,
-    Reply, ResourceSample, RunRecord, Time, WatchMessage,
+    Call, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState, Reply,
+    ResourceSample, RunRecord, Time, WatchMessage,
 };
 use detsim_spec::model::Refusal;
 
@@ -106,17 +106,10 @@ impl<'a> Evidence<'a> {
         pairs(&self.record.internals.raft, |state| state.member)
             .filter(|(before, after)| before.incarnation < after.incarnation)
     }
-
-    /// The time of the first matching pair of consecutive `Applied` records of a member.
-    pub fn apply_step(&self, predicate: impl Fn(&Applied, &Applied) -> bool) -> Option<Time> {
-        pairs(&self.record.internals.applied, |applied| applied.member)
-            .find(|(before, after)| predicate(before, after))
-            .map(|(_, after)| after.at)
-    }
 }
 
 /// Pairs of consecutive items of the same member.
-fn pairs<T>(all: &[T], whose: fn(&T) -> MemberIndex) -> impl Iterator<Item = (&T, &T)> {
+pub fn pairs<T>(all: &[T], whose: fn(&T) -> MemberIndex) -> impl Iterator<Item = (&T, &T)> {
     let mut last: BTreeMap<MemberIndex, &T> = BTreeMap::new();
     all.iter().filter_map(move |item| {
         let previous = last.insert(whose(item), item)?;

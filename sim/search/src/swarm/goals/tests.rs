@@ -2,8 +2,8 @@
 //! by a near miss.
 
 use detsim_record::{
-    Blob, ClientId, Committed, FaultEvent, Header, History, MemberIndex, MemberName, NemesisEvent,
-    OpId, Put, RaftRole, RaftState, Reply, TxnReply, VoteSent, Watch,
+    Applied, Blob, ClientId, Committed, FaultEvent, Header, History, MemberIndex, MemberName,
+    NemesisEvent, OpId, Put, RaftRole, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;
@@ -223,4 +223,25 @@ fn the_leader_of_another_cluster_deposes_nobody() {
     run.internals.raft[1].cluster = 2;
     operation(&mut run, (150, 160), put(), Outcome::Unknown(String::new()));
     assert!(!has(&run, "two-leaders") && !has(&run, "stale-leader-asked"));
+}
+
+#[test]
+fn an_expiry_takes_keys_only_in_its_own_cluster() {
+    let mut run = run();
+    committed(&mut run, 10, Command::Client(put()), None);
+    committed(&mut run, 20, Command::LeaseExpired { id: 7 }, None);
+    let applied = |cluster, index: u64| Applied {
+        at: ms(30),
+        cluster,
+        member: MemberIndex(0),
+        incarnation: 0,
+        index,
+        term: 2,
+        revision: index as i64,
+        digest: 0,
+    };
+    run.internals.applied = vec![applied(2, 1), applied(2, 2)];
+    assert!(!has(&run, "lease-expiry-takes-keys"));
+    run.internals.applied = vec![applied(1, 1), applied(1, 2)];
+    assert!(has(&run, "lease-expiry-takes-keys"));
 }

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, RaftState, Reply,
+    Call, Command, Committed, Facts, Leadership, MemberIndex, OpId, Operation, Outcome, Reply,
     ResourceSample, RunRecord, Time, WatchMessage,
 };
 use detsim_spec::model::Refusal;
 
-/// A record with the facts derived from it.
+/// A run, as coverage goals see it: its record, and the facts derived from that.
 pub struct Evidence<'a> {
     /// The record.
     pub record: &'a RunRecord,
@@ -37,12 +37,12 @@ impl<'a> Evidence<'a> {
     }
 
     /// When the first matching operation was invoked.
-    pub fn invocation(&self, mut predicate: impl FnMut(&Operation) -> bool) -> Option<Time> {
+    pub fn invocation(&self, predicate: impl Fn(&Operation) -> bool) -> Option<Time> {
         Some(self.operations().find(|operation| predicate(operation))?.invoked)
     }
 
     /// When the first matching successful operation was invoked.
-    pub fn success(&self, mut predicate: impl FnMut(&Operation, &Reply) -> bool) -> Option<Time> {
+    pub fn success(&self, predicate: impl Fn(&Operation, &Reply) -> bool) -> Option<Time> {
         self.invocation(|operation| {
             operation.reply().is_some_and(|reply| predicate(operation, reply))
         })
@@ -81,30 +81,25 @@ impl<'a> Evidence<'a> {
         Some(self.record.internals.committed.iter().find(|entry| predicate(entry))?.at)
     }
 
+    /// When the first matching call was committed that a member proposed without a client.
+    pub fn own_proposal(&self, predicate: fn(&Call) -> bool) -> Option<Time> {
+        self.commit(|entry| {
+            entry.op.is_none() && matches!(&entry.command, Command::Client(call) if predicate(call))
+        })
+    }
+
+    /// Whether a matching call was invoked while `operation` was in flight. Its own call counts.
+    pub fn is_invoked_during(&self, operation: &Operation, predicate: fn(&Call) -> bool) -> bool {
+        // An operation's ID is its index, and operations are in the order of their invocation.
+        let later = self.operations().skip(operation.id.0 as usize);
+        later
+            .take_while(|other| other.invoked < operation.completed)
+            .any(|other| predicate(&other.call))
+    }
+
     /// When the entry of an operation was committed, if it was.
     pub fn committed_at(&self, op: OpId) -> Option<Time> {
         self.committed.get(&op).copied()
-    }
-
-    /// Whether this term had a leader.
-    pub fn is_led(&self, cluster: u64, term: u64) -> bool {
-        self.leaderships.iter().any(|led| led.cluster == cluster && led.term == term)
-    }
-
-    /// The time of the first matching change of a member's Raft state within one process.
-    pub fn raft_step(&self, predicate: fn(&RaftState, &RaftState) -> bool) -> Option<Time> {
-        pairs(self.record.raft_states(), |state| state.member)
-            .find(|(before, after)| {
-                before.incarnation == after.incarnation && predicate(before, after)
-            })
-            .map(|(_, after)| after.at)
-    }
-
-    /// For each restart, the member's last Raft state before it and its first state after it. This
-    /// ignores the states from the logs of real servers, which lack the index of the last entry.
-    pub fn restarts(&self) -> impl Iterator<Item = (&'a RaftState, &'a RaftState)> + use<'a> {
-        pairs(&self.record.internals.raft, |state| state.member)
-            .filter(|(before, after)| before.incarnation < after.incarnation)
     }
 }
 

@@ -1,9 +1,11 @@
 //! Tests on small hand-written records that each coverage goal is reached by its condition, and not
 //! by a near miss.
 
+use std::collections::BTreeSet;
+
 use detsim_record::{
     Applied, Blob, ClientId, Committed, FaultEvent, Header, History, MemberIndex, MemberName,
-    NemesisEvent, OpId, Put, RaftRole, RaftState, Reply, TxnReply, VoteSent, Watch,
+    NemesisEvent, OpId, Operation, Put, RaftRole, RaftState, Reply, TxnReply, VoteSent, Watch,
 };
 
 use super::*;

@@ -227,7 +227,7 @@ fn may_be_compacted(known: &Known<'_>, operation: &Operation, needed: i64, compa
         Call::HashKv { revision: 0 } => false,
         Call::HashKv { .. } if hashes_compacted => needed < compacted,
         // A read at the compacted revision itself is possible.
-        Call::Range(range) if range.revision <= 0 => needed < compacted,
+        Call::Range(_) => needed < compacted,
         _ => needed <= compacted,
     }
 }

@@ -60,8 +60,8 @@ struct FileSync {
 }
 
 /// A file. All times are nanoseconds of virtual time. `now` is when an operation is issued, and
-/// `end` is when the device completes it. The operations on one file must end in the order in
-/// which they are issued. That is not checked, and two lanes that overlap on one file can break it.
+/// `end` is when the device completes it. The changes of one file take effect in the order in which
+/// they are issued, even if they run in different lanes.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pages: Pages,
@@ -284,7 +284,9 @@ impl Inode {
             self.undo_change(self.journal.len() - 1);
             self.journal.pop();
         }
-        self.syncs.retain(|sync| sync.end <= at);
+        // A sync in one lane may end before a write of another lane that it covers. It is undone
+        // with that write, or else it would cover whatever is written next.
+        self.syncs.retain(|sync| sync.end <= at && sync.covered <= self.journal.len());
         self.latent.retain(|latent| latent.end <= at);
     }
 
@@ -402,5 +404,20 @@ impl Inode {
     /// The offset just past the last nonzero byte.
     pub fn used(&self) -> u64 {
         self.pages.used()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_sync_is_undone_together_with_a_change_that_it_covers() {
+        let mut file = Inode::default();
+        file.set_len(100, 0, 30);
+        file.sync(10, 20);
+        file.roll_back(25);
+        file.set_len(200, 40, 50);
+        assert_eq!(Vec::from_iter(file.volatile_ends()), [50]);
     }
 }

@@ -20,8 +20,6 @@ use crate::stop::Stop;
 
 /// How long an operator takes to notice that a tool was killed.
 pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
-/// Parts of the tool's errors for a non-empty directory. The tool reports errors only as text.
-const NOT_EMPTY: [&str; 2] = ["not empty or could not be read", "exists"];
 
 /// The flags of a member's start that are also passed to a restore.
 const SHARED_FLAGS: [&str; 7] = [
@@ -172,7 +170,7 @@ fn restore_host(
         match result {
             // The first attempt left nothing behind.
             Ok(()) => return Ok(Ok(())),
-            Err(exit) if NOT_EMPTY.iter().any(|text| exit.reason.contains(text)) => {}
+            Err(exit) if is_refusal_of_leftovers(&exit.reason) => {}
             Err(exit) => {
                 let name = &runner.cluster[member].name;
                 let what = format!(
@@ -191,6 +189,13 @@ fn restore_host(
     }
 }
 
+/// Whether a restore has failed because its data directory is not empty, or its WAL directory
+/// exists. The tool reports errors only as text.
+fn is_refusal_of_leftovers(reason: &str) -> bool {
+    reason.contains("not empty or could not be read")
+        || (reason.contains("wal-dir \"") && reason.contains("\" exists"))
+}
+
 fn restore_once(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -198,4 +203,16 @@ fn restore_once(
 ) -> Result<ToolExit, Stop> {
     runner.backups()?.restore(member, arguments)?;
     runner.await_tool(member)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_errors_about_the_two_directories_are_refusals_of_leftovers() {
+        assert!(is_refusal_of_leftovers(r#"data-dir "data" not empty or could not be read"#));
+        assert!(is_refusal_of_leftovers(r#"wal-dir "log" exists"#));
+        assert!(!is_refusal_of_leftovers("mkdir data/member/snap: file exists"));
+    }
 }

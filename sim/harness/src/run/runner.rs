@@ -41,6 +41,9 @@ const STRETCH: u32 = 6;
 /// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
 const TOOL_WITHIN: Duration = Duration::from_secs(1_800);
 
+/// How long an operator takes to notice that a tool was killed, unless the scenario says otherwise.
+const OPERATOR_DELAY: Duration = Duration::from_millis(200);
+
 /// A world must complete each operation by its timeout. One that is this much later counts as an
 /// error of the harness.
 pub const OVERDUE: Duration = Duration::from_secs(60);
@@ -188,7 +191,9 @@ impl<'w> Runner<'w> {
         self.world.backups().ok_or(lacking)
     }
 
-    /// Waits for the end of the offline tool that was just started on a host.
+    /// Waits for the end of the offline tool that was just started on a host. If the tool is
+    /// killed, this also waits out the delay before a retry. Fails if the tool does not end within
+    /// `TOOL_WITHIN`.
     pub fn await_tool(&mut self, host: MemberIndex) -> Result<ToolExit, Stop> {
         self.tool_host = Some(host);
         self.pass_until(self.world.now().after(TOOL_WITHIN), &mut |runner| {
@@ -196,7 +201,11 @@ impl<'w> Runner<'w> {
         })?;
         self.tool_host = None;
         let late = || Stop::Harness("an offline tool did not finish in time".to_owned());
-        self.tool_exit.take().ok_or_else(late)
+        let exit = self.tool_exit.take().ok_or_else(late)?;
+        if let ToolExit::Killed(delay) = exit {
+            self.pass(delay.unwrap_or(OPERATOR_DELAY))?;
+        }
+        Ok(exit)
     }
 
     /// The world's support for sidecars, which are applications on members' hosts.

@@ -9,7 +9,7 @@ use detsim_language::value::{Settings, Value};
 use detsim_record::{Body, Call, Imported, MemberIndex, Outcome, Rule};
 use detsim_world::{Exit, IMPORTED_INDEX};
 
-use super::restores::{OPERATOR_DELAY, restore};
+use super::restores::restore;
 use crate::cluster::active_faults::ActiveFault;
 use crate::run::actions::await_stopped;
 use crate::run::answers::compare;
@@ -147,15 +147,15 @@ pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<Mem
     }
 }
 
-/// Defragments one database, and retries once if the tool is killed.
+/// Defragments one database, and retries once if the tool is killed. The inner result is the tool's
+/// own, which the scenario may expect to be a failure.
 fn defragment_host(runner: &mut Runner<'_>, member: MemberIndex) -> Result<Result<(), Exit>, Stop> {
     let launch = runner.default_launch(member);
     let dir = launch.flag("data-dir").expect("every member has a data directory");
     for _attempt in 0..2 {
         runner.backups()?.defragment_offline(member, dir)?;
-        match runner.await_tool(member)? {
-            ToolExit::Done(result) => return Ok(result),
-            ToolExit::Killed(pause) => runner.pass(pause.unwrap_or(OPERATOR_DELAY))?,
+        if let ToolExit::Done(result) = runner.await_tool(member)? {
+            return Ok(result);
         }
     }
     Err(Stop::Harness("an offline tool was killed again during its retry".to_owned()))

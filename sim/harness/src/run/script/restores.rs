@@ -4,8 +4,6 @@
 //! A killed restore leaves partial output behind. Like an operator, the harness retries, expects a
 //! refusal if anything was left, and then starts over on an empty disk.
 
-use std::time::Duration;
-
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
 use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Rule};
@@ -17,9 +15,6 @@ use crate::cluster::generations::Snapshot;
 use crate::cluster::launch::{listed, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
-
-/// How long an operator takes to notice that a tool was killed.
-pub const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 
 /// The flags of a member's start that are also passed to a restore.
 const SHARED_FLAGS: [&str; 7] = [
@@ -160,27 +155,23 @@ fn restore_host(
     member: MemberIndex,
     arguments: &Restore,
 ) -> Result<Result<(), Exit>, Stop> {
-    let pause = match restore_once(runner, member, arguments)? {
-        ToolExit::Done(result) => return Ok(result),
-        ToolExit::Killed(pause) => pause,
-    };
-    runner.pass(pause.unwrap_or(OPERATOR_DELAY))?;
+    if let ToolExit::Done(result) = restore_once(runner, member, arguments)? {
+        return Ok(result);
+    }
     let again = Restore { wipe: false, ..arguments.clone() };
-    if let ToolExit::Done(result) = restore_once(runner, member, &again)? {
-        match result {
-            // The first attempt left nothing behind.
-            Ok(()) => return Ok(Ok(())),
-            Err(exit) if is_refusal_of_leftovers(&exit.reason) => {}
-            Err(exit) => {
-                let name = &runner.cluster[member].name;
-                let what = format!(
-                    "a restore on {name} was killed, and its retry failed with {:?}; only a 'not \
-                     empty' error is expected",
-                    exit.reason
-                );
-                return Err(runner.observe(Observed::RestoreFailedAgain(member), what));
-            }
+    match restore_once(runner, member, &again)? {
+        // The first attempt left nothing behind.
+        ToolExit::Done(Ok(())) => return Ok(Ok(())),
+        ToolExit::Done(Err(exit)) if !is_refusal_of_leftovers(&exit.reason) => {
+            let name = &runner.cluster[member].name;
+            let what = format!(
+                "a restore on {name} was killed, and its retry failed with {:?}; only a 'not \
+                 empty' error is expected",
+                exit.reason
+            );
+            return Err(runner.observe(Observed::RestoreFailedAgain(member), what));
         }
+        ToolExit::Done(Err(_)) | ToolExit::Killed(_) => {}
     }
     let anew = Restore { wipe: true, ..arguments.clone() };
     match restore_once(runner, member, &anew)? {

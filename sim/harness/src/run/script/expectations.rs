@@ -9,11 +9,12 @@ use detsim_record::{
     Blob, Body, Call, KeyValue, MemberIndex, Outcome, PerMember, Range, Reply, Rule,
 };
 
+use super::availability::unexplained_failure;
+use super::objects::expect_objects;
 use super::performance::expect_performance;
 use super::resumption::expect_resumption;
 use crate::cluster::member::Member;
 use crate::run::runner::Runner;
-use crate::run::script::availability::unexplained_failure;
 use crate::stop::Stop;
 
 /// The default of `within=`.
@@ -37,93 +38,88 @@ enum Clusters {
     Different,
 }
 
-/// Waits for a condition. Returns it with targets resolved.
+/// Waits for a condition. For the plan, it resolves the targets in place.
 #[allow(clippy::too_many_lines, reason = "one arm for each kind of expectation")]
-pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> {
-    let mut concrete = expect.clone();
-    let what = expect.to_string();
-    match &mut concrete {
+pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> {
+    // Messages quote the condition as the scenario has it, before its targets are resolved.
+    let written = expect.to_string();
+    match expect {
         Expect::Exits { targets, code, log, within } => {
             for member in name_targets(runner, targets)? {
-                expect_exit(runner, member, *code, log.as_deref(), within.unwrap_or(WITHIN))
-                    .inspect_err(|stop| note_apps(runner, stop, &[member], |_, _| false))?;
+                let within = within.unwrap_or(WITHIN);
+                let result = expect_exit(runner, member, *code, log.as_deref(), within);
+                if let Err(Stop::Failed) = result {
+                    blame_apps(runner, &[member], |_, _| false);
+                }
+                result?;
             }
         }
         Expect::Running { targets, lasts } => {
             let members = name_targets(runner, targets)?;
-            let holds = |runner: &mut Runner<'_>, host: MemberIndex| runner.cluster[host].is_up();
             require_for(
                 runner,
-                lasts.unwrap_or(LASTS),
+                *lasts,
                 Rule::ExpectRunning,
-                &what,
-                for_all(&members, holds),
-            )
-            .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+                &written,
+                &members,
+                |runner, host| runner.cluster[host].is_up(),
+            )?;
         }
         Expect::Resumes { targets, activity, prefix, except } => {
             let hosts = name_targets(runner, targets)?;
             expect_resumption(runner, &hosts, *activity, prefix.as_deref(), except.unwrap_or(0))?;
         }
-        Expect::Objects(objects) => super::objects::expect_objects(runner, objects)?,
+        Expect::Objects(objects) => expect_objects(runner, objects)?,
         Expect::Ready { targets, within } => {
             let members = name_targets(runner, targets)?;
-            await_condition(runner, *within, Rule::ExpectReady, &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectReady, &written, |runner| {
                 members.iter().all(|member| runner.world.status(*member).ready)
             })?;
         }
         Expect::Log { targets, text, within } => {
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
-            let holds = |runner: &mut Runner<'_>, host| runner.world.log_contains(host, &text);
-            await_condition(runner, *within, Rule::ExpectLog, &what, for_all(&members, holds))
-                .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+            expect_log(runner, &members, &text, *within, &written)?;
         }
         Expect::NoLog { targets, text, lasts } => {
             let members = name_targets(runner, targets)?;
             let text = runner.expand(text);
-            let holds = |runner: &mut Runner<'_>, host| !runner.world.log_contains(host, &text);
-            require_for(
-                runner,
-                lasts.unwrap_or(LASTS),
-                Rule::ExpectNoLog,
-                &what,
-                for_all(&members, holds),
-            )
-            .inspect_err(|stop| note_apps(runner, stop, &members, holds))?;
+            require_for(runner, *lasts, Rule::ExpectNoLog, &written, &members, |runner, host| {
+                !runner.world.log_contains(host, &text)
+            })?;
         }
         Expect::Leader { among, within } => {
             let members = name_targets(runner, among)?;
-            await_condition(runner, *within, Rule::ExpectLeader, &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectLeader, &written, |runner| {
                 runner.control().agreed_leader(&members).is_some()
             })?;
         }
         Expect::NoLeader { among, within } => {
             let members = name_targets(runner, among)?;
-            await_condition(runner, *within, Rule::ExpectNoLeader, &what, |runner| {
+            await_condition(runner, *within, Rule::ExpectNoLeader, &written, |runner| {
                 members.iter().all(|member| runner.world.status(*member).leader.is_none())
             })?;
         }
         Expect::SameData { targets, within } => {
             let members = name_targets(runner, targets)?;
-            expect_same_data(runner, &members, within.unwrap_or(WITHIN), &what)?;
+            expect_same_data(runner, &members, within.unwrap_or(WITHIN), &written)?;
         }
         Expect::DifferentData { targets } => {
             let members = name_targets(runner, targets)?;
-            expect_different_data(runner, &members, &what)?;
+            expect_different_data(runner, &members, &written)?;
         }
         Expect::SameCluster { targets, within } => {
             let members = name_targets(runner, targets)?;
-            expect_clusters(runner, &members, within.unwrap_or(WITHIN), Clusters::Same, &what)?;
+            expect_clusters(runner, &members, within.unwrap_or(WITHIN), Clusters::Same, &written)?;
         }
         Expect::DifferentCluster { targets } => {
             let members = name_targets(runner, targets)?;
-            expect_clusters(runner, &members, WITHIN, Clusters::Different, &what)?;
+            expect_clusters(runner, &members, WITHIN, Clusters::Different, &written)?;
         }
         Expect::Members { names, via, within } => {
             let member = runner.one(via.as_ref().unwrap_or(&Target::Leader))?;
             *via = Some(runner.cluster.name_of(member));
-            expect_members(runner, names, member, within.unwrap_or(WITHIN), &what)?;
+            expect_members(runner, names, member, within.unwrap_or(WITHIN), &written)?;
         }
         Expect::TermBelow(term) => expect_term_below(runner, *term)?,
         Expect::ReadsSucceed => {
@@ -135,13 +131,13 @@ pub fn expect(runner: &mut Runner<'_>, expect: &Expect) -> Result<Expect, Stop> 
         // The checkers evaluate these after the run.
         Expect::Finding(_) | Expect::Checked(_) => {}
     }
-    Ok(concrete)
+    Ok(())
 }
 
 /// Adds a remark if a condition held only because it could not have failed.
-pub fn note_vacuous(runner: &mut Runner<'_>, concrete: &Expect) -> Result<(), Stop> {
-    if let Some(why) = why_vacuous(runner, concrete)? {
-        let given = format!("expect {concrete}");
+pub fn note_vacuous(runner: &mut Runner<'_>, resolved: &Expect) -> Result<(), Stop> {
+    if let Some(why) = why_vacuous(runner, resolved)? {
+        let given = format!("expect {resolved}");
         runner.omissions.leave_out(&given, &format!("tested nothing: {why}"));
     }
     Ok(())
@@ -150,10 +146,8 @@ pub fn note_vacuous(runner: &mut Runner<'_>, concrete: &Expect) -> Result<(), St
 /// The reason why a condition could not have failed, if there is one. Its targets must be resolved.
 fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'static str>, Stop> {
     let mut has_none = |targets: &[Target], predicate: fn(&Member) -> bool| -> Result<bool, Stop> {
-        Ok(!runner
-            .indices_of(targets)?
-            .into_iter()
-            .any(|member| predicate(&runner.cluster[member])))
+        let members = runner.indices_of(targets)?;
+        Ok(!members.iter().any(|member| predicate(&runner.cluster[*member])))
     };
     Ok(match expect {
         Expect::NoLeader { among, .. } if has_none(among, Member::is_up)? => {
@@ -187,37 +181,26 @@ fn name_targets(
     Ok(members)
 }
 
-/// Turns a condition on one host into the condition that it holds on all `hosts`.
-fn for_all(
-    hosts: &[MemberIndex],
-    holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
-) -> impl FnMut(&mut Runner<'_>) -> bool {
-    move |runner| hosts.iter().all(|host| holds(runner, *host))
-}
-
-/// After an expectation has failed, adds to its deviation the applications for which it does not
-/// hold.
-fn note_apps(
+/// Adds to the deviation that was just recorded the applications among `hosts` for which the
+/// condition does not hold.
+fn blame_apps(
     runner: &mut Runner<'_>,
-    stop: &Stop,
     hosts: &[MemberIndex],
     holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
 ) {
     let mut apps = runner.cluster.apps();
     apps.retain(|host| hosts.contains(host) && !holds(runner, *host));
-    if let Stop::Failed = stop
-        && let Some(last) = runner.execution.deviations.last_mut()
-    {
+    if let Some(last) = runner.execution.deviations.last_mut() {
         last.apps = apps;
     }
 }
 
-/// Waits until the condition holds.
+/// Waits until the condition holds. If it does not in time, this records a violation of `rule`.
 fn await_condition(
     runner: &mut Runner<'_>,
     within: Option<Duration>,
     rule: Rule,
-    what: &str,
+    written: &str,
     mut holds: impl FnMut(&mut Runner<'_>) -> bool,
 ) -> Result<(), Stop> {
     let within = within.unwrap_or(WITHIN);
@@ -227,29 +210,53 @@ fn await_condition(
     }
     let within = show_duration(within);
     let what = format!(
-        "`expect {what}` does not hold within {within}: {}",
+        "`expect {written}` does not hold within {within}: {}",
         runner.control().describe_members()
     );
     Err(runner.unmet(rule, what))
 }
 
-/// Checks that the condition keeps holding for `time`.
+/// Checks that the condition keeps holding on all `hosts`. If it does not, this records a violation
+/// of `rule`.
 fn require_for(
     runner: &mut Runner<'_>,
-    time: Duration,
+    lasts: Option<Duration>,
     rule: Rule,
-    what: &str,
-    mut holds: impl FnMut(&mut Runner<'_>) -> bool,
+    written: &str,
+    hosts: &[MemberIndex],
+    holds: impl Fn(&mut Runner<'_>, MemberIndex) -> bool,
 ) -> Result<(), Stop> {
-    let until = runner.world.now().after(time);
-    if !runner.pass_until(until, &mut |runner| !holds(runner))? {
+    let until = runner.world.now().after(lasts.unwrap_or(LASTS));
+    let is_broken =
+        runner.pass_until(until, &mut |runner| !hosts.iter().all(|host| holds(runner, *host)))?;
+    if !is_broken {
         return Ok(());
     }
-    let what =
-        format!("`expect {what}` does not hold any more: {}", runner.control().describe_members());
-    Err(runner.unmet(rule, what))
+    let state = runner.control().describe_members();
+    let stop = runner.unmet(rule, format!("`expect {written}` does not hold any more: {state}"));
+    blame_apps(runner, hosts, holds);
+    Err(stop)
 }
 
+/// Waits until the logs of all `hosts` contain the text.
+fn expect_log(
+    runner: &mut Runner<'_>,
+    hosts: &[MemberIndex],
+    text: &str,
+    within: Option<Duration>,
+    written: &str,
+) -> Result<(), Stop> {
+    let holds = |runner: &mut Runner<'_>, host| runner.world.log_contains(host, text);
+    let result = await_condition(runner, within, Rule::ExpectLog, written, |runner| {
+        hosts.iter().all(|host| holds(runner, *host))
+    });
+    if let Err(Stop::Failed) = result {
+        blame_apps(runner, hosts, holds);
+    }
+    result
+}
+
+/// Waits until a process has exited, compares its code and log, and marks the exit as expected.
 fn expect_exit(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -319,11 +326,12 @@ fn all_data(
     Ok(all)
 }
 
+/// Waits until all members answer with the same revision and keys.
 fn expect_same_data(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
     within: Duration,
-    what: &str,
+    written: &str,
 ) -> Result<(), Stop> {
     let until = runner.deadline(within);
     loop {
@@ -332,24 +340,25 @@ fn expect_same_data(
             return Ok(());
         }
         if runner.world.now() >= until {
-            let what = format!("`expect {what}`: {}", show_data(runner, members, &all));
+            let what = format!("`expect {written}`: {}", show_data(runner, members, &all));
             return Err(runner.unmet(Rule::ExpectSameData, what));
         }
         runner.pass(RETRY)?;
     }
 }
 
+/// Requires that all members answer at once, and that at least two of them differ.
 fn expect_different_data(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
-    what: &str,
+    written: &str,
 ) -> Result<(), Stop> {
     let all = all_data(runner, members)?;
     let differs = all.iter().any(|data| *data != all[0]);
     if differs && all.iter().all(Option::is_some) {
         return Ok(());
     }
-    let what = format!("`expect {what}`: {}", show_data(runner, members, &all));
+    let what = format!("`expect {written}`: {}", show_data(runner, members, &all));
     Err(runner.unmet(Rule::ExpectDifferentData, what))
 }
 
@@ -367,12 +376,13 @@ fn show_data(runner: &Runner<'_>, members: &[MemberIndex], all: &[Option<Content
     Vec::from_iter(shown).join(", ")
 }
 
+/// Waits until all members report a cluster ID, and compares the IDs.
 fn expect_clusters(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],
     within: Duration,
     expected: Clusters,
-    what: &str,
+    written: &str,
 ) -> Result<(), Stop> {
     let until = runner.deadline(within);
     loop {
@@ -394,19 +404,20 @@ fn expect_clusters(
                 let id = id.map_or("no answer".to_owned(), |id| format!("{id:x}"));
                 format!("{} {id}", runner.cluster[*member].name)
             });
-            let what = format!("`expect {what}`: {}", Vec::from_iter(shown).join(", "));
+            let what = format!("`expect {written}`: {}", Vec::from_iter(shown).join(", "));
             return Err(runner.unmet(Rule::ExpectClusterId, what));
         }
         runner.pass(RETRY)?;
     }
 }
 
+/// Waits until the member list that `via` reports has exactly the members `names`.
 fn expect_members(
     runner: &mut Runner<'_>,
     names: &[String],
     via: MemberIndex,
     within: Duration,
-    what: &str,
+    written: &str,
 ) -> Result<(), Stop> {
     let expected: Vec<_> =
         names.iter().map(|name| runner.cluster.index_of(name)).collect::<Result<_, _>>()?;
@@ -430,7 +441,7 @@ fn expect_members(
             let list = Vec::from_iter(shown).join(",");
             // A list that was read holds at least the member that has answered.
             let list = if found.is_empty() { "unknown, because the request failed" } else { &list };
-            let what = format!("`expect {what}`: the member list is {list}");
+            let what = format!("`expect {written}`: the member list is {list}");
             return Err(runner.unmet(Rule::ExpectMembers, what));
         }
         runner.pass(RETRY)?;

@@ -75,6 +75,7 @@ impl Interpreter {
     pub fn execute(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) -> Result<(), Stop> {
         self.plan.reach(step);
         let began = runner.world.now();
+        // The arms below resolve targets and random choices in this copy, which goes to the plan.
         let mut statement = step.statement.clone();
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
@@ -138,12 +139,12 @@ impl Interpreter {
             Statement::CollectGarbage => _ = objects::collect_garbage(runner)?,
             Statement::Converge { within } => converge(runner, *within)?,
             Statement::Expect(condition) => {
-                *condition = expect(runner, condition)?;
+                expect(runner, condition)?;
                 note_vacuous(runner, condition)?;
             }
-            Statement::Restore(given) => *given = restore(runner, given)?,
+            Statement::Restore(given) => restore(runner, given)?,
             Statement::DefragmentOffline { targets, expect } => {
-                *targets = defragment_offline(runner, targets, expect)?;
+                defragment_offline(runner, targets, expect)?;
             }
             Statement::Import { backup, file } => {
                 import(runner, backup, &Origin::File(file.clone()))?
@@ -153,7 +154,7 @@ impl Interpreter {
                 runner.backups()?.corrupt_backup(backup, *damage)?;
             }
             Statement::Copy { path, from, to } => copy(runner, path, from, to)?,
-            Statement::Operation(operation) => *operation = perform_scripted(runner, operation)?,
+            Statement::Operation(operation) => perform_scripted(runner, operation)?,
         }
         runner.execution.statements.push(began);
         self.plan.push(statement);
@@ -184,7 +185,7 @@ impl Interpreter {
     }
 }
 
-/// Implements the statement `let NAME = TARGET`.
+/// Implements the statement `let NAME = TARGET`, and resolves the target in place.
 fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), Stop> {
     let member = runner.one(target)?;
     runner.cluster.members.iter_mut().for_each(|host| host.aliases.retain(|alias| alias != name));
@@ -193,6 +194,7 @@ fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), 
     Ok(())
 }
 
+/// Creates the host of a member. Each flag must have been reduced to one choice.
 fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
     let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
     let member = runner.world.add_member(&MemberName(name.to_owned()))?;
@@ -207,8 +209,9 @@ fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -
 /// Makes members behave as etcd 3.7, the first version with `RangeStream`. Fails if the scenario
 /// asks for an older version.
 fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
-    match flags.iter().find(|flag| flag.name == "compat-version").map(|flag| &*flag.choices[0]) {
-        None => flags.push(Flag::new("compat-version", "3.7")),
+    let name = "compat-version";
+    match flags.iter().find(|flag| flag.name == name).map(|flag| &*flag.choices[0]) {
+        None => flags.push(Flag::new(name, "3.7")),
         Some(old @ ("3.5" | "3.6")) => {
             return Err(Stop::Unsupported(format!(
                 "`streams=` needs the RangeStream call, which etcd {old} lacks: remove \

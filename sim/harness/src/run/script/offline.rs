@@ -1,5 +1,5 @@
-//! Offline tools: defragments a stopped member's database, inspects saved snapshots, and compares a
-//! tool's result with the script's expectation.
+//! Offline tools: defragments a stopped member's database, imports and inspects snapshots, and
+//! compares a tool's result with the script's expectation.
 //!
 //! A killed tool leaves partial output behind. Like an operator, the harness retries once, and the
 //! leftovers must not block the retry.
@@ -31,16 +31,17 @@ pub fn first_mismatch(expected: &[Answer], result: &Result<(), Exit>) -> Option<
     expected.iter().find_map(|answer| Some((answer.clone(), fits(answer).err()?)))
 }
 
-/// Defragments the members' databases one by one. Returns the resolved targets.
+/// Defragments the members' databases one by one. For the plan, it resolves the targets in
+/// place.
 pub fn defragment_offline(
     runner: &mut Runner<'_>,
-    targets: &[Target],
+    targets: &mut Targets,
     expect: &[Answer],
-) -> Result<Targets, Stop> {
+) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
     let members = idle_hosts(runner, targets)?;
-    let named = runner.cluster.named(&members);
-    let given = Statement::DefragmentOffline { targets: named.clone(), expect: expect.to_vec() };
+    *targets = runner.cluster.named(&members);
+    let given = Statement::DefragmentOffline { targets: targets.clone(), expect: expect.to_vec() };
     for &member in &members {
         runner.control().begin_member_fault(ActiveFault::OPERATION, member);
     }
@@ -53,7 +54,7 @@ pub fn defragment_offline(
             return Err(runner.unmet(Rule::ExpectDefragment, what));
         }
     }
-    Ok(named)
+    Ok(())
 }
 
 /// Imports an external snapshot, as if the script's client had just saved it.
@@ -68,9 +69,8 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
     let content = Imported { is_private: matches!(origin, Origin::File(_)), ..imported.clone() };
     runner.cluster.generations.contents.insert(runner.history.next_op(), content);
     runner.history.imports.push(runner.history.next_op());
-    let now = runner.world.now();
-    let (traffic, context) = runner.traffic();
-    traffic.note(Call::Snapshot { into: backup.to_owned() }, now, body, context);
+    let save = Call::Snapshot { into: backup.to_owned() };
+    runner.traffic.record_synthetic(save, runner.world.now(), body, &mut runner.history);
     runner.history.imported = runner.history.imported.max(imported.revision);
     let file = match origin {
         Origin::File(file) => file.clone(),
@@ -96,12 +96,12 @@ pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
     let settings = Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec());
     // The restore only prepares the run, and does not count as a check.
     let had_expectations = runner.execution.has_expectations;
-    restore(runner, &Restore { targets: founders, wipe: false, settings, expect: Vec::new() })?;
+    restore(runner, &mut Restore { targets: founders, wipe: false, settings, expect: Vec::new() })?;
     runner.execution.has_expectations = had_expectations;
     Ok(())
 }
 
-/// Checks the status of a saved snapshot.
+/// Checks the status of a saved snapshot. Without any expectation, the snapshot must be readable.
 pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
     let given = Statement::Inspect { backup: backup.to_owned(), expect: expect.to_vec() };

@@ -1,5 +1,6 @@
 //! Restores clusters from saved snapshots. A host whose data directory is restored belongs to a new
-//! cluster from then on.
+//! cluster from then on. The statement `copy` is here too, because it brings snapshots to the hosts
+//! whose own scripts restore them.
 //!
 //! A killed restore leaves partial output behind. Like an operator, the harness retries, expects a
 //! refusal if anything was left, and then starts over on an empty disk.
@@ -27,18 +28,19 @@ const SHARED_FLAGS: [&str; 7] = [
     "initial-advertise-peer-urls",
 ];
 
-/// Restores data directories from a snapshot. Returns the statement with targets resolved.
-pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::Restore, Stop> {
+/// Restores data directories from a snapshot. For the plan, it resolves the targets in place. Fails
+/// if a member still runs, or if the snapshot was never saved.
+pub fn restore(runner: &mut Runner<'_>, restore: &mut ast::Restore) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
     let members = idle_hosts(runner, &restore.targets)?;
-    let concrete = ast::Restore { targets: runner.cluster.named(&members), ..restore.clone() };
+    restore.targets = runner.cluster.named(&members);
     let from = restore.settings.text("from").expect("the parser requires `from=`");
     let saved = load_snapshot(runner, from)?;
     for &member in &members {
         runner.control().begin_member_fault(ActiveFault::OPERATION, member);
         runner.cluster.faults.record(FaultEvent::Restored(member));
     }
-    runner.control().nemesis_event(members.clone(), concrete.to_string());
+    runner.control().nemesis_event(members.clone(), restore.to_string());
     let mut done = Vec::new();
     for &member in &members {
         let arguments = arguments(runner, member, &members, from, restore);
@@ -48,7 +50,7 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     for (member, arguments, result) in done {
         if let Some((answer, found)) = first_mismatch(&restore.expect, &result) {
             let name = &runner.cluster[member].name;
-            let what = format!("`{concrete}` on {name}: expected {answer}, found {found}");
+            let what = format!("`{restore}` on {name}: expected {answer}, found {found}");
             return Err(runner.unmet(Rule::ExpectRestore, what));
         }
         if result.is_ok() {
@@ -57,10 +59,11 @@ pub fn restore(runner: &mut Runner<'_>, restore: &ast::Restore) -> Result<ast::R
     }
     runner.cluster.was_disturbed = true;
     runner.control().note_healed();
-    Ok(concrete)
+    Ok(())
 }
 
-/// Copies a file, a directory or a snapshot to the disks of hosts, and resolves the targets.
+/// Copies a file, a directory or a snapshot to the disks of hosts. For the plan, it resolves the
+/// source and the targets in place.
 pub fn copy(
     runner: &mut Runner<'_>,
     path: &str,
@@ -135,15 +138,17 @@ fn arguments(
     let peers = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
     set_flag(&mut flags, "initial-cluster", Vec::from_iter(peers).join(","));
     for (name, value) in &restore.settings.0 {
-        let name = if name == "token" { "initial-cluster-token" } else { name };
+        let name = match name.as_str() {
+            "from" => continue,
+            "token" => "initial-cluster-token",
+            name => name,
+        };
         let value = match value {
             Value::Switch => String::new(),
             Value::Text(text) => runner.expand(text),
             value => value.to_string(),
         };
-        if name != "from" {
-            set_flag(&mut flags, name, value);
-        }
+        set_flag(&mut flags, name, value);
     }
     Restore { from: from.to_owned(), wipe: restore.wipe, flags }
 }

@@ -20,21 +20,33 @@ const NOT_CAPABLE: &str = "etcdserver: not capable";
 /// The pause before a request that was refused with `NOT_CAPABLE` is sent again.
 const RETRY: Duration = Duration::from_millis(50);
 
-/// Performs an operation and checks its response. Returns it with targets resolved.
-pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Result<Operation, Stop> {
+/// Performs an operation and checks its response. For the plan, it resolves the targets in place.
+pub fn perform_scripted(runner: &mut Runner<'_>, operation: &mut Operation) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
-    if let Request::WatchCancel { watch } = &operation.request {
-        watches::cancel(runner, watch)?;
-        return Ok(operation.clone());
+    match &operation.request {
+        Request::WatchCancel { watch } => watches::cancel(runner, watch),
+        Request::WatchEvents { watch, lasts } => {
+            let op = runner.watches.named(watch)?;
+            runner.pass(*lasts)?;
+            let via = runner.history.operation(op).member;
+            let ended = watches::result(&runner.history, op);
+            check(runner, via, operation, &ended)
+        }
+        _ => {
+            let via = resolve_targets(runner, operation)?;
+            let ended = send(runner, via, operation)?;
+            runner.named.extend(operation.name.clone().zip(ended.op));
+            runner.cluster.note_configuration(via, &operation.request, &ended.outcome);
+            check(runner, via, operation, &ended)
+        }
     }
-    if let Request::WatchEvents { watch, lasts } = &operation.request {
-        let op = runner.watches.named(watch)?;
-        runner.pass(*lasts)?;
-        let via = runner.history.operation(op).member;
-        let ended = watches::result(&runner.history, op);
-        check(runner, via, operation, &ended)?;
-        return Ok(operation.clone());
-    }
+}
+
+/// Replaces the targets of an operation with names. Returns the member that gets the request.
+fn resolve_targets(
+    runner: &mut Runner<'_>,
+    operation: &mut Operation,
+) -> Result<MemberIndex, Stop> {
     let via = match (&operation.via, &operation.request) {
         (Some(target), _) => runner.one(target)?,
         (None, Request::MoveLeader { .. }) => runner.one(&Target::Leader)?,
@@ -44,34 +56,32 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &Operation) -> Resul
         }
         (None, _) => runner.control().any_ready(None),
     };
-    let mut concrete = operation.clone();
-    concrete.via = Some(runner.cluster.name_of(via));
-    if let Request::MoveLeader { to } = &operation.request {
-        let to = runner.one(to)?;
-        let to = runner.cluster.name_of(to);
-        concrete.request = Request::MoveLeader { to };
+    operation.via = Some(runner.cluster.name_of(via));
+    if let Request::MoveLeader { to } = &mut operation.request {
+        let successor = runner.one(to)?;
+        *to = runner.cluster.name_of(successor);
     }
+    Ok(via)
+}
+
+/// Sends the calls that an operation consists of, and returns the result of the last one.
+fn send(runner: &mut Runner<'_>, via: MemberIndex, operation: &Operation) -> Result<Ended, Stop> {
+    let request = &operation.request;
     let timeout = operation.timeout.unwrap_or(runner.traffic.timeout());
-    let ended = match resolve_call(runner, via, &concrete.request, timeout)? {
-        Ok(call) => {
-            runner.cluster.note_leaving(&concrete.request)?;
-            match &concrete.request {
-                Request::Watch { end, .. } => {
-                    watch(runner, via, call, end, detail(operation), timeout)?
-                }
-                _ => ask_capable(runner, via, &call, detail(operation), timeout)?,
-            }
-        }
-        Err(ended) => ended,
+    let call = match resolve_call(runner, via, request, timeout)? {
+        Ok(call) => call,
+        Err(failed_lookup) => return Ok(failed_lookup),
     };
-    let ended = match &concrete.request {
-        Request::AlarmDisarm(None) => disarm(runner, via, ended, timeout)?,
-        _ => ended,
-    };
-    runner.named.extend(operation.name.clone().zip(ended.op));
-    runner.cluster.note_configuration(via, &concrete.request, &ended.outcome);
-    check(runner, via, &concrete, &ended)?;
-    Ok(concrete)
+    runner.cluster.note_leaving(request)?;
+    if let Request::Watch { end, .. } = request {
+        return watch(runner, via, call, end, detail(operation), timeout);
+    }
+    let ended = ask_capable(runner, via, &call, detail(operation), timeout)?;
+    match request {
+        // The call has only listed the alarms.
+        Request::AlarmDisarm(None) => disarm(runner, via, ended, timeout),
+        _ => Ok(ended),
+    }
 }
 
 /// Checks a response against what its operation expects, which is success by default.
@@ -157,7 +167,8 @@ fn ask_capable(
     }
 }
 
-/// Opens a watch. Waits until it ends, or with a name only until it is created.
+/// Opens a watch, and waits until it ends. A watch with a name stays open, so the wait lasts only
+/// until its first message.
 fn watch(
     runner: &mut Runner<'_>,
     via: MemberIndex,

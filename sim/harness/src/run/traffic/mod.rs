@@ -478,10 +478,10 @@ impl Traffic {
         }
     }
 
-    /// Records a synthetic successful operation of the script's client.
-    pub fn note(&mut self, call: Call, at: Time, body: Body, context: ClientContext<'_>) {
-        let op = context.history.invoke(self.script, MemberIndex(0), call, at);
-        context.history.complete(op, Outcome::Ok(Reply { header: Header::default(), body }), at);
+    /// Records a successful operation of the script's client that was never sent.
+    pub fn record_synthetic(&self, call: Call, at: Time, body: Body, history: &mut History) {
+        let op = history.invoke(self.script, MemberIndex(0), call, at);
+        history.complete(op, Outcome::Ok(Reply { header: Header::default(), body }), at);
     }
 
     /// Stops workloads from invoking new operations.

@@ -13,17 +13,16 @@ use detsim_record::{
     Blob, Body, Call, FaultKind, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod,
     Range, Reply, Time,
 };
-use detsim_spec::errors::NO_USER;
+use detsim_spec::errors::{LEARNER, NO_USER};
 use detsim_spec::outcomes::{DENIED, is_no_space_error};
 
 use super::quiesce::{await_service, recovery_bound, settle};
 use super::survivors::survivors_of;
 use crate::cluster::active_faults::ActiveFault;
-use crate::cluster::member::{Member, Restart};
+use crate::cluster::member::{Member, Restart, Role};
 use crate::run::actions::await_stopped;
 use crate::run::audit;
 use crate::run::runner::{Ended, Runner};
-use crate::run::script::Role;
 use crate::stop::Stop;
 use crate::workload::LOGGED_OUT;
 
@@ -44,6 +43,19 @@ const RETRY: Duration = Duration::from_millis(50);
 const DENIALS_MAX: u32 = 20;
 /// How many leases an audit revokes.
 const REVOKED_MAX: usize = 4;
+/// The errors with which a learner refuses a request that needs the root role.
+const LEARNER_REFUSALS: [&str; 4] = [LEARNER, NO_USER, LOGGED_OUT, DENIED];
+
+/// What one round of status requests says about the entries that the members have applied.
+#[derive(PartialEq)]
+enum Statuses {
+    Equal,
+    /// The members differ, or one of them did not answer.
+    Unequal,
+    /// The client's token has expired. The client then logs in again, which adds a log entry and
+    /// makes the earlier responses outdated.
+    Outdated,
+}
 
 /// The linearizable read with which a member is probed.
 pub fn probe_read() -> Call {
@@ -69,7 +81,8 @@ fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>
     }
 }
 
-/// Waits until all required members serve requests and have applied the same entries.
+/// Waits until all required members serve requests and have applied the same entries. This also
+/// stops the workloads and the applications.
 pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(), Stop> {
     // Recovery begins when the last restart has happened.
     await_stopped(runner, &runner.cluster.servers())?;
@@ -180,6 +193,7 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
     let Some(&first) = members.first() else { return Ok(()) };
     let leases = match runner.ask(first, Call::LeaseLeases, timeout)?.outcome {
         Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => BTreeSet::from_iter(ids),
+        // Without a list, the audit revokes nothing. The checkers judge the failed request.
         _ => BTreeSet::new(),
     };
     // Revoke only every second lease, so that the reads below see both keys that must be gone and
@@ -206,26 +220,28 @@ fn await_agreement(
     cluster: &[MemberIndex],
     until: Time,
 ) -> Result<bool, Stop> {
-    let agrees = |runner: &mut Runner<'_>| {
-        runner.control().note_joined();
-        let mut members = cluster.to_vec();
-        members.retain(|member| !runner.cluster[*member].was_removed_while_joining());
-        // Another cluster may still be electing its leader, so foreign hosts are determined anew
-        // each time.
-        exclude_foreign_hosts(runner, &mut members);
-        runner.control().agreed_leader(&members).is_some()
-    };
-    while runner.pass_until(until, &mut |runner| {
-        needed_joiner(runner, cluster).is_some() || agrees(runner)
-    })? {
-        let Some(joiner) = needed_joiner(runner, cluster) else { return Ok(true) };
+    loop {
+        let is_in_time = runner.pass_until(until, &mut |runner| {
+            needed_joiner(runner, cluster).is_some() || agrees_on_leader(runner, cluster)
+        })?;
+        let Some(joiner) = needed_joiner(runner, cluster) else { return Ok(is_in_time) };
         if runner.world.now() >= until {
-            break;
+            return Ok(false);
         }
         runner.pass(JOIN_RETRY)?;
         runner.control().restart_after_fault(joiner)?;
     }
-    Ok(false)
+}
+
+/// Notes which members have joined, and returns whether those of `cluster` follow one leader.
+fn agrees_on_leader(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
+    runner.control().note_joined();
+    let mut members = cluster.to_vec();
+    members.retain(|member| !runner.cluster[*member].was_removed_while_joining());
+    // Another cluster may still be electing its leader, so foreign hosts are determined anew each
+    // time.
+    exclude_foreign_hosts(runner, &mut members);
+    runner.control().agreed_leader(&members).is_some()
 }
 
 /// Whether a new member is down and waits to be started, so that it can join the cluster.
@@ -373,6 +389,18 @@ fn probe(
     cluster: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
+    match probe_write(runner, cluster, until)? {
+        None => probe_reads(runner, cluster, until),
+        failure => Ok(failure),
+    }
+}
+
+/// The write of [`probe`]. The run is cut short if the client lacks the permission for it.
+fn probe_write(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<Option<String>, Stop> {
     let mut denials = 0;
     loop {
         let Some(leader) = runner.control().leader_among(cluster) else {
@@ -388,20 +416,28 @@ fn probe(
         let ended = attempt(runner, leader, Call::Put(put), until)?;
         denials = if is_denial(&ended.outcome) { denials + 1 } else { 0 };
         if denials == DENIALS_MAX {
-            let why = format!("`converge` writes the key `{PROBE}`, but lacks permission");
             return Err(Stop::CutShort(format!(
-                "{why}: first `login` as a user who may write that key"
+                "`converge` writes the key `{PROBE}`, but lacks permission: \
+                 first `login` as a user who may write that key"
             )));
         }
         // `NOSPACE` counts as recovered. The checkers decide whether the alarm is justified.
         if ended.outcome.is_ok() || is_no_space_error(&ended.outcome) {
-            break;
+            return Ok(None);
         }
         if runner.world.now() >= until {
             return Ok(Some("no write succeeds".to_owned()));
         }
         runner.pass(RETRY)?;
     }
+}
+
+/// The reads of [`probe`]. A new voter that has failed to join is started again.
+fn probe_reads(
+    runner: &mut Runner<'_>,
+    cluster: &[MemberIndex],
+    until: Time,
+) -> Result<Option<String>, Stop> {
     for &index in cluster {
         if !runner.cluster.is_healthy(index) {
             continue;
@@ -442,21 +478,17 @@ fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<()
 
 /// Whether all running members of a cluster have applied the same entries.
 pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
-    let mut applied = None;
+    let mut first = None;
     for index in running_members(runner, cluster) {
         let status = runner.world.status(index);
-        let here = (status.applied, status.revision);
-        if status.is_stale || *applied.get_or_insert(here) != here {
+        let position = (status.applied, status.revision);
+        let expected = *first.get_or_insert(position);
+        if status.is_stale || position != expected {
             return false;
         }
     }
     true
 }
-
-/// Parts of the errors with which a learner refuses a request that needs the root role. Unlike
-/// `is_denial`, this includes the errors that no permission of the user would prevent.
-const NO_LOGIN: [&str; 4] =
-    ["not supported for learner", "user name is empty", LOGGED_OUT, "permission denied"];
 
 /// Like [`is_caught_up`], but asks the members for their status. This is needed for real servers,
 /// which the world observes only from outside. It misses an entry that is committed late and
@@ -467,8 +499,9 @@ fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result
     }
     let until = runner.world.now().after(probe_timeout(runner));
     while runner.world.now() < until {
-        if let Some(are_equal) = compare_statuses(runner, cluster)? {
-            return Ok(are_equal);
+        let statuses = compare_statuses(runner, cluster)?;
+        if statuses != Statuses::Outdated {
+            return Ok(statuses == Statuses::Equal);
         }
         runner.pass(RETRY)?;
         runner.pass_until(until, &mut |runner| !runner.traffic.is_logging_in())?;
@@ -476,35 +509,30 @@ fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result
     Ok(false)
 }
 
-/// Asks each member for its status once, and returns whether all have applied the same entries.
-/// Returns `None` if the client's token has expired. The client then logs in again, which adds a
-/// log entry and makes the earlier responses outdated.
-fn compare_statuses(
-    runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
-) -> Result<Option<bool>, Stop> {
+/// Asks each member for its status once, and compares the entries that they have applied.
+fn compare_statuses(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<Statuses, Stop> {
     let mut positions = BTreeSet::new();
     for index in running_members(runner, cluster) {
         let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
         // etcd 3.6 gives its status only to root, and nobody can log in at a learner.
-        let is_refused = NO_LOGIN.iter().any(|error| ended.outcome.failed_with(error));
+        let is_refused = LEARNER_REFUSALS.iter().any(|error| ended.outcome.failed_with(error));
         if is_refused && !runner.cluster[index].is_voter() {
             continue;
         }
         if ended.outcome.failed_with(LOGGED_OUT) {
-            return Ok(None);
+            return Ok(Statuses::Outdated);
         }
         let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
             ended.outcome
         else {
-            return Ok(Some(false));
+            return Ok(Statuses::Unequal);
         };
         // The applied index in etcd's status does not include a snapshot that it has just
         // installed.
         let applied = raft_applied_index.max(runner.world.status(index).applied);
         positions.insert((applied, header.revision));
     }
-    Ok(Some(positions.len() <= 1))
+    Ok(if positions.len() <= 1 { Statuses::Equal } else { Statuses::Unequal })
 }
 
 /// The members of a cluster that are awake and in the configuration, and so must apply its entries.

@@ -18,10 +18,10 @@ use detsim_spec::outcomes::is_no_space_error;
 
 use super::apps::stop_apps;
 use super::converge::{is_caught_up, is_denial, probe_read, probe_timeout};
+use super::pending;
 use super::survivors::survivors_of;
 use crate::cluster::hardware;
 use crate::run::runner::{OVERDUE, Runner};
-use crate::run::script::pending;
 use crate::stop::Stop;
 use crate::workload::LOGGED_OUT;
 
@@ -35,7 +35,7 @@ const STARTUP: Duration = Duration::from_secs(1);
 const POLL: Duration = Duration::from_millis(500);
 /// The shortest period of steady service. With `option linger=0s`, time must still pass between
 /// two probes.
-const STRETCH_MIN: Duration = Duration::from_millis(50);
+const STEADY_MIN: Duration = Duration::from_millis(50);
 
 /// How a wait for steady service has ended.
 #[derive(PartialEq)]
@@ -51,10 +51,12 @@ pub enum Probing {
 pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     runner.begin_settling();
     stop_apps(runner)?;
+    // The watches that the scenario has opened for a fixed time run to their end.
     runner.pass_until(Time::NEVER, &mut |runner| runner.watches.next_end() == Time::NEVER)?;
     runner.watches.forget_names();
     let until = runner.world.now().after(runner.traffic.longest_timeout() + OVERDUE);
-    if !runner.pass_until(until, &mut |runner| runner.traffic.is_quiet())? {
+    let is_quiet = runner.pass_until(until, &mut |runner| runner.traffic.is_quiet())?;
+    if !is_quiet {
         return Err(Stop::Harness(
             "some operations were still open after their timeouts".to_owned(),
         ));
@@ -65,7 +67,8 @@ pub fn settle(runner: &mut Runner<'_>) -> Result<(), Stop> {
     await_delivery(runner)?;
     runner.traffic.close_watches(&mut *runner.world);
     let until = runner.world.now().after(OVERDUE);
-    if runner.pass_until(until, &mut |runner| !runner.traffic.has_watches())? {
+    let are_closed = runner.pass_until(until, &mut |runner| !runner.traffic.has_watches())?;
+    if are_closed {
         return Ok(());
     }
     Err(Stop::Harness("some watches were still open after being closed".to_owned()))
@@ -77,10 +80,10 @@ pub fn await_starts(runner: &mut Runner<'_>) -> Result<(), Stop> {
     let within = runner.time_limit(STARTUP);
     runner.pass_until(runner.world.now().after(within), &mut |runner| {
         runner.cluster.members.indices().all(|member| {
-            let is_recent = runner.world.now() < runner.cluster[member].started.after(within);
             if !runner.cluster.is_awake(member) {
                 return true;
             }
+            let is_recent = runner.world.now() < runner.cluster[member].started.after(within);
             let status = runner.world.status(member);
             status.running && (status.ready || !is_recent)
         })
@@ -118,6 +121,7 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
         }
     }
     read_after_loss(runner, policy)?;
+    // A member may have gone down during the waits, and the period is then not a quiet one.
     if required_quorums(runner).is_ok_and(|current| current == quorums) {
         await_expiries(runner, policy)?;
         let until = runner.world.now();
@@ -184,28 +188,29 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
 /// Whether a member's flags may prevent it from joining its cluster. A scenario can do that on
 /// purpose.
 fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
-    let own = || runner.history.processes.iter().filter(|process| process.member == member);
-    let Some((first, last)) = own().next().zip(own().next_back()) else { return true };
-    let mut places =
+    let processes = || runner.history.processes.iter().filter(|process| process.member == member);
+    let Some((first, last)) = processes().next().zip(processes().next_back()) else { return true };
+    let mut locations =
         last.flags.iter().filter(|(name, _)| name.ends_with("-dir") || name.ends_with("-urls"));
-    let joins = || own().any(|process| process.flag("initial-cluster-state") == Some("existing"));
-    let has_moved = places.any(|place| !first.flags.contains(place));
-    has_moved || runner.cluster[member].is_joining() && !joins()
+    let joins =
+        || processes().any(|process| process.flag("initial-cluster-state") == Some("existing"));
+    let has_moved = locations.any(|location| !first.flags.contains(location));
+    has_moved || (runner.cluster[member].is_joining() && !joins())
 }
 
 /// Sends a final read, and lists the leases, if nothing else could reveal that a quorum has lost
 /// data.
 fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
-    let lists =
+    let must_list =
         policy.checks(Checker::Leases.name()) && pending::may_have_lost_leases(&runner.history);
-    let reads =
+    let must_read =
         policy.checks(Checker::Linearizability.name()) && pending::has_unread_loss(&runner.history);
-    if reads || lists {
+    if must_read || must_list {
         // A lease list is served from local state, so the linearizable read comes first to bring
         // that up to date.
         let member = runner.control().any_ready(None);
         runner.ask(member, probe_read(), probe_timeout(runner))?;
-        if lists {
+        if must_list {
             runner.ask(member, Call::LeaseLeases, probe_timeout(runner))?;
         }
     }
@@ -225,9 +230,9 @@ fn undisturbed_since(runner: &Runner<'_>) -> Time {
     let times = requests
         .map(|request| request.completed.min(runner.world.now()))
         .chain(event.map(|event| event.at));
-    let last = times.fold(runner.traffic.last_expected_error, Time::max);
-    let stopped = || history.waits.last().map(|wait| wait.from).filter(|from| *from >= last);
-    history.healed.or_else(stopped).unwrap_or(runner.world.now()).max(last)
+    let disturbed = times.fold(runner.traffic.last_expected_error, Time::max);
+    let clients_stopped = history.waits.last().map(|wait| wait.from).filter(|at| *at >= disturbed);
+    history.healed.or(clients_stopped).unwrap_or(runner.world.now()).max(disturbed)
 }
 
 /// How long the cluster may take to recover from now on.
@@ -235,17 +240,18 @@ pub fn recovery_bound(runner: &Runner<'_>) -> Duration {
     runner.history.recovery_within(runner.world.now())
 }
 
+/// Records a wait that began at `from` and ends now.
 fn note_wait(runner: &mut Runner<'_>, what: Awaited, members: Vec<MemberIndex>, from: Time) {
     runner.history.waits.push(Wait { what, members, from, until: runner.world.now() });
 }
 
-/// Waits for a period of length `stretch` in which the cluster serves steadily. Each survivor must
-/// serve a read, fail no request, and keep its term and leader. The last period that is tried
+/// Waits for a period of length `steady_for` in which the cluster serves steadily. Each survivor
+/// must serve a read, fail no request, and keep its term and leader. The last period that is tried
 /// begins at `due` or later. A survivor that serves no read even then is recorded as a deviation.
 pub fn await_service(
     runner: &mut Runner<'_>,
     survivors: &[MemberIndex],
-    stretch: Duration,
+    steady_for: Duration,
     due: Time,
 ) -> Result<Probing, Stop> {
     loop {
@@ -257,11 +263,12 @@ pub fn await_service(
         let before = leadership(runner, &survivors);
         let mut unanswered = None;
         for &member in &survivors {
-            match runner.ask(member, probe_read(), probe_timeout(runner))?.outcome {
+            let outcome = runner.ask(member, probe_read(), probe_timeout(runner))?.outcome;
+            match &outcome {
                 Outcome::Ok(_) => {}
                 // The checkers decide whether the member should have accepted the token.
                 Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
-                ref outcome @ Outcome::Fail(ref text) if text == CORRUPT || is_denial(outcome) => {
+                Outcome::Fail(text) if text == CORRUPT || is_denial(&outcome) => {
                     runner.execution.limits.push(format!(
                         "recovery: the cluster refused detsim's probe request with {text:?}"
                     ));
@@ -270,7 +277,7 @@ pub fn await_service(
                 Outcome::Fail(_) | Outcome::Unknown(_) => unanswered = Some(member),
             }
         }
-        runner.pass(stretch.max(STRETCH_MIN))?;
+        runner.pass(steady_for.max(STEADY_MIN))?;
         if unanswered.is_none()
             && before == leadership(runner, &survivors)
             && !pending::has_failed_request(&runner.history, &survivors, from)
@@ -319,7 +326,8 @@ fn await_delivery(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-fn has_corrupt_alarm(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop> {
+/// Asks a member for its alarms. A failed request counts as no alarm.
+fn lists_corrupt_alarm(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop> {
     Ok(match runner.ask(member, Call::AlarmList, probe_timeout(runner))?.outcome {
         Outcome::Ok(Reply { body: Body::Alarms(raised), .. }) => {
             raised.iter().any(|entry| entry.alarm == Alarm::Corrupt)
@@ -345,9 +353,10 @@ fn await_expiries(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> 
             Outcome::Ok(Reply { body: Body::LeaseLeases { ids }, .. }) => {
                 !ids.iter().any(|id| abandoned.contains(id))
             }
+            // A client that may not list the leases has nothing to wait for.
             outcome => is_denial(&outcome),
         };
-        if !is_over && is_last && has_corrupt_alarm(runner, member)? {
+        if !is_over && is_last && lists_corrupt_alarm(runner, member)? {
             let what = "lease expiry: a CORRUPT alarm prevents leases from being revoked";
             runner.execution.limits.push(what.to_owned());
             return Ok(());

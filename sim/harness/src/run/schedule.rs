@@ -2,7 +2,8 @@
 //!
 //! A nemesis repeatedly waits, begins a fault, and ends it later. Each fault is generated from the
 //! nemesis' own random stream, and is written to the plan as fully resolved `at` lines. A replay
-//! therefore makes no random choice here. A fault that would outlast its `run` ends with the `run`.
+//! therefore makes no random choice here. A fault that would outlast its `run` ends with the `run`,
+//! unless `heal` is the next statement.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
 use crate::faults::application::{Caller, awaited};
 use crate::faults::nemesis::view::View;
-use crate::faults::nemesis::{DrawFault, draw_fault};
+use crate::faults::nemesis::{DrawFault, EVERY, draw_fault};
 use crate::faults::{MEMBERSHIP, injection_of};
 use crate::stop::Stop;
 
@@ -41,13 +42,13 @@ pub struct Schedule {
     /// What is due, by its time and then in the order in which it was added.
     pending: BTreeMap<(Time, u32), Pending>,
     /// How many entries were ever added to `pending`.
-    numbered: u32,
+    added: u32,
     nemeses: Vec<Running>,
     /// Whether the statement after this `run` is `heal`. If so, faults may outlast the `run`.
     pub is_heal_next: bool,
     /// The number of nemeses in earlier `run`s. The numbering continues, so that no two nemeses
     /// share a random stream.
-    earlier: usize,
+    earlier_nemeses: usize,
     /// The injected faults, for the plan.
     done: Vec<Scheduled>,
 }
@@ -55,7 +56,7 @@ pub struct Schedule {
 enum Pending {
     /// An `at` line.
     Timed(Action),
-    /// A nemesis begins a fault.
+    /// The nemesis with this index begins a fault.
     Begin(usize),
     /// The application on this host has made the call that a nemesis was waiting for.
     Called(usize, MemberIndex),
@@ -65,7 +66,9 @@ enum Pending {
 
 /// A nemesis of the current `run`.
 struct Running {
+    /// The nemesis' statement, as the scenario has it.
     given: Statement,
+    /// Whether any of its actions has had an effect.
     has_struck: bool,
     /// Whether the nemesis' next fault is due, and only waits for an application's call.
     is_waiting: bool,
@@ -86,11 +89,13 @@ impl Schedule {
     /// the call's kind, as `on=` names it.
     pub fn called(&mut self, host: MemberIndex, kind: &str, now: Time) {
         for (index, nemesis) in self.nemeses.iter_mut().enumerate() {
-            let is_awaited =
-                nemesis.is_waiting && awaited(&nemesis.settings).iter().any(|it| it == kind);
+            if !nemesis.is_waiting || !awaited(&nemesis.settings).iter().any(|it| it == kind) {
+                continue;
+            }
             // A nemesis ignores a third of the calls at random. Otherwise the second call of a
             // sequence would never be hit.
-            if is_awaited && nemesis.stream.below(3) > 0 {
+            let is_taken = nemesis.stream.below(3) > 0;
+            if is_taken {
                 nemesis.is_waiting = false;
                 // The fault comes a nanosecond later, because a replay might execute an `at` line
                 // for this very instant before the call.
@@ -104,8 +109,8 @@ impl Schedule {
     fn push(&mut self, at: Time, pending: Pending) {
         assert!(self.began <= at, "no fault is due before its `run`");
         if at < self.ends {
-            self.numbered += 1;
-            self.pending.insert((at, self.numbered), pending);
+            self.added += 1;
+            self.pending.insert((at, self.added), pending);
         }
     }
 
@@ -113,7 +118,7 @@ impl Schedule {
     fn push_begin(&mut self, index: usize, after: Time) {
         let nemesis = &mut self.nemeses[index];
         let (low, high) =
-            nemesis.settings.span("every").expect("every nemesis has the parameter `every`");
+            nemesis.settings.span(EVERY.name).expect("every nemesis has the parameter `every`");
         // With `every=0s`, faults without a duration would keep time from passing.
         let wait = nemesis.stream.duration(low, high).max(Duration::from_millis(1));
         self.push(after.after(wait), Pending::Begin(index));
@@ -121,6 +126,7 @@ impl Schedule {
 }
 
 /// Lets time pass with the faults of `at` and `nemesis` statements, and writes them to the plan.
+/// `faults` must hold no other statements.
 pub fn run_for(
     runner: &mut Runner<'_>,
     registry: &Registry,
@@ -129,7 +135,7 @@ pub fn run_for(
     time: Duration,
 ) -> Result<(), Stop> {
     assert!(runner.schedule.pending.is_empty(), "no fault outlives its `run`");
-    let Schedule { earlier, is_heal_next, .. } = runner.schedule;
+    let Schedule { earlier_nemeses, is_heal_next, .. } = runner.schedule;
     let began = runner.world.now();
     runner.execution.runs.push(began);
     let mut schedule =
@@ -153,7 +159,9 @@ pub fn run_for(
                     name: entry.name,
                     own: registry.own_nemesis(kind),
                     settings: settings.with_defaults(entry.parameters),
-                    stream: runner.streams.stream(&format!("nemesis/{}/{kind}", earlier + index)),
+                    stream: runner
+                        .streams
+                        .stream(&format!("nemesis/{}/{kind}", earlier_nemeses + index)),
                     has_struck: false,
                     is_waiting: false,
                     given,
@@ -167,7 +175,7 @@ pub fn run_for(
     let passed = do_scheduled(runner).and_then(|()| runner.pass(time));
     runner.find_accepted_damage();
     let schedule = std::mem::take(&mut runner.schedule);
-    runner.schedule.earlier = earlier + schedule.nemeses.len();
+    runner.schedule.earlier_nemeses = earlier_nemeses + schedule.nemeses.len();
     for nemesis in schedule.nemeses.iter().filter(|nemesis| !nemesis.has_struck) {
         let why = format!("never fired in `{}`", Statement::Run(time));
         runner.omissions.leave_out(&nemesis.given, &why);
@@ -179,22 +187,9 @@ pub fn run_for(
 /// Performs the actions that are due.
 pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
     while runner.schedule.next_at() <= runner.world.now() {
-        let Some(((at, _), pending)) = runner.schedule.pending.pop_first() else { return Ok(()) };
+        let ((at, _), pending) = runner.schedule.pending.pop_first().expect("an entry is due");
         match pending {
-            Pending::Timed(mut action) => {
-                let given = Statement::At(at.since(runner.schedule.began), action.clone());
-                if !do_fault(runner, at, &action, given.clone())? {
-                    let why = injection_of(&mut action).why_missed;
-                    runner.omissions.leave_out(&given, &format!("did nothing: {why}"));
-                    if let Action::Ask(operation) = &action
-                        && operation.expect.iter().any(|answer| *answer != Answer::Any)
-                    {
-                        note_unsent(runner, operation);
-                        // The plan keeps the line, so that a replay fails in the same way.
-                        runner.schedule.done.push(Scheduled::unchanged(given));
-                    }
-                }
-            }
+            Pending::Timed(action) => do_timed(runner, at, action)?,
             Pending::Part(nemesis, action) => {
                 let given = runner.schedule.nemeses[nemesis].given.clone();
                 let is_done = do_fault(runner, at, &action, given)?;
@@ -210,6 +205,26 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
             }
             Pending::Called(index, host) => begin_fault(runner, at, index, Some(host)),
         }
+    }
+    Ok(())
+}
+
+/// Performs the action of an `at` line. An action without effect gets a remark. If it is a request
+/// with an expected response, that expectation fails too.
+fn do_timed(runner: &mut Runner<'_>, at: Time, mut action: Action) -> Result<(), Stop> {
+    let given = Statement::At(at.since(runner.schedule.began), action.clone());
+    let is_done = do_fault(runner, at, &action, given.clone())?;
+    if is_done {
+        return Ok(());
+    }
+    let why = injection_of(&mut action).why_missed;
+    runner.omissions.leave_out(&given, &format!("did nothing: {why}"));
+    if let Action::Ask(operation) = &action
+        && operation.expect.iter().any(|answer| *answer != Answer::Any)
+    {
+        note_unsent(runner, operation);
+        // The plan keeps the line, so that a replay fails in the same way.
+        runner.schedule.done.push(Scheduled::unchanged(given));
     }
     Ok(())
 }
@@ -292,28 +307,28 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
     let leader = runner.control().leader();
     runner.control().note_joined();
     let cluster = &runner.cluster;
-    let is_client = |end| !matches!(end, End::Member(host) if !cluster[host].is_app());
-    let is_clients = |(from, to): (End, End)| is_client(from) || is_client(to);
-    let inside = cluster.select(Member::is_in_configuration);
+    let is_server = |end| matches!(end, End::Member(host) if !cluster[host].is_app());
+    let is_peer_link = |(from, to): (End, End)| is_server(from) && is_server(to);
+    let configured = cluster.select(Member::is_in_configuration);
     let mut apps = cluster.apps();
     apps.retain(|host| cluster.is_healthy(*host) && !cluster[*host].is_api_server());
-    let is_free = |host| {
+    let has_intact_links = |host| {
         cluster.faults.impaired_links().all(|(from, to)| ![from, to].contains(&End::Member(host)))
     };
     let callers = apps
         .iter()
         .copied()
-        .filter(|host| is_free(*host) && caller.is_none_or(|calling| calling == *host));
+        .filter(|host| has_intact_links(*host) && caller.is_none_or(|calling| calling == *host));
     View {
         names: cluster.members.iter().map(|member| member.name.clone()).collect(),
-        members: inside.len(),
-        healthy: inside.iter().copied().filter(|index| cluster.is_working(*index)).collect(),
-        configured: inside,
+        members: configured.len(),
+        healthy: configured.iter().copied().filter(|index| cluster.is_working(*index)).collect(),
+        configured,
         leader,
         callers: callers.filter_map(|host| Caller::of(&runner.history, host)).collect(),
         apps,
-        has_peer_link_faults: !cluster.faults.impaired_links().all(is_clients),
-        has_client_link_faults: cluster.faults.impaired_links().any(is_clients),
+        has_peer_link_faults: cluster.faults.impaired_links().any(is_peer_link),
+        has_client_link_faults: !cluster.faults.impaired_links().all(is_peer_link),
         voters: cluster.select(Member::is_voter).len(),
         lost: cluster.select(|member| {
             member.is_voter() && (member.has_failed_permanently() || member.disk.has_checkpoint)

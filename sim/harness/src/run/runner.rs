@@ -1,5 +1,7 @@
 //! The event loop of a run. It advances the world's time, and passes each event to the part that
-//! handles it. The statements in `script` are built on this.
+//! handles it. The statements in `script` are built on the three things that a [`Runner`] offers
+//! them: letting time pass, sending a request and waiting for its result, and recording a
+//! deviation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -36,7 +38,7 @@ const POLL: Duration = Duration::from_millis(20);
 
 /// The factor by which time limits are extended in real-time worlds. It is a chosen margin for busy
 /// machines, and only makes a run that fails take longer.
-const STRETCH: u32 = 6;
+const REAL_TIME_FACTOR: u32 = 6;
 
 /// The time limit for an offline tool, which may have to write gigabytes to a slow disk.
 const TOOL_WITHIN: Duration = Duration::from_secs(1_800);
@@ -126,6 +128,7 @@ impl<'w> Runner<'w> {
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
         history.hardware.round_trip_ns = options.latency().1.as_nanos() as u64 * 2;
+        // The checkers must know the watch limits that the scenario changes in etcd's binary.
         for (name, value) in options.go_variables() {
             match name.rsplit('.').next() {
                 Some("watchBatchMaxRevs") => history.settings.watch_batch_revisions = value,
@@ -240,7 +243,7 @@ impl<'w> Runner<'w> {
     pub fn time_limit(&self, within: Duration) -> Duration {
         match self.world.simulation() {
             Some(_) => within,
-            None => within * STRETCH,
+            None => within * REAL_TIME_FACTOR,
         }
     }
 
@@ -270,7 +273,7 @@ impl<'w> Runner<'w> {
         traffic.invoke_detached(via, call, timeout, &mut context)
     }
 
-    /// Lets time pass, and handles all events meanwhile.
+    /// Lets time pass, and handles all events meanwhile. Fails if one of them stops the run.
     pub fn pass(&mut self, time: Duration) -> Result<(), Stop> {
         let until = self.world.now().after(time);
         while self.world.now() < until {
@@ -297,7 +300,8 @@ impl<'w> Runner<'w> {
         }
     }
 
-    /// Advances to the next world event or runner deadline, and handles it.
+    /// Advances to the next event or timer, but not past `until`. Handles the event, and then
+    /// everything that is due. A change of this order changes the run of a seed.
     fn step(&mut self, until: Time) -> Result<(), Stop> {
         if self.ends_at <= self.world.now() {
             // Stop only once, so that operations in flight can still complete.
@@ -393,7 +397,8 @@ impl<'w> Runner<'w> {
         )))
     }
 
-    /// Gives these sources new random sequences, which `number` selects.
+    /// Gives these sources new random sequences, which `number` selects. The world must be a
+    /// simulation.
     pub fn reseed(&mut self, number: u64, kinds: &[RandomSource]) {
         self.streams.branch(number, kinds);
         let simulation = self.world.simulation_mut().expect("reseeding needs virtual time");
@@ -421,7 +426,8 @@ impl<'w> Runner<'w> {
     }
 
     /// Records how busy the simulated hardware is, for a benchmark. The reading replaces any
-    /// earlier one of the same kind, and all that came after that.
+    /// earlier one of the same kind, and all that came after that. If no workload has begun, the
+    /// end is the only reading.
     pub fn read_usage(&mut self, reading: Reading) {
         if !self.options.is_benchmark() {
             return;
@@ -457,9 +463,9 @@ impl<'w> Runner<'w> {
 
     /// Sends a call from the scenario's client at once. [`Self::dial`] waits for the member first.
     pub fn send(&mut self, via: MemberIndex, call: Call, timeout: Duration) -> OpId {
-        self.traffic.enter(self.cluster[via].membership.generation);
+        self.traffic.switch_cluster(self.cluster[via].membership.generation);
         let (traffic, mut context) = self.traffic();
-        traffic.invoke(via, call, Some(timeout), &mut context)
+        traffic.invoke(via, call, timeout, &mut context)
     }
 
     /// Waits until a member accepts connections, which it does if it is ready or paused. Returns
@@ -467,17 +473,18 @@ impl<'w> Runner<'w> {
     /// that a call to it would have.
     pub fn dial(&mut self, via: MemberIndex, timeout: Duration) -> Result<Option<Ended>, Stop> {
         let until = self.world.now().after(timeout);
-        let serves = self.pass_until(until, &mut |runner| {
+        let is_decided = self.pass_until(until, &mut |runner| {
             !runner.cluster[via].is_up()
                 || runner.cluster.is_paused(via)
                 || runner.world.status(via).ready
         })?;
-        if !serves || !self.cluster[via].is_up() {
-            let state = if self.cluster[via].is_up() { "does not serve" } else { "does not run" };
-            let what = format!("no connection: {} {state}", self.cluster[via].name);
-            return Ok(Some(Ended { op: None, outcome: Outcome::Fail(what) }));
+        let member = &self.cluster[via];
+        if is_decided && member.is_up() {
+            return Ok(None);
         }
-        Ok(None)
+        let state = if member.is_up() { "does not serve" } else { "does not run" };
+        let what = format!("no connection: {} {state}", member.name);
+        Ok(Some(Ended { op: None, outcome: Outcome::Fail(what) }))
     }
 
     /// Tells the client to keep the raw response to an operation that was just invoked.
@@ -485,7 +492,8 @@ impl<'w> Runner<'w> {
         self.world.keep_response(op, &self.history.operation(op).call, detail);
     }
 
-    /// Waits for the result of an operation that was sent with this timeout.
+    /// Waits for the result of an operation that was sent with this timeout. Fails if the world
+    /// has not completed it [`OVERDUE`] later.
     pub fn await_end(&mut self, op: OpId, timeout: Duration) -> Result<Ended, Stop> {
         let until = self.world.now().after(timeout + OVERDUE);
         self.pass_until(until, &mut |runner| runner.history.operation(op).outcome.is_some())?;
@@ -517,7 +525,8 @@ impl<'w> Runner<'w> {
         self.observe(Observed::Unmet(rule.name().to_owned()), what)
     }
 
-    /// Records that something did not happen as a statement required.
+    /// Records that something did not happen as a statement required. The caller drops the returned
+    /// `Stop` if the scenario can go on.
     pub fn observe(&mut self, event: Observed, what: String) -> Stop {
         self.observe_in(event, what, None)
     }

@@ -89,8 +89,13 @@ struct OpenLoop {
     idle: VecDeque<usize>,
 }
 
-/// The slot number in the timer for the next request of an open loop, which has no slot yet.
-const ARRIVAL: usize = usize::MAX;
+/// What a workload's timer is for. Timers for the same instant fire in this order.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    Slot(usize),
+    /// The next request of an open loop, which has no slot yet.
+    Arrival,
+}
 
 /// One client session of a workload.
 struct Slot {
@@ -135,10 +140,11 @@ impl Slot {
 /// The state that all clients share.
 #[derive(Default)]
 struct ClientTable {
+    /// How many client IDs were allocated.
     clients: u32,
     pending: BTreeMap<OpId, Owner>,
-    /// Each timer with the indexes of its workload and its slot.
-    timers: BTreeSet<(Time, usize, usize)>,
+    /// Each timer with its time and the index of its workload.
+    timers: BTreeSet<(Time, usize, Timer)>,
     /// `None` if clients do not fail over.
     failover: Option<Failover>,
 }
@@ -147,6 +153,27 @@ impl ClientTable {
     fn new_client(&mut self) -> ClientId {
         self.clients += 1;
         ClientId(self.clients - 1)
+    }
+
+    /// Sends a call and adds it to the history.
+    fn invoke(
+        &mut self,
+        context: &mut ClientContext<'_>,
+        owner: Owner,
+        client: ClientId,
+        member: MemberIndex,
+        call: Call,
+        timeout: Duration,
+    ) -> OpId {
+        let member = context.store.unwrap_or(member);
+        let id = context.history.next_op();
+        let earlier = self.pending.insert(id, owner);
+        assert!(earlier.is_none(), "each operation has its own ID");
+        let shortest = context.history.shortest_timeout_ms.get_or_insert(u64::MAX);
+        *shortest = (timeout.as_millis() as u64).min(*shortest);
+        let invoked = context.world.now();
+        context.world.invoke(id, member, &call, timeout);
+        context.history.invoke(client, member, call, invoked)
     }
 }
 
@@ -204,12 +231,13 @@ impl Traffic {
         let index = self.workloads.len();
         let mut patience = streams.stream(&format!("workload/{index}/{name}/patient"));
         let timeout = self.timeout_of(&*workload);
-        let slots = (0..workload.slots()).map(|slot| {
+        let mut slots = Vec::new();
+        for slot in 0..workload.slots() {
             let patient = self.patient_timeout.filter(|_| patience.one_in(PATIENT_ONE_IN));
             let stream = streams.stream(&format!("workload/{index}/{name}/{slot}"));
-            Slot::new(stream, self.client_table.new_client(), patient.unwrap_or(timeout))
-        });
-        let slots: Vec<Slot> = slots.collect();
+            let client = self.client_table.new_client();
+            slots.push(Slot::new(stream, client, patient.unwrap_or(timeout)));
+        }
         let now = context.world.now();
         let open_loop = workload.rates().filter(|_| self.is_measured).map(|rates| OpenLoop {
             arrivals: Arrivals::new(rates, now),
@@ -241,7 +269,7 @@ impl Traffic {
     fn plan_arrival(&mut self, workload: usize) {
         if let Some(OpenLoop { arrivals, stream, .. }) = &mut self.workloads[workload].open_loop {
             let due = arrivals.next(|interval| stream.below(interval));
-            self.client_table.timers.insert((due, workload, ARRIVAL));
+            self.client_table.timers.insert((due, workload, Timer::Arrival));
         }
     }
 
@@ -288,11 +316,10 @@ impl Traffic {
         &mut self,
         member: MemberIndex,
         call: Call,
-        timeout: Option<Duration>,
+        timeout: Duration,
         context: &mut ClientContext<'_>,
     ) -> OpId {
-        let timeout = timeout.unwrap_or(self.timeout);
-        invoke(&mut self.client_table, context, Owner::Script, self.script, member, call, timeout)
+        self.client_table.invoke(context, Owner::Script, self.script, member, call, timeout)
     }
 
     /// Invokes a call as a new, single-use client.
@@ -306,7 +333,7 @@ impl Traffic {
         let client = self.client_table.new_client();
         let timeout = timeout.unwrap_or(self.timeout);
         let owner = if matches!(call, Call::Watch(_)) { Owner::Watch } else { Owner::Background };
-        invoke(&mut self.client_table, context, owner, client, member, call, timeout)
+        self.client_table.invoke(context, owner, client, member, call, timeout)
     }
 
     /// Allocates a new client ID.
@@ -315,7 +342,7 @@ impl Traffic {
     }
 
     /// Gives the script a new client ID if its next request goes to another of the run's clusters.
-    pub fn enter(&mut self, generation: usize) {
+    pub fn switch_cluster(&mut self, generation: usize) {
         if self.generation != generation {
             self.generation = generation;
             self.script = self.client_table.new_client();
@@ -340,20 +367,21 @@ impl Traffic {
     /// Fires the timers that are due.
     pub fn fire_timers(&mut self, context: &mut ClientContext<'_>) {
         let now = context.world.now();
-        while let Some(&(at, workload, slot)) = self.client_table.timers.first() {
-            if at > now {
-                return;
-            }
+        while let Some(&(at, workload, timer)) = self.client_table.timers.first()
+            && at <= now
+        {
             self.client_table.timers.pop_first();
-            let is_arrival = slot == ARRIVAL;
-            let slot = if is_arrival { self.free_slot(workload) } else { slot };
+            let slot = match timer {
+                Timer::Slot(slot) => slot,
+                Timer::Arrival => self.free_slot(workload),
+            };
             let woken = &mut self.workloads[workload].slots[slot];
             woken.timer = None;
             if let Some(failed) = woken.retry.take() {
                 self.with_workload(workload, context, |_, session| session.retry(slot, failed));
                 continue;
             }
-            if is_arrival {
+            if timer == Timer::Arrival {
                 woken.schedule.due = Some(at);
                 self.plan_arrival(workload);
             }
@@ -378,6 +406,7 @@ impl Traffic {
         context.history.operations[op.0 as usize] = ended;
     }
 
+    /// Tells the owner of an operation that the operation has ended.
     fn notify(&mut self, record: &Operation, context: &mut ClientContext<'_>) {
         let outcome = record.outcome.as_ref().expect("it has ended");
         let owner = self.client_table.pending.remove(&record.id);
@@ -390,11 +419,8 @@ impl Traffic {
             Owner::Script if is_unknown => self.script = self.client_table.new_client(),
             Owner::Script | Owner::Background | Owner::Watch => {}
             Owner::Reconnect => {
-                let failover = self
-                    .client_table
-                    .failover
-                    .as_mut()
-                    .expect("only clients that fail over reconnect");
+                let failover = self.client_table.failover.as_mut();
+                let failover = failover.expect("only clients that fail over reconnect");
                 failover.reconnected(record.member, outcome, record.completed);
             }
             Owner::Slot { workload, slot } => {
@@ -447,7 +473,7 @@ impl Traffic {
         if retries {
             own.retry = Some(ended.id);
             own.timer = Some(at);
-            self.client_table.timers.insert((at, workload, slot));
+            self.client_table.timers.insert((at, workload, Timer::Slot(slot)));
         }
         retries
     }
@@ -496,16 +522,15 @@ impl Traffic {
         context.history.load.unsent.extend(self.unsent(now));
         self.is_settling = true;
         context.history.load.ends = context.history.load.is_paced.then_some(now);
-        let slots = self.workloads.iter_mut().flat_map(|active| &mut active.slots);
-        for slot in slots {
+        for slot in self.workloads.iter_mut().flat_map(|active| &mut active.slots) {
             slot.schedule = Schedule::default();
             slot.turns.end(now);
         }
         // A request that is between two attempts is still under way.
-        let is_retry = |workload: usize, slot: usize| {
-            self.workloads[workload].slots.get(slot).is_some_and(|own| own.retry.is_some())
-        };
-        self.client_table.timers.retain(|(_, workload, slot)| is_retry(*workload, *slot));
+        self.client_table.timers.retain(|&(_, workload, timer)| match timer {
+            Timer::Slot(slot) => self.workloads[workload].slots[slot].retry.is_some(),
+            Timer::Arrival => false,
+        });
     }
 
     /// Whether the workloads were told to stop.
@@ -568,25 +593,4 @@ impl Traffic {
         let own = self.client_table.pending.iter().filter(|(_, owner)| **owner == Owner::Watch);
         slots.filter_map(|slot| slot.watch).chain(own.map(|(op, _)| *op))
     }
-}
-
-/// Sends a call and adds it to the history.
-fn invoke(
-    client_table: &mut ClientTable,
-    context: &mut ClientContext<'_>,
-    owner: Owner,
-    client: ClientId,
-    member: MemberIndex,
-    call: Call,
-    timeout: Duration,
-) -> OpId {
-    let member = context.store.unwrap_or(member);
-    let id = context.history.next_op();
-    let earlier = client_table.pending.insert(id, owner);
-    assert!(earlier.is_none(), "each operation has its own ID");
-    let shortest = context.history.shortest_timeout_ms.get_or_insert(u64::MAX);
-    *shortest = (timeout.as_millis() as u64).min(*shortest);
-    let invoked = context.world.now();
-    context.world.invoke(id, member, &call, timeout);
-    context.history.invoke(client, member, call, invoked)
 }

@@ -6,7 +6,7 @@ use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Call, MemberIndex, OpId, Operation, Time};
 use detsim_world::LoginScope;
 
-use super::{Active, ClientContext, ClientTable, Owner, Slot, Traffic, invoke};
+use super::{Active, ClientContext, ClientTable, Owner, Slot, Timer, Traffic};
 use crate::workload::{Clients, Workload};
 
 /// With `option bursts`, one request in this many is sent between the bursts.
@@ -57,7 +57,7 @@ enum Pacing {
     Pauses,
     /// Like `Pauses`, but most pauses are extended to a multiple of this interval.
     Bursts(Duration),
-    /// Each client keeps its own [`Schedule`].
+    /// Each client keeps its own `Schedule`.
     Schedule,
     /// The workload is an open loop.
     Arrivals,
@@ -79,8 +79,7 @@ impl Session<'_, '_> {
         let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
         for member in failover.reconnects(self.context.world.now()) {
             let client = self.client_table.new_client();
-            invoke(
-                self.client_table,
+            self.client_table.invoke(
                 self.context,
                 Owner::Reconnect,
                 client,
@@ -110,8 +109,7 @@ impl Session<'_, '_> {
             }
             (_, None) => None,
         };
-        let op = invoke(
-            self.client_table,
+        let op = self.client_table.invoke(
             self.context,
             owner,
             client,
@@ -164,13 +162,19 @@ impl Clients for Session<'_, '_> {
         let now = self.now();
         let own = &mut self.slots[slot];
         let drawn = own.stream.duration(mean / 2, mean * 3 / 2);
-        let drawn = own.turns.rest(now, mean, drawn);
+        let pause = own.turns.rest(now, mean, drawn);
         let at = match self.pacing {
-            Pacing::Schedule if !self.is_settling => own.schedule.rest(now, mean, drawn),
-            Pacing::Bursts(interval) if !own.stream.one_in(STRAGGLER_ONE_IN) => {
-                Time(now.after(drawn).0.next_multiple_of(interval.as_nanos() as u64))
+            Pacing::Schedule if !self.is_settling => own.schedule.rest(now, mean, pause),
+            Pacing::Bursts(interval) => {
+                let is_straggler = own.stream.one_in(STRAGGLER_ONE_IN);
+                let at = now.after(pause);
+                if is_straggler {
+                    at
+                } else {
+                    Time(at.0.next_multiple_of(interval.as_nanos() as u64))
+                }
             }
-            _ => now.after(drawn),
+            _ => now.after(pause),
         };
         self.wake(slot, at);
     }
@@ -187,8 +191,8 @@ impl Clients for Session<'_, '_> {
             return;
         }
         if let Some(old) = self.slots[slot].timer.replace(at) {
-            self.client_table.timers.remove(&(old, self.index, slot));
+            self.client_table.timers.remove(&(old, self.index, Timer::Slot(slot)));
         }
-        self.client_table.timers.insert((at, self.index, slot));
+        self.client_table.timers.insert((at, self.index, Timer::Slot(slot)));
     }
 }

@@ -273,6 +273,17 @@ impl Settings {
         }
     }
 
+    /// Sets a value, in place of any earlier one of this name. The setting becomes the last.
+    pub fn set(&mut self, name: &str, value: Value) {
+        self.remove(name);
+        self.0.push((name.to_owned(), value));
+    }
+
+    /// Removes the setting of this name, if there is one.
+    pub fn remove(&mut self, name: &str) {
+        self.0.retain(|(other, _)| other != name);
+    }
+
     /// Returns these settings with defaults filled in, in the order of `parameters`. Settings that
     /// are not among `parameters` are dropped. A default that does not parse counts as none.
     #[must_use]

@@ -45,7 +45,9 @@ impl Swarm {
             is_plain.then_some((part, lines))
         });
         let (part, load) = stream.pick(&Vec::from_iter(loads)).clone();
+
         let mut profiles = vec![part];
+        // The operator's members must all survive, and keep their flags.
         let without = [&LOSSES[..], &["reconfigure"], &load.without].concat();
         let mut given = ProfileLines { members: names(1..=cluster.members), without, ..load };
         let mut families = Lineup::families(&mut stream, self.scale, cluster.members);
@@ -64,21 +66,25 @@ impl Swarm {
         let ProfileLines { workloads, nemeses, without, .. } = &given;
         let mut settings = options(streams, &timing, self.scale);
         // The latency is not random for a given cluster, and `recovery` is set below.
-        settings.0.retain(|(name, _)| !["latency", "recovery"].contains(&name.as_str()));
-        settings
-            .0
-            .extend(self.accept.clone().map(|names| ("accept".to_owned(), Value::Text(names))));
+        settings.remove("latency");
+        settings.remove("recovery");
+        if let Some(names) = &self.accept {
+            settings.set("accept", Value::Text(names.clone()));
+        }
+
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(settings)));
         statements.push(option("recovery", Value::Duration(cluster.recovery + timing.recovery())));
         statements
             .extend(self.reproduce.clone().map(|names| option("reproduce", Value::Text(names))));
         statements.extend(cluster.setup.iter().cloned());
-        // The operator's settings are not inspected, so the members may compare hashes.
+        // The operator's settings may make the members compare hashes, so the anchor is always put
+        // for servers that need it.
         statements.extend(self.anchor());
         statements.extend(workloads.iter().cloned().map(Statement::Workload));
         statements.extend(fault_phases(nemeses, phase, 1, Duration::ZERO));
         statements.extend(self.ending(streams, without));
+
         let story = story(seed, cluster.members, &profiles, workloads, nemeses, phase);
         Drawn {
             script: script(story, statements),

@@ -50,7 +50,7 @@ fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Stat
     ]);
     // A restart has no downtime.
     if kind != "restart" {
-        settings.0.push(("for".to_owned(), Value::Span(millis(10), millis(1_000))));
+        settings.set("for", Value::Span(millis(10), millis(1_000)));
     }
     // The run is longer than the longest wait, so the nemesis strikes at least once.
     let crashes = Statement::Nemesis(Named { kind, settings });

@@ -298,11 +298,11 @@ impl Swarm {
 
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {
         if !self.has(Capability::RangeStream) {
-            unset(&mut workload, "streams");
+            workload.settings.remove("streams");
         }
         // Only the Raft log shows what the lock and election services have written.
         if !self.shows_log() {
-            unset(&mut workload, "service");
+            workload.settings.remove("service");
         }
         workload
     }
@@ -321,7 +321,7 @@ impl Swarm {
                     (time.as_millis() * stage.phase.as_millis() / high.as_millis() / 2) as u64,
                 )
             };
-            set(&mut nemesis, "every", Value::Span(share(low), share(high)));
+            nemesis.settings.set("every", Value::Span(share(low), share(high)));
         }
         Some(nemesis)
     }
@@ -331,7 +331,7 @@ impl Swarm {
     pub(super) fn fit_nemesis(&self, mut nemesis: Named) -> Option<Named> {
         if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
             "kill".clone_into(&mut nemesis.kind);
-            unset(&mut nemesis, "busy");
+            nemesis.settings.remove("busy");
         }
         if self.lacks_code(&nemesis) {
             return None;
@@ -348,7 +348,7 @@ impl Swarm {
             if words.is_empty() {
                 return None;
             } else if words.len() < count {
-                set(&mut nemesis, &name, Value::Words(words));
+                nemesis.settings.set(&name, Value::Words(words));
             }
         }
         self.can(entry).then_some(nemesis)
@@ -377,20 +377,11 @@ pub(super) fn without_power_loss(nemesis: &mut Named) {
     let entry = entry_of(nemesis);
     if entry.is_some_and(|entry| entry.parameters.iter().any(|parameter| parameter.name == "power"))
     {
-        set(nemesis, "power", Value::Percent(0));
+        nemesis.settings.set("power", Value::Percent(0));
     }
 }
 
 /// The definition of a nemesis, or `None` if it is not built in.
 fn entry_of(nemesis: &Named) -> Option<&'static Entry> {
     VOCABULARY.nemeses.iter().find(|entry| entry.name == nemesis.kind)
-}
-
-fn unset(named: &mut Named, name: &str) {
-    named.settings.0.retain(|(other, _)| other != name);
-}
-
-fn set(named: &mut Named, name: &str, value: Value) {
-    unset(named, name);
-    named.settings.0.push((name.to_owned(), value));
 }

@@ -127,15 +127,15 @@ pub(super) fn client_options(streams: &Streams) -> Option<Statement> {
 pub(super) fn options(streams: &Streams, timing: &Timing, scale: &Scale) -> Settings {
     let mut options = timing.options();
     let timeout = deadlines::patient_timeout(Duration::from_millis(timing.election_ms));
-    options.0.push(("patient-timeout".to_owned(), Value::Duration(timeout.min(scale.patience))));
+    options.set("patient-timeout", Value::Duration(timeout.min(scale.patience)));
     if let Some(ms) = *streams.stream("swarm/bursts").pick(scale.bursts_ms) {
-        options.0.push(("bursts".to_owned(), Value::Duration(Duration::from_millis(ms))));
+        options.set("bursts", Value::Duration(Duration::from_millis(ms)));
     }
     if let Some(linger) = *streams.stream("swarm/linger").weigh(scale.lingers) {
-        options.0.push(("linger".to_owned(), Value::Duration(linger)));
+        options.set("linger", Value::Duration(linger));
     }
     let window = *streams.stream("swarm/client-window").weigh(&WINDOWS);
-    options.0.push(("client-window".to_owned(), Value::Size(window)));
-    options.0.push(("audit".to_owned(), Value::Switch));
+    options.set("client-window", Value::Size(window));
+    options.set("audit", Value::Switch);
     options
 }

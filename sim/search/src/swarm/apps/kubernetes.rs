@@ -186,7 +186,7 @@ impl AppSwarm<'_> {
                 && let Statement::App { name, settings } = app
                 && copies.split(' ').any(|copy| copy == name)
             {
-                settings.0.retain(|(setting, _)| setting != "restart");
+                settings.remove("restart");
             }
         }
         for (name, command) in controller.steps.iter().flat_map(|step| step.commands.clone()) {

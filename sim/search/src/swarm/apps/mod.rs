@@ -266,7 +266,7 @@ impl AppSwarm<'_> {
                 && !settings.has("service")
                 && settings.text("cmd").is_some_and(|command| !is_test(command))
             {
-                settings.0.push(("service".to_owned(), Value::Switch));
+                settings.set("service", Value::Switch);
             }
         }
         if !baseline.users.is_empty() {

@@ -244,12 +244,15 @@ fn user_objects(stored: &[Object]) -> Vec<&Object> {
     let is_custom = |object: &&Object| {
         stored.iter().any(|definition| definition.0["spec"]["names"]["kind"] == object.kind())
     };
-    let mut own = Vec::from_iter(stored.iter().filter(|object| object.is_managed_by("kubectl")));
-    own.retain(|object| SETUP.iter().all(|kind| !object.kind().contains(kind)));
-    if own.iter().any(is_custom) {
-        own.retain(is_custom);
+    let mut applied =
+        Vec::from_iter(stored.iter().filter(|object| object.is_managed_by("kubectl")));
+    if applied.iter().any(is_custom) {
+        applied.retain(is_custom);
+    } else {
+        // A part of the name suffices, so that `Role` also covers `ClusterRoleBinding`.
+        applied.retain(|object| SETUP.iter().all(|kind| !object.kind().contains(kind)));
     }
-    own
+    applied
 }
 
 /// The steps that change and delete the user's objects. There are none unless the application
@@ -339,5 +342,24 @@ impl fmt::Display for Controller {
             Some(lease) => write!(out, "; the leader has a Lease of {}", show_duration(lease)),
             None => write!(out, "; the copies elect no leader"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_custom_kind_may_be_named_like_a_built_in_one() {
+        let applied = |fields: &str| {
+            let metadata = r#""metadata":{"managedFields":[{"manager":"kubectl"}]}"#;
+            Object(format!("{{{fields},{metadata}}}").parse().expect("valid JSON"))
+        };
+        let stored = [
+            applied(r#""kind":"CustomResourceDefinition","spec":{"names":{"kind":"SqlRole"}}"#),
+            applied(r#""kind":"ClusterRole""#),
+            applied(r#""kind":"SqlRole""#),
+        ];
+        assert_eq!(user_objects(&stored), [&stored[2]]);
     }
 }

@@ -105,9 +105,12 @@ impl AppSwarm<'_> {
         for step in 0..controller.steps.len() {
             let mut all = self.faults(&given, controller, step, stream);
             all.retain(|(nemesis, _)| !given.without.contains(nemesis));
-            // If the profile excludes every fault, the step gets an empty one.
-            let turn = (seed as usize + step).checked_rem(all.len());
-            let (nemesis, fault) = turn.map(|turn| all.swap_remove(turn)).unwrap_or_default();
+            if all.is_empty() {
+                // The profile excludes every fault of this step.
+                faults.push(Fault::default());
+                continue;
+            }
+            let (nemesis, fault) = all.swap_remove((seed as usize + step) % all.len());
             features.push(format!("nemesis {nemesis}"));
             faults.push(fault);
         }

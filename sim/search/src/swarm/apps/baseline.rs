@@ -63,9 +63,11 @@ impl Baseline {
             let calls = history.apps.iter().flat_map(|app| history.calls_of(app));
             baseline.calls.extend(calls.clone().map(|request| kind_of_call(&request.call)));
             for (_, ttl) in calls.filter_map(|request| request.renewal()) {
-                let longest =
-                    if ttl <= TTL_MAX { &mut baseline.ttl } else { &mut baseline.excessive_ttl };
-                *longest = Some(ttl).max(*longest);
+                if ttl <= TTL_MAX {
+                    baseline.ttl = baseline.ttl.max(Some(ttl));
+                } else {
+                    baseline.excessive_ttl = baseline.excessive_ttl.max(Some(ttl));
+                }
             }
             let startups = history
                 .apps
@@ -128,16 +130,6 @@ fn age(history: &History, app: &App, at: Time) -> Option<Duration> {
 /// only if all copies of its command exit in every run. Otherwise a race may decide which copy
 /// keeps running.
 fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<String, Duration> {
-    let lifetime = |history: &History, name: &str| {
-        let app = history.apps.iter().find(|app| history.app_name(app) == name)?;
-        // An application that was started more than once has `restart=`, and so does not end.
-        let host = app.host.filter(|host| history.facts().processes.starts(*host).count() == 1)?;
-        age(
-            history,
-            app,
-            history.exits.iter().find(|exit| exit.member == host && !exit.requested)?.at,
-        )
-    };
     let longest = |command: &str| {
         let copies = commands.iter().filter(|(_, own)| **own == command);
         let mut all =
@@ -150,8 +142,18 @@ fn lifetimes(runs: &[RunRecord], commands: &BTreeMap<&str, &str>) -> BTreeMap<St
         .collect()
 }
 
-/// The users with which a run's applications have tried to log in. Empty if one of them calls the
-/// cluster without a login, since authentication would lock it out.
+/// How long an application ran in one run. Returns `None` unless it exited by itself.
+fn lifetime(history: &History, name: &str) -> Option<Duration> {
+    let app = history.apps.iter().find(|app| history.app_name(app) == name)?;
+    // An application that was started more than once has `restart=`, and so does not end.
+    let host = app.host.filter(|host| history.facts().processes.starts(*host).count() == 1)?;
+    let exit = history.exits.iter().find(|exit| exit.member == host && !exit.requested)?;
+    age(history, app, exit.at)
+}
+
+/// The users with which a run's applications have tried in vain to log in, and their passwords.
+/// The result is empty if an application has clients but no such login, since authentication would
+/// lock it out.
 pub(super) fn users(history: &History) -> BTreeMap<String, String> {
     let logins = |app: &App| {
         Vec::from_iter(history.calls_of(app).filter_map(|request| match &request.call {
@@ -180,11 +182,11 @@ fn implies(one: &Habit, other: &Habit) -> bool {
 }
 
 /// The prefixes of a key that would be the same in another process or run. The application's own
-/// name is replaced with a placeholder.
+/// name is replaced with a placeholder. The first element is `None`, which stands for any key.
 ///
 /// The prefixes end before the first segment that contains another application's name, or a number
 /// such as an address, a lease ID or a counter. A segment such as `v1` does not count as a number.
-fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
+fn stems(key: &[u8], own_name: &str, names: &[&str]) -> Vec<Option<String>> {
     let is_separator = |character: char| !character.is_ascii_alphanumeric();
     let mut stems = vec![None];
     let mut stem = String::new();
@@ -193,7 +195,7 @@ fn stems(key: &[u8], own: &str, names: &[&str]) -> Vec<Option<String>> {
             let word = piece.trim_end_matches(is_separator);
             let is_number = word.starts_with(|character: char| character.is_ascii_digit())
                 || word.matches(char::is_numeric).count() > 2;
-            if word == own {
+            if word == own_name {
                 stem += &piece.replacen(word, OWN_NAME, 1);
             } else if is_number
                 || names.contains(&word)
@@ -218,7 +220,6 @@ impl fmt::Display for Baseline {
         if let Some(controller) = &self.controller {
             return controller.fmt(out);
         }
-        let time = |duration: &Duration| words::duration(duration.as_nanos() as u64);
         let mut what = Vec::new();
         if !self.users.is_empty() {
             what.push("log in".to_owned());
@@ -242,9 +243,10 @@ impl fmt::Display for Baseline {
                 length.as_secs()
             )?;
         }
-        self.lifetimes
-            .iter()
-            .try_for_each(|(name, life)| write!(out, "; {name} exits after {}", time(life)))
+        for (name, life) in &self.lifetimes {
+            write!(out, "; {name} exits after {}", words::duration(life.as_nanos() as u64))?;
+        }
+        Ok(())
     }
 }
 

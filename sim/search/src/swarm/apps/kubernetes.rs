@@ -42,10 +42,12 @@ struct Step {
     objects: Vec<String>,
 }
 
-/// The text of a fault: what precedes the statement that begins a step, and the lines after it.
+/// The text of a fault, which surrounds the statement that begins a step.
 #[derive(Default)]
 struct Fault {
+    /// Whole lines, which may be followed by the `at` that schedules the step.
     before: String,
+    /// The lines after that statement.
     after: String,
 }
 
@@ -71,6 +73,7 @@ impl AppSwarm<'_> {
         for seed in 0..3 {
             let script = self.controller_script(&controller, seed, &[]);
             let record = run(&script, seed);
+            // An undecided run fails too, because it may have left out some of the steps.
             if record.verdict > Verdict::Accepted {
                 return Baseline {
                     failure: Some(script),
@@ -91,7 +94,7 @@ impl AppSwarm<'_> {
         let reads = records[0].history.registry_reads().zip(records[1].history.registry_reads());
         // Each step has two reads, of which the later counts.
         for (step, (one, other)) in controller.steps.iter_mut().zip(reads.skip(1).step_by(2)) {
-            step.objects = common(&Object::all(one), &Object::all(other));
+            step.objects = common_objects(&Object::all(one), &Object::all(other));
         }
         Baseline { controller: Some(controller), ..Baseline::default() }
     }
@@ -120,7 +123,8 @@ impl AppSwarm<'_> {
         Drawn { script, features, profiles: Vec::new() }
     }
 
-    /// The faults that a step can meet, each under the nemesis by which `without=` leaves it out.
+    /// The faults that the step with this index can meet. Each has the name of the nemesis by which
+    /// `without=` leaves it out.
     fn faults(
         &self,
         given: &ProfileLines,
@@ -128,35 +132,37 @@ impl AppSwarm<'_> {
         step: usize,
         stream: &mut Stream,
     ) -> Vec<(&'static str, Fault)> {
-        let fault = |before: String, after: String| Fault { before: before + "\n", after };
+        let around = |line: String, after: String| Fault { before: line + "\n", after };
         // A controller retries within milliseconds. After a longer gap, it has finished its writes.
         let gap = stream.pick(&["2ms", "20ms"]);
         // The nemesis must already wait when the step begins.
-        let lost = |then| Fault {
+        let lost_answer = |then| Fault {
             before: format!(
                 "nemesis lost-answer then={then} every=1ms..{gap} for=100ms..3s\nat 1s "
             ),
             after: "run 20s".to_owned(),
         };
-        let mut all =
-            Vec::from(["reset", "kill", "silence,delay"].map(|then| ("lost-answer", lost(then))));
+        let mut all = Vec::from(
+            ["reset", "kill", "silence,delay"].map(|then| ("lost-answer", lost_answer(then))),
+        );
         // The other faults are for a controller that already runs.
         if step == 0 {
             return all;
         }
-        let api = api_server(given).expect("the profile has one");
+        let api = api_server(given).expect("a controller's profile has an API server");
         let names = copies(given).join(" ");
         let wait =
             Statement::Wait(stream.duration(Duration::from_secs(2), Duration::from_secs(12)));
-        let expiry =
+        // The compaction removes the revisions from which the watches would resume.
+        let compaction =
             format!("{wait}\nput detsim/tick 1\nput detsim/tick 2\ncompact\nreset {api} | {names}");
         all.extend([
             (
                 "kill",
-                fault(format!("kill {names}"), format!("{wait}\ncollect-garbage\nstart {names}")),
+                around(format!("kill {names}"), format!("{wait}\ncollect-garbage\nstart {names}")),
             ),
-            ("partition", fault(format!("partition {api} -> {names}"), wait.to_string())),
-            ("broken-watch", fault(format!("partition {api} | {names}"), expiry)),
+            ("partition", around(format!("partition {api} -> {names}"), wait.to_string())),
+            ("broken-watch", around(format!("partition {api} | {names}"), compaction)),
         ]);
         if let Some(lease) = controller.lease {
             // Each copy is paused in turn, because any of them may be the leader.
@@ -164,15 +170,15 @@ impl AppSwarm<'_> {
             let turn = |copy| format!("pause {copy}\n{wait}\nresume {copy}\n");
             let turns = String::from_iter(copies(given).into_iter().map(turn));
             let (first_pause, rest) = turns.split_once('\n').expect("there is a copy");
-            all.push(("lease-timeout", fault(first_pause.to_owned(), format!("{rest}{wait}"))));
+            all.push(("lease-timeout", around(first_pause.to_owned(), format!("{rest}{wait}"))));
         }
         if self.profile.restores {
             // The restore undoes the step, so the user takes it again.
-            let lost = restore(&given.members, Duration::from_secs(5));
+            let restoration = restore(&given.members, Duration::from_secs(5));
             let again = controller.steps[step].statement();
             all.push((
                 RESTORE,
-                fault("save backup".to_owned(), format!("{lost}\nwait 30s\n{again}")),
+                around("save backup".to_owned(), format!("{restoration}\nwait 30s\n{again}")),
             ));
         }
         all
@@ -181,7 +187,7 @@ impl AppSwarm<'_> {
     /// The scenario with a fault for each step. Without any, it only reads the objects.
     fn controller_script(&self, controller: &Controller, seed: u64, faults: &[Fault]) -> Script {
         let mut given = self.profile_lines(seed);
-        let api = api_server(&given).expect("the profile has one").to_owned();
+        let api = api_server(&given).expect("a controller's profile has an API server").to_owned();
         let copies = copies(&given).join(" ");
         // Without faults, a controller has no reason to exit. A restart would hide a wrong flag.
         for app in &mut given.apps {
@@ -268,13 +274,14 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
     let mut change = Step { story: "changes the objects".to_owned(), ..Step::default() };
     let mut delete = Step { story: "deletes the objects".to_owned(), ..Step::default() };
     for (object, number) in user_objects(stored).into_iter().take(OBJECTS_MAX).zip(1..) {
-        let text = |field| object.metadata(field).as_str().unwrap_or("default");
+        let name = object.metadata("name").as_str().unwrap_or_default();
+        let namespace = object.metadata("namespace").as_str().unwrap_or("default");
         let version = object.0["apiVersion"].as_str().unwrap_or_default();
         // Kinds of the core group have the version `v1`, without a group.
         let group =
             version.split_once('/').map(|(group, _)| format!(".{group}")).unwrap_or_default();
-        let target = format!("{}{group}/{}", object.kind(), text("name"));
-        let kubectl = format!("{kubectl} -n {}", text("namespace"));
+        let target = format!("{}{group}/{name}", object.kind());
+        let kubectl = format!("{kubectl} -n {namespace}");
         // Starting kubectl is expensive, so one command deletes all objects of a namespace.
         let deletion = format!("{kubectl} delete --wait=false");
         match delete.commands.iter_mut().find(|(_, command)| command.starts_with(&deletion)) {
@@ -297,8 +304,9 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
 }
 
 /// What two runs have in common, as `expect objects` lists it. Names that differ between them keep
-/// their common beginning, and contents that differ are left out.
-fn common(one: &[Object], other: &[Object]) -> Vec<String> {
+/// their common beginning, and contents that differ are left out. If the runs have different numbers
+/// of a kind, any objects of that kind are allowed.
+fn common_objects(one: &[Object], other: &[Object]) -> Vec<String> {
     let digests = |all: &[Object]| {
         BTreeMap::from_iter(all.iter().map(|object| (object.name(), object.digest())))
     };
@@ -322,16 +330,17 @@ fn common(one: &[Object], other: &[Object]) -> Vec<String> {
             entries.push(format!("{kind} **"));
             continue;
         }
-        for (one, other) in one.iter().zip(&other) {
-            const SEPARATORS: [char; 4] = [' ', '/', '-', '.'];
-            let shared = one
-                .split_inclusive(SEPARATORS)
-                .zip(other.split_inclusive(SEPARATORS))
-                .take_while(|(one, other)| one == other);
-            entries.push(String::from_iter(shared.map(|(part, _)| part)) + "*");
-        }
+        entries.extend(one.iter().zip(&other).map(|(one, other)| name_pattern(one, other)));
     }
     entries
+}
+
+/// The whole words with which two names both begin, followed by a wildcard.
+fn name_pattern(one: &str, other: &str) -> String {
+    const SEPARATORS: [char; 4] = [' ', '/', '-', '.'];
+    let words = one.split_inclusive(SEPARATORS).zip(other.split_inclusive(SEPARATORS));
+    let shared = words.take_while(|(one, other)| one == other);
+    String::from_iter(shared.map(|(word, _)| word)) + "*"
 }
 
 /// A clause that follows "without faults,".

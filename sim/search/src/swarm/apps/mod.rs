@@ -41,10 +41,12 @@ const INSTANT: [&str; 3] = ["reset", "restart", "silent-connection"];
 /// Whether a theme can have an effect on the applications.
 type Applies = fn(&Baseline) -> bool;
 const ALWAYS: Applies = |_| true;
+/// Some application makes calls other than a watch, or ends by itself.
 const CALLS: Applies = |baseline| {
     !baseline.lifetimes.is_empty()
         || baseline.habits.keys().any(|(activity, _)| *activity != Activity::Watching)
 };
+/// The applications write, and either keep calling or end by themselves.
 const WRITES: Applies = |baseline| {
     baseline.calls.contains("write")
         && (!baseline.lifetimes.is_empty()
@@ -109,6 +111,7 @@ impl AppSwarm<'_> {
         if !known.users.is_empty() {
             first = run(&self.without_faults(&known, 1), 1);
         }
+        // The first run is also repeated if it was too short for a lease or for a slow start.
         let given = self.profile_lines(1);
         let commands = BTreeMap::from_iter(commands(&given));
         let seen = Baseline::of(std::slice::from_ref(&first), &commands);
@@ -153,17 +156,18 @@ impl AppSwarm<'_> {
         }
         let given = self.profile_lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/apps");
-        let lasting = Vec::from_iter(
+        let services = Vec::from_iter(
             app_names(&given).filter(|name| !baseline.lifetimes.contains_key(*name)),
         );
         // Faults must come while a program runs, even if it is done within milliseconds.
-        let longest =
+        let longest_life =
             baseline.lifetimes.values().max().map(|life| life.saturating_sub(baseline.startup));
-        let short_life = longest.filter(|life| lasting.is_empty() && *life < PACE);
+        let short_life = longest_life.filter(|life| services.is_empty() && *life < PACE);
         // Half of the seeds add one or two other themes, unless the program is too short for that.
         let extra_themes =
             if short_life.is_some() { 0 } else { *stream.weigh(&[(3, 0), (2, 1), (1, 2)]) };
         let mut nemeses = self.nemeses(baseline, &given, seed, extra_themes, stream);
+
         let features = Vec::from_iter(
             nemeses.iter().map(|nemesis| format!("nemesis {}", nemesis_kind(nemesis))),
         );
@@ -172,6 +176,7 @@ impl AppSwarm<'_> {
         nemeses.retain(|nemesis| *nemesis != RESTORE);
         let mut setup = given.clone();
         if nemeses.contains(&"token-expiry") {
+            // With etcd's default of five minutes, a token would outlive the fault phase.
             add_flag(&mut setup.flags, Flag::new("auth-token-ttl", "5"));
         }
         let mut lines = self.beginning(setup, baseline, seed, &story);
@@ -185,10 +190,13 @@ impl AppSwarm<'_> {
             Some(_) if nemeses.iter().all(|nemesis| INSTANT.contains(&nemesis_kind(nemesis))) => {
                 4 * pace
             }
-            _ => {
-                PHASE.max(self.swarm.faults).max(2 * (ttl + PACE)).max(longest.unwrap_or_default())
-            }
+            // The phase has room for two faults that outlast a lease, and for the slowest program.
+            _ => PHASE
+                .max(self.swarm.faults)
+                .max(2 * (ttl + PACE))
+                .max(longest_life.unwrap_or_default()),
         });
+        // The longest wait must fit twice into the phase.
         let pace = pace.min(phase / 2);
         if restores {
             lines.extend([format!("wait {}", show_duration(pace / 4)), "save backup".to_owned()]);
@@ -204,18 +212,12 @@ impl AppSwarm<'_> {
             given.nemeses.iter().map(|named| Statement::Nemesis(named.clone()).to_string()),
         );
         lines.extend([Statement::Run(phase).to_string(), "heal".to_owned()]);
-        // These statements stop the applications, so they must come after the expectations of
-        // recovery.
-        let is_last = |statement: &Statement| {
-            matches!(
-                statement,
-                Statement::Settle | Statement::Converge { .. } | Statement::Check { .. }
-            )
-        };
-        let (acts, last) =
-            given.acts.split_at(given.acts.iter().position(is_last).unwrap_or(given.acts.len()));
+
+        // The expectations of recovery must come before any statement that stops the applications.
+        let first_stop = given.acts.iter().position(stops_apps).unwrap_or(given.acts.len());
+        let (acts, last) = given.acts.split_at(first_stop);
         lines.extend(acts.iter().map(Statement::to_string));
-        lines.extend(ending(baseline, &given, &lasting));
+        lines.extend(ending(baseline, &given, &services));
         lines.extend(last.iter().map(Statement::to_string).chain(["check all".to_owned()]));
         Drawn { script: self.script(&lines), features, profiles: Vec::new() }
     }
@@ -280,14 +282,15 @@ impl AppSwarm<'_> {
                 _ => false,
             })
         };
-        let idle = Vec::from_iter(app_names(&given).filter(|name| !is_started(name))).join(" ");
+        let unstarted =
+            Vec::from_iter(app_names(&given).filter(|name| !is_started(name))).join(" ");
         let requests = std::mem::take(&mut given.requests);
         let workloads = std::mem::take(&mut given.workloads);
         let mut lines = self.declarations(given, seed, story);
         lines.extend(authentication(baseline));
         lines.extend(requests.iter().map(Statement::to_string));
-        if !idle.is_empty() {
-            lines.push(format!("start {idle}"));
+        if !unstarted.is_empty() {
+            lines.push(format!("start {unstarted}"));
         }
         // Faults begin just before the first call.
         let startup = baseline.startup.checked_sub(Duration::from_millis(10));
@@ -324,6 +327,10 @@ impl AppSwarm<'_> {
         let parsed = parse(&self.profile.name, &lines.join("\n"), self.vocabulary);
         parsed.unwrap_or_else(|errors| panic!("a generated scenario is invalid: {}", errors[0]))
     }
+}
+
+fn stops_apps(statement: &Statement) -> bool {
+    matches!(statement, Statement::Settle | Statement::Converge { .. } | Statement::Check { .. })
 }
 
 /// The name of a nemesis of `THEMES`, without its settings.
@@ -380,13 +387,14 @@ fn restore(members: &[String], lost: Duration) -> String {
 }
 
 /// The final expectations: each application must finish, or resume what it does without faults.
-fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<String> {
+/// `services` names the applications that do not exit by themselves.
+fn ending(baseline: &Baseline, given: &ProfileLines, services: &[&str]) -> Vec<String> {
     let finite = app_names(given).filter_map(|name| baseline.lifetimes.get_key_value(name));
     let mut lines = Vec::from_iter(finite.map(|(name, life)| {
         // A program gets five minutes more than it took without faults.
         format!("expect {name} exits code=0 within={}m", 5 + life.as_secs() / 60)
     }));
-    if lasting.is_empty() {
+    if services.is_empty() {
         lines.extend(login(baseline));
         return lines;
     }
@@ -394,8 +402,8 @@ fn ending(baseline: &Baseline, given: &ProfileLines, lasting: &[&str]) -> Vec<St
     lines.push(Statement::Wait(PHASE).to_string());
     lines.extend(login(baseline));
     for ((activity, prefix), count) in &baseline.habits {
-        let targets = lasting.iter().map(|name| Target::Name((*name).to_owned())).collect();
-        let except = (lasting.len() > *count).then(|| (lasting.len() - count) as u64);
+        let targets = services.iter().map(|name| Target::Name((*name).to_owned())).collect();
+        let except = (services.len() > *count).then(|| (services.len() - count) as u64);
         lines.push(
             Statement::Expect(Expect::Resumes {
                 targets,

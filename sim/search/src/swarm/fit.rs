@@ -38,6 +38,11 @@ const CORRUPTION_CHECKS: [&str; 2] = ["corrupt-check-time", "InitialCorruptCheck
 /// The environment variable that turns on etcd's own checks.
 const VERIFY: &str = "ETCD_VERIFY";
 
+/// How many variants of a profile are examined to say whether a world can run it.
+const SAMPLE_SEEDS: u64 = 8;
+/// How many variants of a profile are searched for a stall within code that the servers lack.
+const STALL_SAMPLE_SEEDS: u64 = 16;
+
 /// The cluster and the fault phase that nemeses must fit.
 pub(super) struct Stage<'a> {
     /// The number of members.
@@ -132,12 +137,11 @@ impl Swarm {
     /// Succeeds if the world can run some variant of a profile. Several seeds are tried, because
     /// some choices of a profile may fit where others do not. The error is that of the last seed.
     fn try_profile(&self, profile: &SwarmProfile) -> Result<(), String> {
-        const SEEDS: u64 = 8;
         let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand());
-        if (1..SEEDS).any(|seed| fit(seed).is_ok()) {
+        if (1..SAMPLE_SEEDS).any(|seed| fit(seed).is_ok()) {
             return Ok(());
         }
-        fit(SEEDS).map(drop)
+        fit(SAMPLE_SEEDS).map(drop)
     }
 
     /// Whether a profile may stall within code that the servers do not have. Only a sample of its
@@ -147,7 +151,7 @@ impl Swarm {
             Statement::Nemesis(nemesis) => self.lacks_code(nemesis),
             _ => false,
         };
-        let mut samples = (1..=16).map(|seed| Turn::alone(profile, seed).expand());
+        let mut samples = (1..=STALL_SAMPLE_SEEDS).map(|seed| Turn::alone(profile, seed).expand());
         self.has_sandboxed_etcd()
             && profile.template.needs().contains(&Capability::Stalls)
             && samples.any(|sample| {
@@ -156,11 +160,13 @@ impl Swarm {
             })
     }
 
+    /// Whether a nemesis stalls within code that the servers do not have.
     fn lacks_code(&self, nemesis: &Named) -> bool {
         nemesis.kind == "stall"
             && nemesis.settings.text("within").is_some_and(|code| !(self.has_code)(code))
     }
 
+    /// Fails with an explanation of the first capability that the world lacks.
     fn require(&self, needs: impl IntoIterator<Item = Capability>) -> Result<(), String> {
         match needs.into_iter().find(|need| !self.has(*need)) {
             Some(need) => Err(format!("this world cannot {}", self.capabilities.explain(need))),
@@ -178,14 +184,15 @@ impl Swarm {
     /// so they must all be possible.
     pub(super) fn fit_profile(&self, mut given: ProfileLines) -> Result<ProfileLines, String> {
         given.flags.retain(|flag| self.has(Capability::RealProcesses) || flag.name != VERIFY);
-        let later =
+        let restart_flags =
             given.procedure.iter().chain(&given.acts).flat_map(|statement| match statement {
                 Statement::Do(Action::Start(start) | Action::Restart(start)) => &start.flags[..],
                 _ => &[],
             });
         let is_scripted = !given.acts.is_empty() || !given.procedure.is_empty();
         if is_scripted
-            && let Some(flag) = given.flags.iter().chain(later).find(|flag| !self.has_flag(flag))
+            && let Some(flag) =
+                given.flags.iter().chain(restart_flags).find(|flag| !self.has_flag(flag))
         {
             // A flag is displayed with a space before it.
             return Err(format!("the servers cannot be tested with{flag}"));
@@ -296,6 +303,7 @@ impl Swarm {
         is_avoided.then_some(Statement::Operation(Operation::new(request)))
     }
 
+    /// Removes from a workload the settings that the world does not support.
     pub(super) fn fit_workload(&self, mut workload: Named) -> Named {
         if !self.has(Capability::RangeStream) {
             workload.settings.remove("streams");
@@ -327,7 +335,8 @@ impl Swarm {
     }
 
     /// Restricts a nemesis to the choices that the world supports. If the world cannot cut the
-    /// power, a power loss becomes a kill.
+    /// power, a power loss becomes a kill. Returns `None` if the world cannot run the nemesis, or
+    /// supports no choice of one of its parameters.
     pub(super) fn fit_nemesis(&self, mut nemesis: Named) -> Option<Named> {
         if nemesis.kind == "power-loss" && !self.has(Capability::PowerLoss) {
             "kill".clone_into(&mut nemesis.kind);
@@ -366,7 +375,8 @@ impl Swarm {
     }
 }
 
-/// Whether these flags or nemeses make members compare the hashes of their data.
+/// Whether these flags or nemeses make members compare the hashes of their data. The flags are
+/// given as text with their values, because a feature gate is a value.
 pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
     let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|check| flag.contains(check));
     flags.iter().any(checks) || nemeses.iter().any(|nemesis| nemesis.kind == "calls")

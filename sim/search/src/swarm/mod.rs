@@ -119,7 +119,6 @@ impl Swarm {
     /// Generates the scenario of a seed from the built-in profiles whose turn it is. Profiles that
     /// the world cannot run are left out.
     pub fn draw(&self, seed: u64) -> Drawn {
-        let streams = &Streams::new(seed);
         let Lineup { turns, members, families, overlapping } = Lineup::of(seed, self.scale);
         let mut given = ProfileLines { members: names(1..=members), ..ProfileLines::default() };
         let mut profiles = Vec::new();
@@ -138,7 +137,7 @@ impl Swarm {
             given.combine(lines);
             profiles.push(family);
         }
-        self.complete(seed, streams, &profiles, given)
+        self.complete(seed, &profiles, given)
     }
 
     /// Chooses nemeses of a family that the world supports and the other parts allow. Returns
@@ -165,27 +164,22 @@ impl Swarm {
     /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
     /// kept, so that the run is skipped with a reason and does not pass without them.
     pub fn draw_around(&self, profile: &SwarmProfile, seed: u64) -> Drawn {
-        let streams = &Streams::new(seed);
         let mut given = Turn::alone(profile, seed).expand();
         let fitted = self.fit_profile(given.clone()).ok();
         // A whole profile is about its nemeses, so it must not run without one of them.
         let fitted = fitted
             .filter(|lines| profile.part.is_some() || lines.nemeses.len() == given.nemeses.len());
+        // If the servers take a flag that `has_flag` rejects, the world lacks the Raft log.
         if given.flags.iter().any(|flag| (self.takes)(flag) && !self.has_flag(flag)) {
             given.needs.push(Capability::VirtualTime);
         }
         given.options.extend(given.needs.iter().map(|need| Statement::Needs(vec![*need])));
-        self.complete(seed, streams, &[profile], fitted.unwrap_or(given))
+        self.complete(seed, &[profile], fitted.unwrap_or(given))
     }
 
     /// Makes the random choices that the profiles leave open, and assembles the scenario.
-    fn complete(
-        &self,
-        seed: u64,
-        streams: &Streams,
-        profiles: &[&SwarmProfile],
-        mut given: ProfileLines,
-    ) -> Drawn {
+    fn complete(&self, seed: u64, profiles: &[&SwarmProfile], mut given: ProfileLines) -> Drawn {
+        let streams = &Streams::new(seed);
         let timing = Timing::draw(streams, self.scale, &given.flags);
         let size = given.members.len();
         let has_parts = profiles.iter().any(|profile| profile.part.is_some());
@@ -222,19 +216,15 @@ impl Swarm {
         let clients = if has_bytes { client_options(streams) } else { None };
         statements.extend(given.options.into_iter().chain(clients).chain(servers));
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
-        statements.extend(self.hosts(given.members, flags, &nemeses, &timing));
+        statements.extend(self.host_statements(given.members, flags, &nemeses, &timing));
         statements.extend(given.preload);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let within = Some(Duration::from_secs(60));
         let anchor = self.anchor().filter(|_| compares_hashes(&flag_features, &nemeses));
         let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
-        // Half of the seeds with nothing to prepare skip this wait, so that faults also hit a
-        // cluster that is still forming.
-        if self.scale.saves_requests
-            || is_prepared
-            || faults < *BUSY.start()
-            || streams.stream("swarm/early").one_in(2)
-        {
+        let needs_ready = self.scale.saves_requests || is_prepared || faults < *BUSY.start();
+        // Half of the other seeds skip the wait, so that faults also hit a cluster that is forming.
+        if needs_ready || streams.stream("swarm/early").one_in(2) {
             statements
                 .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
         }
@@ -255,7 +245,7 @@ impl Swarm {
     }
 
     /// Declares the members and the spare hosts, after the recovery deadline that they need.
-    fn hosts(
+    fn host_statements(
         &self,
         members: Vec<String>,
         flags: Vec<Flag>,
@@ -290,8 +280,9 @@ impl Swarm {
         let counts = if given.workloads.is_empty() { self.scale.workloads } else { &ADDITIONS };
         let count = *streams.stream("swarm/workloads").weigh(counts);
         let all = VOCABULARY.workloads.iter().filter(|entry| !SET_APART.contains(&entry.name));
-        let drawn = self.named(all, streams, "swarm/workload").map(|load| self.fit_workload(load));
-        overridden(first(drawn, count), &given.workloads)
+        let drawn =
+            self.draw_entries(all, streams, "swarm/workload").map(|load| self.fit_workload(load));
+        overridden(first_sorted(drawn, count), &given.workloads)
     }
 
     /// The profiles' nemeses, together with some that are chosen at random.
@@ -312,7 +303,7 @@ impl Swarm {
         let mut background = Vec::new();
         for entry in VOCABULARY.nemeses {
             let is_left_out = given.without.contains(&entry.name)
-                || entry.name == "reconfigure" && has_old_flags(&given.flags)
+                || (entry.name == "reconfigure" && has_old_flags(&given.flags))
                 || entry.needs.contains(&Capability::Apps);
             if is_left_out {
                 continue;
@@ -328,12 +319,12 @@ impl Swarm {
             }
         }
         let fitted = |entries: Vec<&'static Entry>| {
-            let all = self.named(entries.into_iter(), streams, "swarm/nemesis");
+            let all = self.draw_entries(entries.into_iter(), streams, "swarm/nemesis");
             all.filter_map(|nemesis| self.fit_stage(nemesis, stage))
         };
         let counts: &[_] = if given.nemeses.is_empty() { &NEMESES } else { &ADDITIONS };
         let count = *streams.stream("swarm/nemeses").weigh(counts);
-        let mut nemeses = first(fitted(ordinary), count);
+        let mut nemeses = first_sorted(fitted(ordinary), count);
         nemeses.extend(fitted(background));
         nemeses
     }
@@ -341,20 +332,20 @@ impl Swarm {
     /// The entries that the world supports, in a random order and with random parameters. Each
     /// entry's rank comes from its own random stream, so adding an entry changes only the seeds
     /// that pick it.
-    fn named<'a>(
+    fn draw_entries<'a>(
         &self,
         entries: impl Iterator<Item = &'a Entry>,
         streams: &Streams,
         path: &str,
     ) -> impl Iterator<Item = Named> {
-        let own = move |entry: &Entry| format!("{path}/{}", entry.name);
+        let path_of = move |entry: &Entry| format!("{path}/{}", entry.name);
         let lots = entries.filter(|entry| self.can(entry));
         let mut lots: Vec<(u64, &Entry)> =
-            lots.map(|entry| (streams.stream(&own(entry)).below(u64::MAX), entry)).collect();
+            lots.map(|entry| (streams.stream(&path_of(entry)).below(u64::MAX), entry)).collect();
         lots.sort_by_key(|(lot, entry)| (*lot, entry.name));
         lots.into_iter().map(move |(_, entry)| Named {
             kind: entry.name.to_owned(),
-            settings: ranges::settings(entry, self.scale, streams, &own(entry)),
+            settings: ranges::settings(entry, self.scale, streams, &path_of(entry)),
         })
     }
 }
@@ -372,7 +363,7 @@ fn overridden(mut drawn: Vec<Named>, own: &[Named]) -> Vec<Named> {
 }
 
 /// The first `count` workloads or nemeses, sorted by name.
-fn first(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
+fn first_sorted(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
     let mut first: Vec<Named> = all.take(count).collect();
     first.sort_by(|one, other| one.kind.cmp(&other.kind));
     first

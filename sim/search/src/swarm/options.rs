@@ -24,15 +24,16 @@ const WINDOWS: [(u64, u64); 3] = [(4, 64 << 10), (1, 1 << 20), (1, 4 << 20)];
 const CLIENT_OPTIONS: [(&str, u32); 2] = [("gateway", 4_000), ("dialects", 8_000)];
 
 impl Swarm {
-    /// The options for real servers.
+    /// The options that adapt a run to its servers: the translation of flags, the lowered limits,
+    /// and the known bugs to accept or to reproduce.
     pub(super) fn server_options(&self, streams: &Streams, given: &ProfileLines) -> Vec<Statement> {
         let has_servers = self.capabilities.has(Capability::RealProcesses);
         let drawn = if given.keeps_limits { None } else { limits::draw(streams, &self.limits) };
-        let own = given.settings().filter_map(|setting| match setting {
+        let of_profiles = given.settings().filter_map(|setting| match setting {
             (name, Value::Text(list)) if name == "go-variables" => Some(list),
             _ => None,
         });
-        let limits = limits::joined(own.chain(&drawn));
+        let limits = limits::joined(of_profiles.chain(&drawn));
         let all = [
             ("translate-flags", has_servers.then_some(Value::Switch)),
             ("go-variables", limits.map(Value::Text)),
@@ -108,7 +109,7 @@ impl Swarm {
     /// The `monitor` workload for a seed whose links carry bytes, if the world supports it.
     pub(super) fn monitor(&self, streams: &Streams) -> Option<Named> {
         let monitor = VOCABULARY.workloads.iter().filter(|entry| entry.name == "monitor");
-        self.named(monitor, streams, "swarm/workload").next()
+        self.draw_entries(monitor, streams, "swarm/workload").next()
     }
 }
 

@@ -35,6 +35,7 @@ const NO_PROFILE: &str = "expected `profile` as the first statement";
 
 /// In `without=`, this word stands for the nemeses that can destroy or remove a member permanently.
 const MEMBER_LOSS: &str = "member-loss";
+/// The nemeses that `MEMBER_LOSS` stands for.
 pub(super) const LOSSES: [&str; 8] = [
     "membership",
     "rot",
@@ -107,7 +108,7 @@ pub struct SwarmProfile {
     /// minimum.
     pub(super) sizes: Vec<usize>,
     /// The values that the profile may give each flag, each feature gate and the client timeout.
-    flags: BTreeMap<String, BTreeSet<String>>,
+    possible_values: BTreeMap<String, BTreeSet<String>>,
     /// The nemeses that the profile may have.
     nemeses: BTreeSet<String>,
 }
@@ -143,6 +144,10 @@ pub(super) struct ProfileLines {
 
 /// Parses the built-in profiles whose text `is_wanted`. The text is filtered first, because parsing
 /// is much slower.
+///
+/// # Panics
+///
+/// If one of these profiles is invalid.
 pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
     let read = |(path, text): &(&str, &str)| {
         let file = format!("scenarios/profiles/{path}.scenario");
@@ -165,7 +170,8 @@ impl SwarmProfile {
     ///
     /// # Errors
     ///
-    /// If the `profile` line is invalid, or a statement cannot be part of a generated scenario.
+    /// If the `profile` line is missing or invalid, there is no `cluster` line, or a statement
+    /// cannot be part of a generated scenario.
     pub fn new(
         file: &str,
         template: Template,
@@ -186,7 +192,7 @@ impl SwarmProfile {
             template,
             without: Vec::new(),
             turns: 1,
-            flags: BTreeMap::new(),
+            possible_values: BTreeMap::new(),
             nemeses: BTreeSet::new(),
         };
         for setting in settings.split_whitespace() {
@@ -194,11 +200,15 @@ impl SwarmProfile {
         }
         for sample in samples {
             let given = validate(file, sample, profile.part, vocabulary)?;
-            for (name, value) in given.flags.iter().flat_map(values) {
-                profile.flags.entry(name.to_owned()).or_default().insert(value.to_owned());
+            for (name, value) in given.flags.iter().flat_map(flag_values) {
+                profile
+                    .possible_values
+                    .entry(name.to_owned())
+                    .or_default()
+                    .insert(value.to_owned());
             }
             for (name, value) in given.settings().filter(|(name, _)| name == "client-timeout") {
-                profile.flags.entry(name.clone()).or_default().insert(value.to_string());
+                profile.possible_values.entry(name.clone()).or_default().insert(value.to_string());
             }
             if !given.apps.is_empty() {
                 profile.baseline = Some(OnceLock::new());
@@ -223,11 +233,12 @@ impl SwarmProfile {
             Some(part) => other.part == Some(part),
             None => other.nemeses.contains(*word) || word.replace('-', " ") == other.name,
         };
-        let conflicts =
-            |(flag, values)| other.flags.get(flag).is_some_and(|theirs| theirs.is_disjoint(values));
+        let conflicts = |(flag, values)| {
+            other.possible_values.get(flag).is_some_and(|theirs| theirs.is_disjoint(values))
+        };
         self.part.is_some()
             && !self.without.iter().any(excludes)
-            && !self.flags.iter().any(conflicts)
+            && !self.possible_values.iter().any(conflicts)
     }
 
     /// Applies one word of the `profile` line, or says what is wrong with it.
@@ -241,7 +252,7 @@ impl SwarmProfile {
                 let goal = meant(&REPLACED_GOALS, goal).unwrap_or(goal);
                 let all =
                     GOALS.iter().map(|goal| goal.name).chain(STATES.iter().map(|state| state.name));
-                self.subject.goal = Some(known("coverage goal", goal, all)?);
+                self.subject.goal = Some(find_name("coverage goal", goal, all)?);
             }
             Some(("without", list)) => {
                 let parts = FILES
@@ -256,7 +267,7 @@ impl SwarmProfile {
                     .chain(parts);
                 // Profiles that no longer exist need not be excluded, but remain valid names.
                 for name in list.split(',').filter(|name| successor(name).is_none()) {
-                    match known("nemesis", current_name(name), words.clone())? {
+                    match find_name("nemesis", current_name(name), words.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
                         word => self.without.push(word),
                     }
@@ -269,7 +280,8 @@ impl SwarmProfile {
             Some(("scale", "long" | "short")) => {}
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("part", part)) => {
-                self.part = meant(&PARTS, known("part", part, PARTS.iter().map(|(word, _)| *word))?)
+                self.part =
+                    meant(&PARTS, find_name("part", part, PARTS.iter().map(|(word, _)| *word))?)
             }
             _ => {
                 return Err(format!(
@@ -302,7 +314,7 @@ impl Turn<'_> {
 }
 
 /// A flag's name and value, or those of each of its feature gates.
-fn values(flag: &Flag) -> Vec<(&str, &str)> {
+fn flag_values(flag: &Flag) -> Vec<(&str, &str)> {
     match flag.name.as_str() {
         "feature-gates" => {
             flag.choices[0].split(',').filter_map(|gate| gate.split_once('=')).collect()
@@ -318,8 +330,8 @@ pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
         flags.push(flag);
         return;
     };
-    for (gate, value) in values(&flag) {
-        if values(own).iter().all(|(set, _)| *set != gate) {
+    for (gate, value) in flag_values(&flag) {
+        if flag_values(own).iter().all(|(set, _)| *set != gate) {
             own.choices[0] += &format!(",{gate}={value}");
         }
     }
@@ -348,7 +360,9 @@ impl ProfileLines {
                 .iter()
                 .all(|new| new.kind != own.kind || new.settings.text("prefix") != prefix)
         });
-        other.flags.into_iter().for_each(|flag| add_flag(&mut self.flags, flag));
+        for flag in other.flags {
+            add_flag(&mut self.flags, flag);
+        }
         self.options.splice(..0, other.options);
         self.procedure.splice(..0, other.procedure);
         self.preload = self.preload.take().or(other.preload);
@@ -405,6 +419,7 @@ impl ProfileLines {
     }
 
     /// Files a statement under its place in the scenario, which depends on the earlier statements.
+    /// The first arm that matches decides.
     fn add(&mut self, statement: Statement, part: Option<Part>) {
         match statement {
             _ if self.is_set_up() => self.acts.push(statement),
@@ -418,6 +433,7 @@ impl ProfileLines {
             _ if matches!(part, Some(Part::Start | Part::Procedure)) => {
                 self.procedure.push(statement)
             }
+            // Requests that precede all load and faults prepare the cluster.
             Statement::Operation(_) if self.workloads.is_empty() && self.nemeses.is_empty() => {
                 self.requests.push(statement);
             }
@@ -425,6 +441,7 @@ impl ProfileLines {
             Statement::Nemesis(named) => self.nemeses.push(named),
             Statement::Run(time) => self.faults = Some(time),
             Statement::App { .. } => self.apps.push(statement),
+            // Other statements prepare a feature or the applications, or else end the set-up.
             _ if part == Some(Part::Feature) => self.requests.push(statement),
             _ if !self.apps.is_empty() && !ends_faults(&statement) => self.requests.push(statement),
             other => self.acts.push(other),
@@ -504,7 +521,7 @@ fn validate(
 }
 
 /// Finds a name among `all`, or suggests a similar one.
-fn known(
+fn find_name(
     what: &str,
     name: &str,
     all: impl Iterator<Item = &'static str> + Clone,

@@ -116,7 +116,8 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
     let scaled = |number: u64| number.saturating_mul(u64::from(quarters)) / 4;
     let stretched = |time: Duration| time * quarters / 4;
     match default {
-        Value::Count(count) => Some(Value::Count(scaled(count).max(1.min(count)))),
+        // A count that is not zero by default does not become zero.
+        Value::Count(count) => Some(Value::Count(scaled(count).max(count.min(1)))),
         Value::Rate(rate) => Some(Value::Rate(scaled(rate).max(1))),
         Value::Size(bytes) => Some(Value::Size(scaled(bytes))),
         // Scaling would never enable a feature that is off by default, so it gets 10 % or 50 %. The
@@ -142,14 +143,18 @@ fn drawable<'a>(words: &[&'a str]) -> Vec<&'a str> {
     words.iter().copied().filter(|word| *word != "app").collect()
 }
 
-/// A nonempty subset: one random word, and each other with probability one half.
+/// A nonempty subset: one random word, and each other with probability one half. `words` must not be
+/// empty.
 fn subset(words: &[&str], stream: &mut Stream) -> Value {
     let sure = stream.below(words.len() as u64) as usize;
-    let drawn = words.iter().enumerate().filter(|(index, _)| {
+    let mut drawn = Vec::new();
+    for (index, word) in words.iter().enumerate() {
         let is_on = stream.one_in(2);
-        is_on || *index == sure
-    });
-    Value::Words(drawn.map(|(_, word)| (*word).to_owned()).collect())
+        if is_on || index == sure {
+            drawn.push((*word).to_owned());
+        }
+    }
+    Value::Words(drawn)
 }
 
 #[cfg(test)]

@@ -121,23 +121,25 @@ pub const STATES: &[State] = &[
 /// together at such a moment. A pair is written `partition+restart`, in the order of [`STATES`].
 pub fn overlaps(run: &RunRecord) -> Vec<String> {
     let writes = run.history.operations.iter().filter(|operation| operation.call.is_write());
-    let writes = united(writes.map(|write| write.invoked..write.completed).collect());
+    let writes = merged(writes.map(|write| write.invoked..write.completed).collect());
     let mut earlier: Vec<(&str, Periods)> = Vec::new();
     let mut names = Vec::new();
     for State { name, periods, .. } in STATES {
-        let own = Vec::from_iter(common(&united(periods(run)), &writes));
-        if !own.is_empty() {
+        let while_writing = Vec::from_iter(intersection(&merged(periods(run)), &writes));
+        if !while_writing.is_empty() {
             names.push(name.to_string());
         }
-        let met = earlier.iter().filter(|(_, other)| common(&own, other).next().is_some());
-        names.extend(met.map(|(other, _)| format!("{other}+{name}")));
-        earlier.push((name, own));
+        let overlapping = earlier
+            .iter()
+            .filter(|(_, other)| intersection(&while_writing, other).next().is_some());
+        names.extend(overlapping.map(|(other, _)| format!("{other}+{name}")));
+        earlier.push((name, while_writing));
     }
     names
 }
 
 /// Merges periods into ones that are sorted, disjoint and not empty.
-fn united(mut periods: Periods) -> Periods {
+fn merged(mut periods: Periods) -> Periods {
     periods.retain(|period| !period.is_empty());
     periods.sort_by_key(|period| period.start);
     periods.dedup_by(|next, last| {
@@ -150,8 +152,8 @@ fn united(mut periods: Periods) -> Periods {
     periods
 }
 
-/// The intersection of two lists from [`united`].
-fn common(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Range<Time>> {
+/// The intersection of two lists from [`merged`].
+fn intersection(one: &[Range<Time>], other: &[Range<Time>]) -> impl Iterator<Item = Range<Time>> {
     one.iter().flat_map(|own| {
         let later = other[other.partition_point(|period| period.end <= own.start)..].iter();
         later
@@ -176,6 +178,7 @@ fn during(run: &RunRecord, seen: impl DoubleEndedIterator<Item = Observation>) -
     periods
 }
 
+/// The periods in which a fault of one of these kinds lasted.
 fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
     let all = run.history.facts().faults.lasting.iter();
     all.filter(|lasting| kinds.contains(&lasting.fault.kind))
@@ -184,9 +187,9 @@ fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
 }
 
 /// The periods in which successful requests of a kind were in flight.
-fn served(run: &RunRecord, is_meant: fn(&Call) -> bool) -> Periods {
+fn served(run: &RunRecord, predicate: fn(&Call) -> bool) -> Periods {
     let all = run.history.operations.iter();
-    all.filter(|request| is_meant(&request.call) && request.reply().is_some())
+    all.filter(|request| predicate(&request.call) && request.reply().is_some())
         .map(|request| request.invoked..request.completed)
         .collect()
 }
@@ -246,6 +249,8 @@ fn elections(run: &RunRecord) -> Periods {
     during(run, seen)
 }
 
+/// The periods from a member's end until it is ready again, or until its start if the record has
+/// no later readiness. A member that stays down does not count.
 fn restarts(run: &RunRecord) -> Periods {
     let downtimes = run.history.facts().processes.downtimes.iter();
     let restarts =
@@ -292,6 +297,7 @@ fn uncommitted_tails(run: &RunRecord) -> Periods {
     periods
 }
 
+/// Only messages that begin with the event of an acknowledged put are examined.
 fn lagging_watchers(run: &RunRecord) -> Periods {
     let puts =
         run.history.operations.iter().filter(|operation| matches!(operation.call, Call::Put(_)));

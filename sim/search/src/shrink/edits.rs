@@ -45,7 +45,7 @@ const NO_COMPACTIONS: &str = "compactions=0%";
 const LISTS: [&str; 3] = ["go-variables=", "feature-gates=", "places="];
 
 /// Settings of requests and stalls that do not become simpler with a smaller number.
-const NO_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="];
+const NOT_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="];
 
 /// The flags on which the times of all faults and requests rely.
 const TIMING: [&str; 2] = ["heartbeat-interval=", "election-timeout="];
@@ -75,9 +75,9 @@ const TO_MINIMUM: u32 = u32::MAX;
 pub enum Edit {
     /// Removes a line.
     Line(usize),
-    /// Removes some words of a line.
+    /// Removes from a line the words in a range.
     Words(usize, Range<usize>),
-    /// Replaces a word of a line.
+    /// Replaces a word with a text. The line's index comes first, and then the word's.
     Replace(usize, usize, String),
     /// Changes the time that passes before a line.
     Gap(usize, Duration),
@@ -101,6 +101,15 @@ pub enum Pass {
     First,
     /// What is left has survived an attempt to remove it.
     Later,
+}
+
+/// Whether the `DEADLINES` may be edited.
+#[derive(Clone, Copy, PartialEq)]
+pub enum Deadlines {
+    /// The failure may be about time, so another deadline would change its meaning.
+    Kept,
+    /// The failure is a safety violation.
+    Shrinkable,
 }
 
 /// The edits that make runs cheaper: they remove whole lines or members, or lower the load.
@@ -139,12 +148,12 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
 }
 
 /// The edits of options, flags and the items of lists.
-pub fn settings(lines: &Lines, pass: Pass, keeps_deadlines: bool) -> Edits {
+pub fn settings(lines: &Lines, pass: Pass, deadlines: Deadlines) -> Edits {
     let mut all = BTreeSet::new();
     for (_, line) in changeable(lines) {
         let is_setting = |word: &&String| line.keyword() == "option" || word.contains('=');
         for word in line.words[1..].iter().filter(is_setting) {
-            let is_removable = SETUP.contains(&line.keyword()) && !is_kept(word, keeps_deadlines);
+            let is_removable = SETUP.contains(&line.keyword()) && !is_kept(word, deadlines);
             let items = items(word);
             if is_removable && items.is_empty() {
                 all.insert(word.as_str());
@@ -159,8 +168,8 @@ pub fn settings(lines: &Lines, pass: Pass, keeps_deadlines: bool) -> Edits {
 
 /// The edits that make a script easier to read: they remove words, or simplify numbers and times.
 /// For each word or gap, milder edits come first, so that a stronger one overrides them.
-pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
-    let mut edits = word_edits(lines, keeps_deadlines);
+pub fn fine(lines: &Lines, deadlines: Deadlines) -> Edits {
+    let mut edits = word_edits(lines, deadlines);
     edits.extend(gap_edits(lines));
     // An edit that the parser rejects would invalidate every group that contains it.
     edits.retain(|(edit, _)| apply(lines, &[edit]).script(0).is_some());
@@ -168,18 +177,18 @@ pub fn fine(lines: &Lines, keeps_deadlines: bool) -> Edits {
 }
 
 /// The edits that remove words or reduce their numbers.
-fn word_edits(lines: &Lines, keeps_deadlines: bool) -> Edits {
+fn word_edits(lines: &Lines, deadlines: Deadlines) -> Edits {
     let mut edits = Vec::new();
     for (index, line) in changeable(lines).filter(|(_, line)| line.keyword() != "check") {
         let is_load = ["workload", "nemesis"].contains(&line.keyword());
         for span in removable(line) {
             let word = &line.words[span.start];
-            if is_kept(word, keeps_deadlines) || word.starts_with("as=") {
+            if is_kept(word, deadlines) || word.starts_with("as=") {
                 continue;
             }
             let is_amount = word.contains('=')
                 && !SETUP.contains(&line.keyword())
-                && !NO_AMOUNTS.contains(&name_of(word));
+                && !NOT_AMOUNTS.contains(&name_of(word));
             let divisors: &[u32] = match (is_amount, is_load) {
                 (false, _) => &[],
                 (true, true) => &[2, 8, TO_MINIMUM],
@@ -228,9 +237,11 @@ fn changeable(lines: &Lines) -> impl Iterator<Item = (usize, &Line)> {
 }
 
 /// Whether a word is a setting that must not be changed or removed.
-fn is_kept(word: &str, keeps_deadlines: bool) -> bool {
+fn is_kept(word: &str, deadlines: Deadlines) -> bool {
     let is_among = |settings: &[&str]| settings.iter().any(|setting| word.starts_with(setting));
-    is_unshrinkable(word) || is_among(&KEPT) || keeps_deadlines && is_among(&DEADLINES)
+    is_unshrinkable(word)
+        || is_among(&KEPT)
+        || (deadlines == Deadlines::Kept && is_among(&DEADLINES))
 }
 
 /// The spans of words that can be removed from a line: each word after the keyword, and each
@@ -240,7 +251,7 @@ fn removable(line: &Line) -> Vec<Range<usize>> {
     // A request's key and value must stay, or the next word would be parsed in their place.
     let is_argument = |at: &usize| {
         ["put", "get", "delete", "watch"].contains(&line.words[at - 1].as_str())
-            || *at > 1 && line.words[at - 2] == "put"
+            || (*at > 1 && line.words[at - 2] == "put")
     };
     let mut spans =
         Vec::from_iter(words.clone().filter(|at| !is_argument(at)).map(|at| at..at + 1));
@@ -283,28 +294,32 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
             unwrap_single_request(line);
         }
     }
-    let is_bare = |line: &Line| {
-        let has_arguments = line.words.len() > line.keyword_index() + 1;
-        let mut needs_some = OPPOSITES.iter().flat_map(|(down, up)| down.iter().chain(*up));
-        !has_arguments
-            && (line.keyword() == "option" || needs_some.any(|keyword| *keyword == line.keyword()))
-    };
     gone.extend((0..lines.all.len()).filter(|index| is_bare(&lines.all[*index])));
     remove_lines(&mut lines, &gone);
-    // A line may be invalid without a removed member, and removing that line may invalidate others.
-    while !members.is_empty()
-        && let Err(errors) = parse("", &lines.text(), lines.vocabulary)
-    {
+    if !members.is_empty() {
+        remove_invalid_lines(&mut lines);
+    }
+    lines
+}
+
+/// Whether a line has lost all its arguments, and means nothing without them.
+fn is_bare(line: &Line) -> bool {
+    let has_arguments = line.words.len() > line.keyword_index() + 1;
+    let mut needs_some = OPPOSITES.iter().flat_map(|(down, up)| down.iter().chain(*up));
+    !has_arguments
+        && (line.keyword() == "option" || needs_some.any(|keyword| *keyword == line.keyword()))
+}
+
+/// Removes the lines that the parser rejects. That may invalidate others, so it is repeated until
+/// the script parses or no line is to blame.
+fn remove_invalid_lines(lines: &mut Lines) {
+    while let Err(errors) = parse("", &lines.text(), lines.vocabulary) {
         let before = lines.all.len();
-        remove_lines(
-            &mut lines,
-            &errors.iter().map(|error| error.line.max(1) as usize - 1).collect(),
-        );
+        remove_lines(lines, &errors.iter().map(|error| error.line.max(1) as usize - 1).collect());
         if lines.all.len() == before {
             break;
         }
     }
-    lines
 }
 
 /// Keeps `kill` and `start` lines paired when the line at `index` is removed. A member that was not
@@ -329,7 +344,8 @@ fn cancel_opposite(lines: &mut Lines, index: usize) {
     }
 }
 
-/// Removes the words that edits have emptied, these settings, and each mention of these members.
+/// Removes the words that edits have emptied, these settings, and each word that names one of these
+/// members, alone or with `via=`.
 fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&str>) {
     let is_setup = SETUP.contains(&line.keyword());
     for mut word in std::mem::take(&mut line.words) {
@@ -342,7 +358,7 @@ fn remove_words(line: &mut Line, settings: &BTreeSet<&str>, members: &BTreeSet<&
             word = format!("{}\"{}\"", name_of(&word), left.join(","));
         }
         let is_gone = word.is_empty()
-            || is_setup && settings.contains(word.as_str())
+            || (is_setup && settings.contains(word.as_str()))
             || members.contains(word.strip_prefix("via=").unwrap_or(&word));
         if !is_gone {
             line.words.push(word);
@@ -377,6 +393,7 @@ fn unwrap_single_request(line: &mut Line) {
 /// before it.
 fn remove_lines(lines: &mut Lines, gone: &BTreeSet<usize>) {
     let mut renamed: BTreeMap<String, String> = BTreeMap::new();
+    // Before the first write, the store has revision 1.
     let mut previous = "1".to_owned();
     for (index, mut line) in std::mem::take(&mut lines.all).into_iter().enumerate() {
         let name = line.revision_name().map(str::to_owned);

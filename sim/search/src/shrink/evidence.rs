@@ -66,7 +66,7 @@ impl<'a> Evidence<'a> {
 
     /// The run's own script, up to its finding.
     pub fn until_finding(&self) -> Lines {
-        self.timed(self.steps_from(Time::ZERO), Time::ZERO)
+        self.timed_script(self.steps_from(Time::ZERO), Time::ZERO)
     }
 
     /// Guesses that keep the workloads, and leave out the beginning of the run.
@@ -75,13 +75,14 @@ impl<'a> Evidence<'a> {
             let during = |request: &&Operation| (from..=self.end).contains(&request.invoked);
             // A workload's requests count half, because requests that arrive together cost less.
             let load = self.record.history.operations.iter().filter(during).count() as u64 / 2;
-            let lines = self.timed(self.with_leaders(self.steps_from(from), from), from);
+            let lines = self.timed_script(self.with_leaders(self.steps_from(from), from), from);
             Guess { cost: self.cost(&lines, from) + load, lines, is_concurrent: true }
         };
         self.beginnings().into_iter().map(guess).collect()
     }
 
-    /// Guesses with explicit requests in place of the workloads.
+    /// Guesses with explicit requests in place of the workloads. Each sample of the operations
+    /// gives two: a sequence in the order of their effects, and a replay at their original times.
     pub fn with_requests(&self) -> Vec<Guess> {
         let mut converter = Converter::new(&self.record.history);
         let mut places = latest_places(self.record);
@@ -104,9 +105,9 @@ impl<'a> Evidence<'a> {
                     as_invoked.push((Step::scheduled(operation.invoked, statement.clone()), role));
                     by_effect.push((Step::scheduled(time_of_effect(operation), statement), role));
                 }
-                let lines = self.in_order(by_effect, from);
+                let lines = self.sequential_script(by_effect, from);
                 guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent: false });
-                let lines = self.timed(as_invoked, from).stalling_at(&places);
+                let lines = self.timed_script(as_invoked, from).stalling_at(&places);
                 guesses.push(Guess { cost: self.cost(&lines, from), lines, is_concurrent: true });
             }
         }
@@ -115,6 +116,14 @@ impl<'a> Evidence<'a> {
 
     fn is_cited(&self, operation: &Operation) -> bool {
         self.cited.iter().any(|cited| cited.id == operation.id)
+    }
+
+    /// Whether a cited operation made the same kind of call to the same member.
+    fn is_like_cited(&self, operation: &Operation) -> bool {
+        self.cited.iter().any(|cited| {
+            cited.member == operation.member
+                && discriminant(&cited.call) == discriminant(&operation.call)
+        })
     }
 
     /// The times at which guesses begin.
@@ -226,8 +235,8 @@ impl<'a> Evidence<'a> {
     /// Selects the operations of a guess: the cited ones, and the last `count` of each kind before
     /// each fault and before each cited operation.
     ///
-    /// A read is kept only if a cited operation has the same kind, member and keys. One write to
-    /// the cited keys is kept even if `count` is 0.
+    /// A read is kept only from `from` on, if it reads cited keys and is like a cited operation.
+    /// Of the writes to cited keys, one of each kind is kept even if `count` is 0.
     fn sample(&self, faults: &[(Step, Role)], from: Time, count: usize) -> BTreeSet<OpId> {
         let faults = faults.iter().filter(|(step, _)| is_fault(step)).map(|(step, _)| step.at);
         let cited = self.cited.iter().map(|operation| operation.invoked);
@@ -249,13 +258,9 @@ impl<'a> Evidence<'a> {
                 cited_keys.iter().any(|cited| own.start < cited.end && cited.start < own.end)
             };
             let has_cited_key = key_ranges(operation).iter().any(overlaps);
-            let is_like = |cited: &&Operation| {
-                cited.member == operation.member
-                    && discriminant(&cited.call) == discriminant(&operation.call)
-            };
             let limit = if !operation.call.is_read() {
                 count.max(usize::from(has_cited_key))
-            } else if has_cited_key && from <= operation.invoked && self.cited.iter().any(is_like) {
+            } else if has_cited_key && from <= operation.invoked && self.is_like_cited(operation) {
                 count
             } else {
                 continue;
@@ -274,30 +279,31 @@ impl<'a> Evidence<'a> {
         chosen
     }
 
-    /// Converts the operations in `open` to requests, together with the operations that they refer
+    /// Converts the `pending` operations to requests, together with the operations that they refer
     /// to. The result is in the history's order.
     fn convert(
         &self,
         converter: &mut Converter<'_>,
-        mut open: BTreeSet<OpId>,
+        mut pending: BTreeSet<OpId>,
     ) -> Vec<(&'a Operation, ast::Operation)> {
-        let mut written = BTreeMap::new();
-        while let Some(id) = open.pop_first() {
+        let mut converted = BTreeMap::new();
+        while let Some(id) = pending.pop_first() {
             let operation = self.record.history.operation(id);
-            if operation.invoked <= self.end && !written.contains_key(&id) {
-                written.insert(id, (operation, converter.convert(operation)));
-                open.append(&mut converter.referred);
+            if operation.invoked <= self.end && !converted.contains_key(&id) {
+                converted.insert(id, (operation, converter.convert(operation)));
+                pending.append(&mut converter.referred);
             }
         }
-        let each = |(operation, requests): (_, Vec<_>)| {
-            requests.into_iter().map(move |request| (operation, request))
-        };
-        written.into_values().flat_map(each).collect()
+        let mut all = Vec::new();
+        for (operation, requests) in converted.into_values() {
+            all.extend(requests.into_iter().map(|request| (operation, request)));
+        }
+        all
     }
 
     /// A script that performs the steps at their original times, from `from` on. Earlier steps are
     /// performed first, one after the other.
-    fn timed(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
+    fn timed_script(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
         steps.sort_by_key(|(step, _)| step.at);
         let mut statements = Vec::new();
         // `clock` is when the next `run` begins, and `last` is the time of its last `at` line.
@@ -327,13 +333,13 @@ impl<'a> Evidence<'a> {
             }
         }
         statements.extend(run(clock, last, self.end.after(MOMENT)));
-        self.checked(statements)
+        self.with_checks(statements)
     }
 
     /// A script that performs one step after the other, and waits only around faults. It omits
     /// stalls, which matter only to a race. If it covers the whole run, it ends with `converge`,
     /// which compares the members.
-    fn in_order(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
+    fn sequential_script(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
         steps.retain(|(step, _)| !matches!(step.statement, Statement::Do(Action::Stall(..))));
         steps.sort_by_key(|(step, _)| step.at);
         let start_all = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
@@ -359,13 +365,13 @@ impl<'a> Evidence<'a> {
             let ending = [heal, start_all, Statement::Settle, Statement::Converge { within: None }];
             statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
         }
-        self.checked(statements)
+        self.with_checks(statements)
     }
 
     /// Appends the run's checks to these statements. For a safety violation, a `check` without
-    /// names is limited to the checkers that found something. A run then ends with its last
+    /// names is limited to the checkers that found a violation. A run then ends with its last
     /// line, and does not wait for the cluster to recover.
-    fn checked(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
+    fn with_checks(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
         let found =
             self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);
         let found = BTreeSet::from_iter(found.map(|finding| &finding.checker));
@@ -424,10 +430,14 @@ fn key_ranges(operation: &Operation) -> Vec<Range<Blob>> {
 /// first.
 pub fn latest_places(record: &RunRecord) -> Vec<String> {
     let found = record.primary().map_or(Time::NEVER, |finding| finding.at);
-    let mut seen = BTreeSet::new();
     let mut stalls =
         Vec::from_iter(record.evidence.stalls.iter().filter(|stall| stall.at <= found));
     stalls.sort_by_key(|stall| stall.until);
-    let latest = stalls.into_iter().rev().filter(|stall| seen.insert(&stall.place));
-    latest.map(|stall| stall.place.clone()).collect()
+    let mut places = Vec::new();
+    for stall in stalls.into_iter().rev() {
+        if !places.contains(&stall.place) {
+            places.push(stall.place.clone());
+        }
+    }
+    places
 }

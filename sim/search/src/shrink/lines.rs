@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use detsim_harness::run::OPTIONS;
 use detsim_language::ast::Statement;
-use detsim_language::value::{Settings, Value, ValueType, show_duration};
+use detsim_language::value::{Settings, Value, duration, show_duration};
 use detsim_language::{Script, Vocabulary, parse, refuse_idle};
 
 /// How important a line is believed to be.
@@ -92,8 +92,8 @@ impl Line {
 
     /// The time of an `at` line, or the length of a `run` or a `wait`.
     fn time(&self) -> Option<Duration> {
-        match (self.words[0].as_str(), ValueType::Duration.read(self.words.get(1)?)?) {
-            ("at" | "run" | "wait", Value::Duration(time)) => Some(time),
+        match self.words[0].as_str() {
+            "at" | "run" | "wait" => duration(self.words.get(1)?),
             _ => None,
         }
     }
@@ -153,11 +153,11 @@ impl Lines {
 
     /// The lines as text. An `as=` name that no request refers to is left out.
     pub fn text(&self) -> String {
-        let asked = self.all.iter().flat_map(Line::revisions);
-        let asked = BTreeSet::from_iter(asked.map(|(_, name)| name));
+        let referred = self.all.iter().flat_map(Line::revisions);
+        let referred = BTreeSet::from_iter(referred.map(|(_, name)| name));
         let text = |line: &Line| {
             let unused =
-                line.revision_name().filter(|name| !asked.contains(name) && !line.is_fixed());
+                line.revision_name().filter(|name| !referred.contains(name) && !line.is_fixed());
             let unused = unused.map(|name| format!("as={name}"));
             let words = line.words.iter().filter(|word| Some(*word) != unused.as_ref());
             let words = Vec::from_iter(words.map(String::as_str));
@@ -229,9 +229,7 @@ impl Lines {
     pub fn with_longer_stalls(&self) -> Lines {
         let mut lines = self.clone();
         for word in lines.stalls().flatten() {
-            let longest =
-                word.strip_prefix("longest=").and_then(|time| ValueType::Duration.read(time));
-            if let Some(Value::Duration(longest)) = longest {
+            if let Some(longest) = word.strip_prefix("longest=").and_then(duration) {
                 *word = format!("longest={}", show_duration(longest * 4));
             }
         }
@@ -258,7 +256,7 @@ impl Lines {
 
     /// A copy that repeats everything between the start of its cluster and its checks, so that a
     /// race gets several chances in one run. Each round ends by healing the faults, and by giving
-    /// the cluster a moment to recover.
+    /// the cluster a moment to recover. There must be at least one line.
     pub fn repeated(&self, rounds: u64) -> Lines {
         let keywords = || self.all.iter().map(Line::keyword);
         // A script without `start` has its first line as its setup.
@@ -266,12 +264,14 @@ impl Lines {
         let setup = keywords()
             .skip(started + 1)
             .take_while(|keyword| ["expect", "workload"].contains(keyword));
-        let body = started + 1 + setup.count();
-        let checks = keywords().skip(body).take_while(|keyword| *keyword != "check").count() + body;
+        let body_start = started + 1 + setup.count();
+        let body_end =
+            keywords().skip(body_start).take_while(|keyword| *keyword != "check").count()
+                + body_start;
         let line = |text: &str| Line::new(text, Role::Ordinary);
         let mut lines = self.clone();
-        lines.all.splice(checks..checks, ["heal", "wait 2s", "end"].map(line));
-        lines.all.insert(body, line(&format!("repeat {rounds}")));
+        lines.all.splice(body_end..body_end, ["heal", "wait 2s", "end"].map(line));
+        lines.all.insert(body_start, line(&format!("repeat {rounds}")));
         lines
     }
 }

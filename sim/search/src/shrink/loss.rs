@@ -18,7 +18,7 @@ use detsim_record::{
 pub enum Loss {
     /// No voter lost its data.
     Nothing,
-    /// Every quorum still includes a member that has the write.
+    /// Every quorum still includes a member that has the write, or there was no write to lose.
     Minority,
     /// One member was started with `force-new-cluster` on its own data. The other disks then do not
     /// matter.
@@ -29,7 +29,7 @@ pub enum Loss {
     Apart,
     /// Some quorum lacks the write, and the members that have it never run again.
     Stranded,
-    /// No copy is left.
+    /// No copy is left, or the member that was forced to form a new cluster has lost its data.
     Everything,
 }
 
@@ -70,12 +70,14 @@ impl Loss {
             copies.contains(&member) && !losses.iter().any(is_lost)
         };
         let survivors = record.history.facts().processes.running(Time::NEVER);
+        let lacking = size.saturating_sub(copies.len());
+        let has_rejoined =
+            signs_of_quorum(record).any(|(when, member)| at < when && is_intact(member, when));
         if copies.is_empty() {
             Loss::Everything
-        } else if size.saturating_sub(copies.len()) <= size / 2 {
+        } else if lacking <= size / 2 {
             Loss::Minority
-        } else if signs_of_quorum(record).any(|(when, member)| at < when && is_intact(member, when))
-        {
+        } else if has_rejoined {
             Loss::Rejoined
         } else if survivors.iter().any(|member| is_intact(*member, Time::NEVER)) {
             Loss::Apart
@@ -95,6 +97,7 @@ fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
         NewData::Moved => true,
         NewData::Restored | NewData::CopiedFrom(_) => false,
     });
+    // A power loss destroys data only on a host that has ever run without syncs.
     let unsynced = processes.power_losses.iter().copied().filter(|(at, host)| {
         let earlier = history.processes.iter().filter(|process| process.started < *at);
         let mut own = earlier.filter(|process| process.member == *host);

@@ -28,7 +28,7 @@ use std::collections::BTreeSet;
 use beliefs::Beliefs;
 use detsim_language::{Script, Vocabulary};
 use detsim_record::{RunRecord, Verdict};
-use edits::{Edits, Pass};
+use edits::{Deadlines, Edits, Pass};
 use evidence::{Evidence, Guess};
 use lines::{Line, Lines, digest};
 pub use loss::Loss;
@@ -56,10 +56,10 @@ const RELIABLE: f64 = 0.8;
 /// more often.
 const MOSTLY: f64 = 0.6;
 /// The number of attempts that are prepared at once. Each assumes that the earlier ones pass.
-const TOGETHER: usize = 4;
+const ATTEMPTS_AT_ONCE: usize = 4;
 /// If a result with explicit requests has more lines than this, a result with workloads is tried
 /// too.
-const SHORT: usize = 20;
+const SHORT_LINES: usize = 20;
 /// A script with a workload counts as this many lines longer, because the workload hides what its
 /// clients do.
 const WORKLOAD_LINES: usize = 6;
@@ -171,14 +171,19 @@ pub fn shrink(
     let needed =
         if record.verdict == Verdict::Unmet { unmet::needed(script) } else { BTreeSet::new() };
     let lines = Lines::of(script, vocabulary, &needed);
-    let keeps_deadlines = record.verdict != Verdict::Safety;
+    let deadlines =
+        if record.verdict == Verdict::Safety { Deadlines::Shrinkable } else { Deadlines::Kept };
     let original = lines.clone();
-    let mut shrinker = Shrinker { judge, original, keeps_deadlines, passed: BTreeSet::new() };
+    let mut shrinker = Shrinker { judge, original, deadlines, passed: BTreeSet::new() };
     let small = shrinker.smallest(Version { lines, record, fails: Vec::new() });
     let is_unfinished = !shrinker.judge.has_time();
     let ingredients = needs(&small.record, vocabulary);
+
+    // A guess runs only the checkers that found something, so the original checks are put back.
     let checked = small.lines.with_checks_of(&shrinker.original);
     let mut small = shrinker.reproduce(checked, small.record.seed).unwrap_or(small);
+
+    // Fresh seeds measure the failure rate. A script that often passes is then amplified.
     let others =
         Vec::from_iter((1..).filter(|seed| *seed != small.record.seed).take(SAMPLE as usize));
     (small.fails, _) = shrinker.run_with(&small.lines, &others);
@@ -213,7 +218,7 @@ impl Version {
         self.fails.iter().filter(|fails| **fails).count() as f64 / self.fails.len().max(1) as f64
     }
 
-    /// Whether most seeds pass.
+    /// Whether most seeds pass, or none was tried.
     fn is_rare(&self) -> bool {
         self.rate() < 0.5
     }
@@ -222,6 +227,28 @@ impl Version {
     fn length(&self) -> usize {
         self.lines.all.len() + if self.lines.has("workload") { WORKLOAD_LINES } else { 0 }
     }
+
+    /// The guesses that may lead to a better result than this one, because they have another form.
+    /// `original` is the evidence of the run that is being shrunk.
+    fn other_forms(&self, original: &Evidence<'_>) -> Vec<Guess> {
+        let Some(own) = Evidence::of(&self.record, self.lines.vocabulary) else {
+            return Vec::new();
+        };
+        if self.lines.has("workload") {
+            let mut explicit = own.with_requests();
+            // A much longer guess is unlikely to end up shorter than the result.
+            explicit.retain(|guess| guess.lines.all.len() < 5 * SHORT_LINES);
+            explicit
+        } else if self.is_rare() || self.length() > SHORT_LINES {
+            original.with_workloads()
+        } else if self.lines.has("run") {
+            // A sequence is easier to read and to repeat than requests at fixed times.
+            let sequences = own.with_requests().into_iter().filter(|guess| !guess.is_concurrent);
+            Vec::from_iter(sequences.max_by_key(|guess| guess.cost))
+        } else {
+            Vec::new()
+        }
+    }
 }
 
 /// The state of a shrink in progress.
@@ -229,8 +256,7 @@ struct Shrinker<'a> {
     judge: &'a mut dyn Judge,
     /// The lines as they were given.
     original: Lines,
-    /// Whether the failure is about time, so that its deadlines must not change.
-    keeps_deadlines: bool,
+    deadlines: Deadlines,
     /// The attempts that did not reproduce the failure, each as the digest of its text and its
     /// seed.
     passed: BTreeSet<(u64, u64)>,
@@ -239,9 +265,10 @@ struct Shrinker<'a> {
 impl Shrinker<'_> {
     /// Reduces the first guess that fails, and then looks for a better form of the result.
     fn smallest(&mut self, whole: Version) -> Version {
-        let vocabulary = whole.lines.vocabulary;
         let record = whole.record.clone();
-        let Some(evidence) = Evidence::of(&record, vocabulary) else { return self.reduce(whole) };
+        let Some(evidence) = Evidence::of(&record, whole.lines.vocabulary) else {
+            return self.reduce(whole);
+        };
         let has_guesses = whole.lines.has("workload") && !whole.lines.has("app");
         let mut guesses = Vec::new();
         if has_guesses {
@@ -253,21 +280,7 @@ impl Shrinker<'_> {
         if !has_guesses {
             return small;
         }
-        let Some(later) = Evidence::of(&small.record, vocabulary) else { return small };
-        let guesses = if small.lines.has("workload") {
-            let mut explicit = later.with_requests();
-            // A much longer guess is unlikely to end up shorter than the result.
-            explicit.retain(|guess| guess.lines.all.len() < 5 * SHORT);
-            explicit
-        } else if small.is_rare() || small.length() > SHORT {
-            evidence.with_workloads()
-        } else if small.lines.has("run") {
-            // A sequence is easier to read and to repeat than requests at fixed times.
-            let sequences = later.with_requests().into_iter().filter(|guess| !guess.is_concurrent);
-            Vec::from_iter(sequences.max_by_key(|guess| guess.cost))
-        } else {
-            return small;
-        };
+        let guesses = small.other_forms(&evidence);
         let Some(other) = self.best_guess(guesses, small.record.seed) else { return small };
         let other = self.reduce(other);
         // If time has run out, other seeds were not tried, so the failure rates mean nothing.
@@ -311,16 +324,15 @@ impl Shrinker<'_> {
 
     /// Applies edits until none is left that keeps the failure, or time runs out.
     fn reduce(&mut self, mut version: Version) -> Version {
-        let keeps_deadlines = self.keeps_deadlines;
         version = self.sampled(version);
         version = self.amplified(version, Lines::with_longer_stalls, &SEEDS);
-        let mut first = edits::settings(&version.lines, Pass::First, keeps_deadlines);
+        let mut first = edits::settings(&version.lines, Pass::First, self.deadlines);
         first.extend(edits::coarse(&version.lines, Pass::First));
         version = self.apply_edits(version, first);
         version = self.narrow_stalls(version);
         while self.judge.has_time() {
-            let mut fine = edits::settings(&version.lines, Pass::Later, keeps_deadlines);
-            fine.extend(edits::fine(&version.lines, keeps_deadlines));
+            let mut fine = edits::settings(&version.lines, Pass::Later, self.deadlines);
+            fine.extend(edits::fine(&version.lines, self.deadlines));
             version = self.apply_edits(version, fine);
             let before = version.lines.all.clone();
             let coarse = edits::coarse(&version.lines, Pass::Later);
@@ -381,7 +393,9 @@ impl Shrinker<'_> {
             let Some(lost) = outcomes.position(|(before, now)| *before && !*now) else { break };
             // Scale the risks down, because probably only one edit is to blame.
             let total: f64 = applied.iter().map(|(_, prior)| prior.risk).sum();
-            applied.iter_mut().for_each(|(_, prior)| prior.risk /= total.max(1.0));
+            for (_, prior) in &mut applied {
+                prior.risk /= total.max(1.0);
+            }
             let (safer, fewer) = self.search(&base, applied, SEEDS[lost], 1.0);
             if safer.rate() <= small.rate() || !self.judge.has_time() {
                 break;
@@ -411,7 +425,7 @@ impl Shrinker<'_> {
             let mut attempts = Vec::new();
             // For each attempt, the beliefs to return to if it fails, and its group of edits.
             let mut if_failing = Vec::new();
-            while attempts.len() < TOGETHER
+            while attempts.len() < ATTEMPTS_AT_ONCE
                 && let Some(group) = beliefs.next_group()
             {
                 let chosen = Vec::from_iter(beliefs.accepted.union(&group).map(|at| &edits[*at].0));
@@ -432,6 +446,7 @@ impl Shrinker<'_> {
                     attempts.push((Attempt { operations_max, signature, ..attempt }, lines));
                     if_failing.push((beliefs.clone(), group.clone()));
                 }
+                // The next attempt assumes that this one passes. An invalid script needs no retry.
                 beliefs.reject(group, if is_valid { chance } else { 1.0 });
             }
             if attempts.is_empty() {
@@ -451,6 +466,7 @@ impl Shrinker<'_> {
         (self.sampled(current), applied.collect())
     }
 
+    /// Whether the lines parse, and still have the lines that must not change.
     fn is_valid(&self, lines: &Lines) -> bool {
         lines.keeps_fixed_lines_of(&self.original) && lines.script(0).is_some()
     }

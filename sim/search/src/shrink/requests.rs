@@ -104,7 +104,7 @@ impl<'a> Converter<'a> {
                 }
                 _ => {}
             }
-            if is_write(operation) {
+            if has_written(operation) {
                 // Of several writes with the same revision, the later ones have changed nothing.
                 let creator = creators.entry(reply.header.revision).or_insert(operation);
                 *creator = std::cmp::min_by_key(*creator, operation, |write| write.completed);
@@ -128,21 +128,26 @@ impl<'a> Converter<'a> {
         }
         let via =
             self.history.members.at(operation.member).map(|name| Target::Name(name.0.clone()));
-        let took = operation.completed.min(self.history.ended).since(operation.invoked);
-        // A timeout is written in whole milliseconds, and must exceed the original time.
-        let took = Duration::from_millis(took.as_millis() as u64 + 1);
-        let timeout = match operation.outcome {
-            _ if matches!(operation.call, Call::Watch(_)) => None,
-            Some(Outcome::Unknown(_)) => Some(took),
-            // The original client may have had a longer timeout than the script's.
-            _ => (took > SLOW).then(|| 2 * took),
-        };
-        let name = is_write(operation).then(|| revision_name(operation));
+        let timeout = self.timeout(operation);
+        let name = has_written(operation).then(|| revision_name(operation));
         let with_settings = |request| {
             let expect = vec![Answer::Any];
             ast::Operation { request, via: via.clone(), timeout, name: name.clone(), expect }
         };
         requests.into_iter().map(with_settings).collect()
+    }
+
+    /// The timeout that lets a request end as it did. `None` leaves the script's default.
+    fn timeout(&self, operation: &Operation) -> Option<Duration> {
+        let took = operation.completed.min(self.history.ended).since(operation.invoked);
+        // A timeout is written in whole milliseconds, and must exceed the original time.
+        let took = Duration::from_millis(took.as_millis() as u64 + 1);
+        match operation.outcome {
+            _ if matches!(operation.call, Call::Watch(_)) => None,
+            Some(Outcome::Unknown(_)) => Some(took),
+            // The original client may have had a longer timeout than the script's.
+            _ => (took > SLOW).then(|| 2 * took),
+        }
     }
 
     /// The request for an operation that is not a key-value request.
@@ -186,9 +191,9 @@ impl<'a> Converter<'a> {
     fn key_value_request(&mut self, request: &TxnOp, operation: &Operation) -> Option<Request> {
         Some(match request {
             TxnOp::Range(range) => {
-                let (key, extent) = keys(&range.key, &range.range_end)?;
+                let (key, extent) = key_and_extent(&range.key, &range.range_end)?;
                 let revision = self.refer_to_revision(range.revision, operation);
-                Request::Get { key, extent, revision, how: options(range) }
+                Request::Get { key, extent, revision, how: range_options(range) }
             }
             TxnOp::Put(put) => {
                 // A script has no `ignore_value`, so such a put writes a fixed word instead.
@@ -207,7 +212,7 @@ impl<'a> Converter<'a> {
                 }
             }
             TxnOp::DeleteRange(delete) => {
-                let (key, extent) = keys(&delete.key, &delete.range_end)?;
+                let (key, extent) = key_and_extent(&delete.key, &delete.range_end)?;
                 Request::Delete { key, extent, prev_kv: delete.prev_kv }
             }
             TxnOp::Txn(_) => unreachable!("`branches` flattens nested transactions"),
@@ -216,7 +221,7 @@ impl<'a> Converter<'a> {
 
     /// A watch that stays open to the end of the script.
     fn watch(&mut self, watch: &Watch, operation: &Operation) -> Option<Request> {
-        let (key, extent) = keys(&watch.key, &watch.range_end)?;
+        let (key, extent) = key_and_extent(&watch.key, &watch.range_end)?;
         let Watch { start_revision, request_progress_ms, stream, prev_kv, .. } = *watch;
         Some(Request::Watch {
             key,
@@ -232,8 +237,8 @@ impl<'a> Converter<'a> {
 
     /// Expresses a revision relative to the newest write at or below it that completed before
     /// `operation`. A past revision whose own write is unknown becomes that of this earlier write.
-    /// Without any such write, the number stays as it is. The last compaction is referred to as
-    /// well, because it decides whether the revision can be read.
+    /// Without any such write, the number stays as it is. Unless `operation` is a compaction, the
+    /// last one is referred to as well, because it decides whether the revision can be read.
     fn refer_to_revision(&mut self, number: i64, operation: &Operation) -> Revision {
         let mut writes = self.creators.range(..=number).rev().map(|(_, write)| write);
         let Some(write) = writes.find(|write| write.precedes(operation)) else {
@@ -248,7 +253,7 @@ impl<'a> Converter<'a> {
         }
         // A revision that was still in the future must stay as far ahead.
         let newest = answered.filter_map(Operation::revision).max();
-        let ahead = number - newest.unwrap_or(number).min(number);
+        let ahead = newest.map_or(0, |newest| (number - newest).max(0));
         Revision { after: Some(revision_name(write)), offset: ahead }
     }
 
@@ -265,13 +270,13 @@ fn revision_name(write: &Operation) -> String {
 }
 
 /// Whether an operation has successfully executed a put or a delete.
-fn is_write(operation: &Operation) -> bool {
+fn has_written(operation: &Operation) -> bool {
     let mut requests = branches(operation).into_iter().flatten();
     operation.reply().is_some() && requests.any(|request| !matches!(request, TxnOp::Range(_)))
 }
 
 /// The options of a range, apart from its revision.
-fn options(range: &Range) -> Settings {
+fn range_options(range: &Range) -> Settings {
     let numbers = [
         ("limit", range.limit),
         ("min-mod", range.min_mod_revision),
@@ -297,7 +302,7 @@ fn options(range: &Range) -> Settings {
     Settings(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
 }
 
-fn keys(key: &Blob, end: &Blob) -> Option<(String, Extent)> {
+fn key_and_extent(key: &Blob, end: &Blob) -> Option<(String, Extent)> {
     let extent = if end.is_empty() { Extent::Key } else { Extent::To(text(end)?) };
     Some((text(key)?, extent))
 }

@@ -2,8 +2,8 @@
 //!
 //! Most seeds have three or five members, on which several families of faults act at once. The
 //! other seeds begin with a scripted procedure, or have another cluster size. Procedures and
-//! workloads rotate, so that each procedure is combined with each workload. Each feature has its own
-//! chance, and is added unless it conflicts with an earlier choice.
+//! workloads rotate, so that each procedure is combined with each workload. Each feature has its
+//! own chance, and is added unless it conflicts with an earlier choice.
 
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::choices::Pairs;

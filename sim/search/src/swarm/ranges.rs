@@ -143,8 +143,8 @@ fn drawable<'a>(words: &[&'a str]) -> Vec<&'a str> {
     words.iter().copied().filter(|word| *word != "app").collect()
 }
 
-/// A nonempty subset: one random word, and each other with probability one half. `words` must not be
-/// empty.
+/// A nonempty subset: one random word, and each other with probability one half. `words` must not
+/// be empty.
 fn subset(words: &[&str], stream: &mut Stream) -> Value {
     let sure = stream.below(words.len() as u64) as usize;
     let mut drawn = Vec::new();

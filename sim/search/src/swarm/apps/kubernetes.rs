@@ -304,8 +304,8 @@ fn user_steps(given: &ProfileLines, stored: &[Object]) -> Vec<Step> {
 }
 
 /// What two runs have in common, as `expect objects` lists it. Names that differ between them keep
-/// their common beginning, and contents that differ are left out. If the runs have different numbers
-/// of a kind, any objects of that kind are allowed.
+/// their common beginning, and contents that differ are left out. If the runs have different
+/// numbers of a kind, any objects of that kind are allowed.
 fn common_objects(one: &[Object], other: &[Object]) -> Vec<String> {
     let digests = |all: &[Object]| {
         BTreeMap::from_iter(all.iter().map(|object| (object.name(), object.digest())))

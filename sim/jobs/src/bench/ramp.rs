@@ -96,8 +96,7 @@ impl Ramp {
             script.lines.push(Statement::Wait(RECOVERY).into());
         }
         let mut workload = self.workload.clone();
-        workload.settings.0.retain(|(name, _)| name != "rate");
-        workload.settings.0.push(("rate".to_owned(), Value::Rate(rate)));
+        workload.settings.set("rate", Value::Rate(rate));
         script.lines.extend(
             [Statement::Workload(workload), Statement::WarmUp(self.warm_up), Statement::Run(time)]
                 .map(Line::from),

@@ -180,7 +180,7 @@ fn resolve_kv(
                  loop): remove one of them";
             return Err(Stop::Impossible(why.to_owned()));
         }
-        settings.0.retain(|(name, _)| name != "rate");
+        settings.remove("rate");
     }
     let member = runner.one(&match settings.text("via") {
         None | Some("all") => return Ok(None),

@@ -24,7 +24,7 @@ const RETRY: Duration = Duration::from_millis(50);
 pub fn perform_scripted(runner: &mut Runner<'_>, operation: &mut Operation) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
     match &operation.request {
-        Request::WatchCancel { watch } => watches::cancel(runner, watch),
+        Request::WatchCancel { watch } => watches::cancel(runner, watch).map(drop),
         Request::WatchEvents { watch, lasts } => {
             let op = runner.watches.named(watch)?;
             runner.pass(*lasts)?;

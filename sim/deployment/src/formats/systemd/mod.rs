@@ -78,7 +78,7 @@ impl Directive {
 }
 
 /// The effective directives for a key. An empty value discards all earlier ones.
-fn listed<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
+fn effective<'a>(all: &'a [Directive], key: &str) -> Vec<&'a Directive> {
     let same = all.iter().rev().filter(|directive| directive.key == key);
     let mut kept: Vec<&Directive> =
         same.take_while(|directive| !directive.value.is_empty()).collect();
@@ -96,26 +96,13 @@ impl Reader<'_> {
         for path in self.drop_ins(&unit.path, &name) {
             all.extend(directives(&self.files.read(&path)?, &specifiers)?);
         }
-        let of = |key: &str| listed(&all, key);
         self.note_unread(unit, &all);
-        for hook in HOOKS.into_iter().flat_map(of) {
+        let hooks = Vec::from_iter(HOOKS.iter().flat_map(|key| effective(&all, key)));
+        for hook in &hooks {
             self.note_hook(hook);
         }
-        let (variables, environment_files) =
-            self.environment(unit, &of("Environment"), &of("EnvironmentFile"))?;
-        let start = match of("ExecStart")[..] {
-            [start] => start,
-            [] => {
-                return unit.at(0).refuse(
-                    "this unit has no ExecStart. If it is a drop-in or a quadlet, pass what \
-                     `systemctl cat` prints for its service",
-                );
-            }
-            [.., last] => {
-                let why = "systemd refuses a second ExecStart: put an empty `ExecStart=` before it";
-                return last.place().refuse(why);
-            }
-        };
+        let (variables, environment_files) = self.environment(unit, &all)?;
+        let start = exec_start(unit, &all)?;
         let words = self.command(start, &variables)?;
         let mut member = self.member(&start.text, start.line, &words, variables.clone())?;
         let tool_variables = std::mem::take(&mut member.launcher.tool_variables);
@@ -133,21 +120,17 @@ impl Reader<'_> {
             self.found.problems.extend(sandboxing::isolation(&all));
         }
         member.container.iter_mut().for_each(Container::replace_at_each_start);
-        let expanded =
-            |hook: &Directive| expand(&hook.value, Syntax::Systemd, &variables, &mut Vec::new());
-        let hooks = HOOKS.into_iter().flat_map(of).map(expanded);
-        let tested =
-            of("ExecStartPre").into_iter().map(expanded).filter_map(|hook| tested_path(&hook));
-        let conditions = all
-            .iter()
-            .filter(|directive| is_condition(&directive.key))
-            .map(|directive| directive.value.clone());
-        Ok(Member {
-            place: unit.at(0),
-            removed: hooks.flat_map(|hook| removed_paths(&hook)).collect(),
-            required: tested.chain(conditions).collect(),
-            ..member
-        })
+        for hook in hooks {
+            // A variable that no file sets is empty here, as it is for systemd.
+            let command = expand(&hook.value, Syntax::Systemd, &variables, &mut Vec::new());
+            member.removed.extend(removed_paths(&command));
+            if hook.key == "ExecStartPre" {
+                member.required.extend(tested_path(&command));
+            }
+        }
+        let conditions = all.into_iter().filter(|directive| is_condition(&directive.key));
+        member.required.extend(conditions.map(|directive| directive.value));
+        Ok(Member { place: unit.at(0), ..member })
     }
 
     /// Records a guess for the directives that this module does not interpret.
@@ -194,18 +177,17 @@ impl Reader<'_> {
     fn environment(
         &mut self,
         unit: &Text,
-        inline: &[&Directive],
-        files: &[&Directive],
+        directives: &[Directive],
     ) -> Result<(Vec<Setting>, Vec<EnvironmentFile>), Unreadable> {
         let mut all = Vec::new();
         let mut paths = Vec::new();
-        for directive in inline {
+        for directive in effective(directives, "Environment") {
             for (name, value) in directive.words()?.iter().filter_map(|word| assignment(word)) {
                 let place = directive.text.find(name, directive.line);
                 all.push(Setting::variable(place, name, value));
             }
         }
-        for directive in files {
+        for directive in effective(directives, "EnvironmentFile") {
             let place = directive.place();
             let named = directive.value.trim_start_matches('-');
             match self.files.find(&unit.path, named) {
@@ -218,6 +200,7 @@ impl Reader<'_> {
                         on_host: named.to_owned(),
                     });
                 }
+                // Only the prefix `-` makes a file optional.
                 None if named == directive.value => return place.refuse(not_found(named)),
                 None => {
                     let settled_by = format!(
@@ -261,6 +244,20 @@ impl Reader<'_> {
     }
 }
 
+/// The unit's effective `ExecStart`. Fails unless there is exactly one.
+fn exec_start<'a>(unit: &Text, all: &'a [Directive]) -> Result<&'a Directive, Unreadable> {
+    match effective(all, "ExecStart")[..] {
+        [start] => Ok(start),
+        [] => unit.at(0).refuse(
+            "this unit has no ExecStart. If it is a drop-in or a quadlet, pass what \
+             `systemctl cat` prints for its service",
+        ),
+        [.., last] => last
+            .place()
+            .refuse("systemd refuses a second ExecStart: put an empty `ExecStart=` before it"),
+    }
+}
+
 /// The values of the specifiers, such as `%i`, in the unit of this name. Source: systemd.unit(5).
 fn specifiers(name: &str) -> SpecifierContext {
     let mut specifiers = SpecifierContext::with_unit_name(name);
@@ -294,7 +291,7 @@ fn ignored_exports(file: &Text) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Reports the directives that make systemd kill a healthy etcd.
+/// Reports the directives with which systemd never considers a healthy etcd started, or kills it.
 fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     ["Type", "WatchdogSec", "RuntimeMaxSec"].into_iter().filter_map(|key| {
         let directive = all.iter().rfind(|directive| directive.key == key)?;
@@ -319,7 +316,8 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Reads the restart policy and the timeouts of a unit. `start` is its `ExecStart`.
+/// Reads the restart policy and the timeouts of a unit. `start` is its `ExecStart`. A time span
+/// that `time_span` cannot read counts as not given.
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
@@ -340,7 +338,7 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
             Some(policy) => policy.place().replace(&policy.value, "on-failure"),
             None => start.place().insert("ExecStart", "Restart=on-failure\nRestartSec=5"),
         }),
-        start_delay: listed(all, "ExecStartPre")
+        start_delay: effective(all, "ExecStartPre")
             .iter()
             .filter_map(|directive| time_span(directive.value.split_once("sleep ")?.1))
             .sum(),
@@ -378,7 +376,8 @@ fn tested_path(command: &str) -> Option<String> {
     (is_test && ["-d", "-e", "-f", "-s"].contains(&&**option)).then(|| path.clone())
 }
 
-/// The absolute paths that a command line passes to `rm`.
+/// The absolute paths that a command line passes to `rm`, also within `sh -c '...'`. A path ends
+/// at its first space.
 fn removed_paths(command: &str) -> Vec<String> {
     let arguments = command.split([';', '&', '|']).flat_map(|simple| {
         simple.split([' ', '"', '\'']).skip_while(|word| program(word) != "rm").skip(1)
@@ -429,18 +428,16 @@ fn directives(text: &Text, specifiers: &SpecifierContext) -> Result<Vec<Directiv
             .and_then(|error| plain.get(..error.range.start().into()));
         return text.at(before.map_or(0, |prefix| prefix.matches('\n').count() + 1)).refuse(reason);
     }
-    let sections = Vec::from_iter(parsed.tree().sections());
-    let entries = sections.iter().flat_map(|section| {
+    let mut all = Vec::new();
+    for section in parsed.tree().sections() {
         let is_service = section.name().as_deref() == Some("Service");
-        section
-            .entries()
-            .filter(move |entry| is_service || entry.key().is_some_and(|key| is_condition(&key)))
-    });
-    let entries = entries.map(|entry| Directive {
-        text: text.clone(),
-        line: entry.line() + 1,
-        key: entry.key().unwrap_or_default(),
-        value: specifiers.expand(entry.value().unwrap_or_default().trim()),
-    });
-    Ok(entries.collect())
+        for entry in section.entries() {
+            let key = entry.key().unwrap_or_default();
+            if is_service || is_condition(&key) {
+                let value = specifiers.expand(entry.value().unwrap_or_default().trim());
+                all.push(Directive { text: text.clone(), line: entry.line() + 1, key, value });
+            }
+        }
+    }
+    Ok(all)
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::{Directive, listed};
+use super::{Directive, effective};
 use crate::access::{Access, ReadOnly};
 use crate::{Problem, Remedy};
 
@@ -31,6 +31,7 @@ const WRITABLE: [(&str, &str); 7] = [
     ("RuntimeDirectory", "/run"),
 ];
 
+/// The directives that list directories to which etcd cannot write.
 const READ_ONLY: [&str; 5] = [
     "ReadOnlyPaths",
     "ReadOnlyDirectories",
@@ -58,10 +59,11 @@ pub fn is_read(key: &str) -> bool {
 
 /// The effective directive for a key, if it has one of these values.
 fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {
-    listed(all, key).pop().filter(|directive| values.contains(&&*directive.value))
+    effective(all, key).pop().filter(|directive| values.contains(&&*directive.value))
 }
 
-/// The directories of a list. An item may be optional (`-`), or be `SOURCE:DESTINATION`.
+/// The directories of a list. An item may have the prefix `-` or `+`. Of `SOURCE:DESTINATION`, with
+/// or without further options, the destination counts. A path with a space is not supported.
 fn directories(list: &Directive) -> impl Iterator<Item = &str> {
     let items = list
         .value
@@ -74,16 +76,18 @@ fn directories(list: &Directive) -> impl Iterator<Item = &str> {
 /// systemd cannot make such a directory writable.
 fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
     let lists = READ_ONLY.iter().filter(|name| name.starts_with("Inaccessible"));
-    let mut hidden = lists.flat_map(|name| listed(all, name)).flat_map(directories);
+    let mut hidden = lists.flat_map(|name| effective(all, name)).flat_map(directories);
+    // A bind mount is possible within the empty file system of `ProtectHome=tmpfs`.
     let tmpfs = set_to(all, "ProtectHome", &["tmpfs"]).filter(|_| key != "BindPaths");
     let hides_homes = set_to(all, "ProtectHome", YES).or(tmpfs).is_some();
     hidden.any(|parent| directory.starts_with(parent))
-        || hides_homes && HOMES.iter().any(|home| directory.starts_with(home))
+        || (hides_homes && HOMES.iter().any(|home| directory.starts_with(home)))
 }
 
 /// Determines which directories the unit makes writable or read-only.
 pub(super) fn access(all: &[Directive]) -> Access {
-    // `ProtectSystem=strict` exempts `/dev`.
+    // `None` marks a directory as writable. Of two entries for one directory the later one applies,
+    // so the order below matters. `ProtectSystem=strict` exempts `/dev`.
     let mut found = vec![("/dev".into(), None)];
     for (key, values, protected) in PROTECTING {
         let Some(directive) = set_to(all, key, values) else { continue };
@@ -95,18 +99,18 @@ pub(super) fn access(all: &[Directive]) -> Access {
         found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
     }
     for (key, parent) in WRITABLE {
-        let named = listed(all, key).into_iter().flat_map(directories);
+        let named = effective(all, key).into_iter().flat_map(directories);
         let named = named.map(|directory| Path::new(parent).join(directory));
         found.extend(named.filter(|path| !is_hidden(all, key, path)).map(|path| (path, None)));
     }
     for key in READ_ONLY {
-        for list in listed(all, key) {
+        for list in effective(all, key) {
             found.extend(directories(list).map(|directory| {
                 (directory.into(), Some(ReadOnly { setting: key, place: list.place() }))
             }));
         }
     }
-    let working_dir = listed(all, "WorkingDirectory").into_iter().flat_map(directories).last();
+    let working_dir = effective(all, "WorkingDirectory").into_iter().flat_map(directories).last();
     Access { working_dir: working_dir.unwrap_or("/").into(), directories: found }
 }
 
@@ -127,10 +131,10 @@ fn allows_family(lists: &[&Directive], family: &str) -> bool {
 
 /// Reports a directive that denies etcd access to the network, if there is one.
 pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
-    let families = listed(all, "RestrictAddressFamilies");
+    let families = effective(all, "RestrictAddressFamilies");
     let directive = match set_to(all, "PrivateNetwork", YES) {
         // `NetworkNamespacePath` overrides `PrivateNetwork`.
-        Some(private) if listed(all, "NetworkNamespacePath").is_empty() => private,
+        Some(private) if effective(all, "NetworkNamespacePath").is_empty() => private,
         _ if allows_family(&families, "AF_INET") || allows_family(&families, "AF_INET6") => {
             return None;
         }

@@ -28,6 +28,15 @@ fn a_running_etcd_is_read_from_its_process_and_from_its_log() {
 }
 
 #[test]
+fn a_time_span_of_zero_turns_a_timer_off_with_any_unit() {
+    let with = |zero: &str| {
+        of_unit(&format!("ExecStart=etcd --name=a\nWatchdogSec={zero}\nTimeoutStartSec={zero}"))
+    };
+    assert_has(&with("0"), &["start-timeout="]);
+    assert_eq!(with("0s"), with("0"));
+}
+
+#[test]
 fn a_probe_that_runs_a_command_does_not_dial_an_unnamed_port() {
     let pod = "\
 apiVersion: v1

@@ -302,7 +302,8 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
                     started.",
                 "notify",
             ),
-            ("Type", _) | (_, "" | "0" | "infinity") => return None,
+            ("Type", _) | (_, "") => return None,
+            _ if is_disabled(value) => return None,
             ("WatchdogSec", _) => {
                 ("etcd sends no keep-alive to the watchdog, so systemd aborts it.", "0")
             }
@@ -321,7 +322,7 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
-        "0" | "infinity" => Some(NO_TIMEOUT),
+        span if is_disabled(span) => Some(NO_TIMEOUT),
         span => time_span(span),
     };
     let policy = last(&["Restart"]);
@@ -349,6 +350,11 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
         is_simple: last(&["Type"]).is_none_or(|directive| directive.value != "notify"),
         ..Launcher::default()
     }
+}
+
+/// Whether a time span turns its timer off. Zero does so with any unit, as in `0s`.
+fn is_disabled(span: &str) -> bool {
+    span == "infinity" || time_span(span) == Some(Duration::ZERO)
 }
 
 /// Parses a time span such as `1min 30s`. Source: systemd.time(7). Returns `None` for days and

@@ -14,6 +14,7 @@ use super::{RUNNING, Reader};
 use crate::files::Text;
 use crate::{Member, Origin, Setting, Topic, Unreadable, initial_cluster};
 
+/// The message of the log line in which etcd lists its settings.
 const STARTING: &str = "starting an etcd server";
 
 /// The fields of etcd's `STARTING` log line whose names and values equal those of flags.
@@ -24,6 +25,7 @@ const LOGGED: &str = "name data-dir wal-dir force-new-cluster snapshot-count pre
 
 /// A line of a log that contains a JSON object.
 struct Entry<'a> {
+    /// The number of the line, counted from 1.
     number: usize,
     line: &'a str,
     fields: Value,
@@ -41,7 +43,7 @@ impl Reader<'_> {
         let has_bare_program =
             text.text.lines().any(|line| !line.contains([' ', '=']) && is_server(line));
         let is_process =
-            text.text.contains('\0') || has_bare_program && !text.text.contains("export ");
+            text.text.contains('\0') || (has_bare_program && !text.text.contains("export "));
         let member = if text.text.contains(STARTING) {
             self.log(text)?
         } else if let Some(found) = ps.captures(&text.text) {
@@ -51,12 +53,8 @@ impl Reader<'_> {
                 "`ps` does not show the environment.",
                 RUNNING,
             );
-            self.member(
-                text,
-                0,
-                &Vec::from_iter(found[1].split_whitespace().map(str::to_owned)),
-                Vec::new(),
-            )?
+            let words = Vec::from_iter(found[1].split_whitespace().map(str::to_owned));
+            self.member(text, 0, &words, Vec::new())?
         } else if is_process {
             self.process(text)?
         } else {
@@ -66,7 +64,7 @@ impl Reader<'_> {
     }
 
     /// Reads the contents of `cmdline` and `environ`, in either order. The words may be separated
-    /// by zero bytes or by newlines.
+    /// by zero bytes or by newlines. Fails if the command line is not etcd's.
     fn process(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let mut words = Vec::<String>::new();
         let mut variables = Vec::new();
@@ -85,7 +83,8 @@ impl Reader<'_> {
         }
         if !words.first().is_some_and(|first| is_server(first)) {
             return text.at(0).refuse("this is not the command line of etcd");
-        } else if variables.is_empty() {
+        }
+        if variables.is_empty() {
             self.guess(
                 &text.at(0),
                 Topic::Everything,
@@ -97,7 +96,7 @@ impl Reader<'_> {
     }
 
     /// Reads the settings of the last start in a log. Lines may have a prefix, as in systemd's
-    /// journal.
+    /// journal. Fails if no `STARTING` line is complete.
     fn log(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let entry = |(number, line)| Some(Entry { number, line, fields: fields(line)? });
         let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
@@ -110,27 +109,8 @@ impl Reader<'_> {
         let Entry { number: line, fields: settings, .. } = &entries[at];
         // etcd logs its arguments and variables before `STARTING`, so keep the lines before it too.
         let entries = &entries[previous_start.map_or(0, |previous| previous + 1)..];
-        let variables =
-            Vec::from_iter(entries.iter().filter_map(|Entry { number, fields, .. }| {
-                Some(Setting::variable(
-                    text.at(*number),
-                    fields["variable-name"].as_str()?,
-                    fields["variable-value"].as_str()?,
-                ))
-            }));
-        let arguments = entries.iter().rfind(|entry| entry.line.contains("Running: "));
-        let mut words =
-            Vec::from_iter(arguments.iter().flat_map(|entry| strings(&entry.fields["args"])));
-        let has_file = entries.iter().any(|Entry { line, .. }| {
-            line.contains("-config-file") || line.contains("loaded server conf")
-        });
-        let mut member = None;
-        if !has_file && !words.is_empty() {
-            words[0] = "etcd".to_owned();
-            member = Some(self.member(text, *line, &words, variables)?);
-        }
-        // Another name shows that the log lacks the lines about the variables.
-        let mut member = match member {
+        let mut member = match self.logged_command(text, *line, entries)? {
+            // Another name would show that the log lacks the lines about the variables.
             Some(member) if settings["name"] == member.name() => member,
             _ => {
                 self.guess(
@@ -148,22 +128,53 @@ impl Reader<'_> {
         Ok(Member { release: settings["etcd-version"].as_str().map(str::to_owned), ..member })
     }
 
+    /// Reads the member from the arguments and variables that etcd logged. Returns `None` if the
+    /// log lacks the arguments, or if etcd read a configuration file, which overrides them.
+    fn logged_command(
+        &mut self,
+        text: &Text,
+        line: usize,
+        entries: &[Entry<'_>],
+    ) -> Result<Option<Member>, Unreadable> {
+        let mut words = Vec::new();
+        let mut variables = Vec::new();
+        for Entry { number, line, fields } in entries {
+            if line.contains("-config-file") || line.contains("loaded server conf") {
+                return Ok(None);
+            }
+            if line.contains("Running: ") {
+                words = Vec::from_iter(strings(&fields["args"]));
+            }
+            if let Some(name) = fields["variable-name"].as_str()
+                && let Some(value) = fields["variable-value"].as_str()
+            {
+                variables.push(Setting::variable(text.at(*number), name, value));
+            }
+        }
+        // The binary may have any name, and `member` recognizes only the usual ones.
+        let Some(program) = words.first_mut() else { return Ok(None) };
+        *program = "etcd".to_owned();
+        self.member(text, line, &words, variables).map(Some)
+    }
+
     /// Reconstructs `initial-cluster` from the peers in the log. A member that already has data
     /// does not log that flag, but it logs the IDs and URLs of its peers.
     fn recover_peers(&mut self, member: &mut Member, entries: &[Entry<'_>]) {
+        // The first peer URL of each member, by its ID.
         let mut peers = BTreeMap::new();
         for Entry { fields, .. } in entries {
             for kind in ["recovered-remote-peer", "added-peer"] {
                 let urls =
                     fields.get(format!("{kind}-urls")).or(fields.get(format!("{kind}-peer-urls")));
-                peers.extend(
-                    urls.map(|urls| (plain(&fields[format!("{kind}-id")]), plain(&urls[0]))),
-                );
+                if let Some(urls) = urls {
+                    peers.insert(plain(&fields[format!("{kind}-id")]), plain(&urls[0]));
+                }
             }
             peers.remove(&plain(&fields["removed-remote-peer-id"]));
         }
-        let own = entries.iter().find_map(|entry| entry.fields["local-member-id"].as_str());
-        match own.and_then(|id| peers.remove(id)) {
+        let own_id = entries.iter().find_map(|entry| entry.fields["local-member-id"].as_str());
+        let own_url = own_id.and_then(|id| peers.remove(id));
+        match own_url {
             Some(url) if !member.peer_urls().contains(&url) => {
                 member.infer("initial-advertise-peer-urls", &url, Origin::Derived)
             }
@@ -190,53 +201,61 @@ fn fields(line: &str) -> Option<Value> {
     serde_json::from_str(line.get(line.find('{')?..=line.rfind('}')?)?).ok()
 }
 
-/// Builds a command line that is equivalent to the settings in a log.
+/// Builds a command line from the settings in a log. It lacks the flags that etcd does not log.
 fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     let value = |name: &str| Vec::from_iter(strings(&settings[name])).join(",");
     let nanos = |name: &str| parse_duration(&value(name)).ok().filter(|nanos| *nanos > 0);
-    let mut flags = Vec::from_iter(LOGGED.split(' ').map(|name| (name.to_owned(), value(name))));
-    let mut add = |name: &str, value: String| flags.push((name.to_owned(), value));
+    let mut words = vec!["etcd".to_owned()];
+    let mut add = |name: &str, value: &str| {
+        if !value.is_empty() {
+            words.push(format!("--{name}={value}"));
+        }
+    };
+    for name in LOGGED.split(' ') {
+        add(name, &value(name));
+    }
     // Some releases log the quota under this name.
-    add("quota-backend-bytes", value("quota-size-bytes"));
+    add("quota-backend-bytes", &value("quota-size-bytes"));
+    // These flags take milliseconds, but are logged as durations.
     for name in ["heartbeat-interval", "election-timeout"] {
-        add(name, nanos(name).map(|nanos| (nanos / 1_000_000).to_string()).unwrap_or_default());
+        if let Some(nanos) = nanos(name) {
+            add(name, &(nanos / 1_000_000).to_string());
+        }
     }
     let mode = "auto-compaction-mode";
     let retention = "auto-compaction-retention";
     if let Some(number) = nanos(retention) {
-        add(mode, value(mode));
+        add(mode, &value(mode));
         // etcd logs a number of revisions as that many nanoseconds.
-        add(
-            retention,
-            if value(mode) == "revision" { number.to_string() } else { value(retention) },
-        );
+        let kept = if value(mode) == "revision" { number.to_string() } else { value(retention) };
+        add(retention, &kept);
     }
     if settings["initial-corrupt-check"] == true
         && !value("feature-gates").contains("InitialCorrupt")
     {
-        add("experimental-initial-corrupt-check", "true".to_owned());
+        add("experimental-initial-corrupt-check", "true");
     }
     for (side, prefix) in [("client", ""), ("peer", "peer-")] {
         if !value(&format!("listen-{side}-urls")).contains("https") {
             continue;
         }
-        let logged =
-            entries.iter().rfind(|entry| entry.line.contains(&format!("starting with {side} TLS")));
-        let assumed = format!("cert = /unlogged/{side}.crt, key = /unlogged/{side}.key");
-        let info = logged.map_or(assumed, |entry| plain(&entry.fields["tls-info"]));
+        let info = tls_info(side, entries);
         for (name, value) in info.split(',').filter_map(|part| part.trim().split_once(" = ")) {
             match name {
-                "cert" | "key" | "trusted-ca" => {
-                    add(&format!("{prefix}{name}-file"), value.to_owned())
-                }
-                "client-cert-auth" => add(&format!("{prefix}{name}"), value.to_owned()),
+                "cert" | "key" | "trusted-ca" => add(&format!("{prefix}{name}-file"), value),
+                "client-cert-auth" => add(&format!("{prefix}{name}"), value),
                 _ => {}
             }
         }
     }
-    let flags = flags
-        .iter()
-        .filter(|(_, value)| !value.is_empty())
-        .map(|(name, value)| format!("--{name}={value}"));
-    ["etcd".to_owned()].into_iter().chain(flags).collect()
+    words
+}
+
+/// The TLS settings for `client` or `peer` traffic, as etcd logs them: `name = value, ...`. If the
+/// log lacks them, the paths are invented, because etcd serves HTTPS only with a certificate.
+fn tls_info(side: &str, entries: &[Entry<'_>]) -> String {
+    match entries.iter().rfind(|entry| entry.line.contains(&format!("starting with {side} TLS"))) {
+        Some(entry) => plain(&entry.fields["tls-info"]),
+        None => format!("cert = /unlogged/{side}.crt, key = /unlogged/{side}.key"),
+    }
 }

@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 4;
 struct Scope {
     variables: Vec<Setting>,
     exported: BTreeSet<String>,
-    /// Whether `set -a` has been run.
+    /// Whether `set -a` has been run. Combined options such as `-ea`, and `set +a`, are not read.
     exports_all: bool,
 }
 
@@ -39,6 +39,7 @@ impl Scope {
             }
             let value = match word.split_once('=') {
                 None => continue,
+                // The assignment may not run, so neither the old nor the new value is certain.
                 Some(_) if command.is_conditional => shell::unknown(&format!("${name}")),
                 // `NAME+=value` appends.
                 Some((left, value)) if left != name => {
@@ -51,6 +52,7 @@ impl Scope {
         }
     }
 
+    /// The variables that a command inherits.
     fn environment(&self) -> Vec<Setting> {
         self.variables
             .iter()
@@ -79,17 +81,33 @@ fn only_assigns(words: &[String]) -> bool {
         || words.iter().all(|word| assignment(&word.replacen("+=", "=", 1)).is_some())
 }
 
+/// Whether a command starts a member, directly or in a container.
 fn starts_etcd(words: &[String]) -> bool {
     let words = unwrapped(words);
-    let is_query = words
+    let is_no_member = words
         .iter()
         .any(|word| ["--version", "--help", "grpc-proxy", "gateway"].contains(&&**word));
-    !is_query
+    !is_no_member
         && (words.first().is_some_and(|first| is_server(first))
             || docker::service_of(words).is_some_and(|service| is_etcd(&service)))
 }
 
-/// Whether a script changes the membership or the data by itself.
+/// The starts that are assumed to run: all unconditional ones, or else the best conditional one.
+fn assumed_starts(mut starts: Vec<Start>) -> Vec<Start> {
+    if starts.iter().any(|start| !start.is_conditional) {
+        starts.retain(|start| !start.is_conditional);
+        return starts;
+    }
+    // Of several branches, prefer the one that creates a new cluster, because it has the most
+    // settings.
+    let preference = |start: &Start| {
+        (!start.words.iter().any(|word| word.ends_with("existing")), start.words.len())
+    };
+    Vec::from_iter(starts.into_iter().max_by_key(preference))
+}
+
+/// Whether a script seems to change the membership or the data by itself. Only its text is
+/// searched, so any recursive `rm` counts.
 pub fn manages_members(script: &str) -> bool {
     let mut lines = script.lines().filter(|line| !line.trim_start().starts_with('#'));
     lines.any(|line| {
@@ -101,7 +119,7 @@ pub fn manages_members(script: &str) -> bool {
 
 impl Reader<'_> {
     /// Reads the members that `script` starts. The script is part of `text`, and begins at or after
-    /// `line`.
+    /// `line`. Fails if a sourced file cannot be read, or if a start of etcd is malformed.
     pub(super) fn script(
         &mut self,
         text: &Text,
@@ -112,18 +130,8 @@ impl Reader<'_> {
         let exported = variables.iter().map(|variable| variable.name.clone()).collect();
         let mut scope = Scope { variables, exported, exports_all: false };
         let guesses_before = self.found.guesses.len();
-        let mut starts = self.follow(text, line, script, &mut scope, 0)?;
+        let starts = self.follow(text, line, script, &mut scope, 0)?;
         let has_branches = starts.iter().any(|start| start.is_conditional);
-        if starts.iter().any(|start| !start.is_conditional) {
-            starts.retain(|start| !start.is_conditional);
-        } else {
-            // Of several branches, prefer the one that creates a new cluster, because it has the
-            // most settings.
-            let preference = |start: &Start| {
-                (!start.words.iter().any(|word| word.ends_with("existing")), start.words.len())
-            };
-            starts = Vec::from_iter(starts.into_iter().max_by_key(preference));
-        }
         if starts.is_empty() {
             // What is unknown about a script does not matter unless the script starts etcd.
             self.found.guesses.truncate(guesses_before);
@@ -132,13 +140,14 @@ impl Reader<'_> {
             self.guess(&text.at(line), Topic::Starts, what, WITHOUT_SCRIPT);
         }
         let mut members = Vec::new();
-        for Start { line, words, environment, .. } in starts {
+        for Start { line, words, environment, .. } in assumed_starts(starts) {
             members.extend(self.launch(text, line, &words, environment)?);
         }
         Ok(members)
     }
 
     /// Goes through a script's commands, updates `scope`, and returns the commands that start etcd.
+    /// `depth` counts the `source` commands that led to this script.
     fn follow(
         &mut self,
         text: &Text,

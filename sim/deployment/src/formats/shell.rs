@@ -33,11 +33,15 @@ pub struct Command {
 
 /// The length in bytes of the first lexical unit of a text: a quoted string, an expansion, an
 /// escape sequence, or a single character.
-fn unit(text: &str) -> usize {
+fn unit_length(text: &str) -> usize {
     let nested = |from: usize, close: char| {
         let mut at = from;
         while at < text.len() && !text[at..].starts_with(close) {
-            at += if close == '"' { quoted_unit(&text[at..]) } else { unit(&text[at..]) };
+            at += if close == '"' {
+                quoted_unit_length(&text[at..])
+            } else {
+                unit_length(&text[at..])
+            };
         }
         text.len().min(at + 1)
     };
@@ -56,12 +60,12 @@ fn unit(text: &str) -> usize {
     }
 }
 
-/// Like `unit`, within double quotes. There, a single quote or a parenthesis is a plain character.
-fn quoted_unit(text: &str) -> usize {
-    if text.starts_with(['\'', '(']) { 1 } else { unit(text) }
+/// Like `unit_length`, within double quotes, where `'` and `(` are plain characters.
+fn quoted_unit_length(text: &str) -> usize {
+    if text.starts_with(['\'', '(']) { 1 } else { unit_length(text) }
 }
 
-/// The function that finds the end of a lexical unit: `unit` or `quoted_unit`.
+/// The function that finds the end of a lexical unit: `unit_length` or `quoted_unit_length`.
 type Lexer = fn(&str) -> usize;
 
 fn units(mut text: &str, lexer: Lexer) -> impl Iterator<Item = &str> {
@@ -72,103 +76,113 @@ fn units(mut text: &str, lexer: Lexer) -> impl Iterator<Item = &str> {
     })
 }
 
-/// Splits off the first command. Returns its text, the operator or comment that ends it, and the
-/// rest of the script. The body of a here-document is skipped.
-fn split(text: &str) -> (&str, &str, &str) {
+/// A script, split after its first command.
+struct Split<'a> {
+    command: &'a str,
+    /// The operator or the comment that ends the command.
+    operator: &'a str,
+    rest: &'a str,
+}
+
+/// Splits off the first command. The body of a here-document is skipped, up to the first occurrence
+/// of its delimiter. Unlike a shell, this does not require the delimiter to be alone on its line.
+fn split_command(text: &str) -> Split<'_> {
     let mut at = 0;
     let is_end = |at: usize| {
         let is_comment =
             text[at..].starts_with('#') && (at == 0 || text[..at].ends_with(char::is_whitespace));
-        is_comment || text[at..].starts_with(['\n', ';', '&', '|']) && !text[..at].ends_with('>')
+        // The `&` in `2>&1` belongs to the redirection.
+        is_comment || (text[at..].starts_with(['\n', ';', '&', '|']) && !text[..at].ends_with('>'))
     };
     while at < text.len() && !is_end(at) {
-        at += unit(&text[at..]);
+        at += unit_length(&text[at..]);
     }
     let (command, rest) = text.split_at(at);
     let marker = command.split_once("<<").and_then(|(_, marker)| marker.split_whitespace().next());
+    // `<<<` begins a here-string, which has no body.
     let length = match marker.filter(|marker| !marker.starts_with('<')) {
         Some(marker) => rest.find(marker.trim_matches(['-', '"', '\'', '\\'])),
         None if rest.starts_with('#') => rest.find('\n'),
         None => rest.find(|letter| !"\n;&| \t".contains(letter)),
     };
     let (operator, rest) = rest.split_at(length.unwrap_or(rest.len()));
-    (command, operator.trim(), rest)
+    Split { command, operator: operator.trim(), rest }
 }
 
-/// Splits a script into simple commands, and strips keywords such as `if` and `then`.
+/// Strips the keywords, such as `if` and `then`, and the heads of functions that precede a command.
+/// Updates `depth`, which counts the open branches, loops and functions.
+fn strip_keywords<'a>(mut text: &'a str, depth: &mut usize) -> &'a str {
+    loop {
+        text = text.trim_start_matches(|letter: char| letter.is_whitespace() || letter == '\\');
+        let first = text.split_whitespace().next().unwrap_or_default();
+        if let Some((head, body)) = text.split_once('{')
+            && (first == "function" || head.trim_end().ends_with("()"))
+        {
+            *depth += 1;
+            text = body;
+            continue;
+        }
+        match first {
+            "if" | "for" | "while" | "until" | "case" | "{" => *depth += 1,
+            "fi" | "done" | "esac" | "}" => *depth = depth.saturating_sub(1),
+            // `$` is the prompt before a command that was copied from a terminal.
+            "then" | "else" | "elif" | "do" | "!" | "$" => {}
+            // This is a pattern of `case`.
+            _ if first.ends_with(')') && !first.contains('(') => {}
+            _ => return text,
+        }
+        text = &text[first.len()..];
+    }
+}
+
+/// Splits a script into simple commands without their keywords.
 pub fn commands(script: &str) -> Vec<Command> {
     let mut all = Vec::new();
-    let mut rest = script;
-    let mut depth = 0usize;
+    let mut unread = script;
+    let mut depth = 0;
     let mut is_guarded = false;
-    while !rest.is_empty() {
-        let offset = script[..script.len() - rest.len()].matches('\n').count();
-        let (mut text, operator, after) = split(rest);
-        loop {
-            text = text.trim_start_matches(|character: char| {
-                character.is_whitespace() || character == '\\'
-            });
-            let first = text.split_whitespace().next().unwrap_or_default();
-            let opens_function = text
-                .split_once('{')
-                .filter(|(head, _)| first == "function" || head.trim_end().ends_with("()"));
-            match (first, opens_function) {
-                (_, Some((_, body))) => {
-                    depth += 1;
-                    text = body;
-                    continue;
-                }
-                ("if" | "for" | "while" | "until" | "case" | "{", _) => depth += 1,
-                ("fi" | "done" | "esac" | "}", _) => depth = depth.saturating_sub(1),
-                // `$` is the prompt before a command that was copied from a terminal.
-                ("then" | "else" | "elif" | "do" | "!" | "$", _) => {}
-                // A pattern of `case`.
-                _ if first.ends_with(')') && !first.contains('(') => {}
-                _ => break,
-            }
-            text = &text[first.len()..];
-        }
-        all.push(Command {
-            offset,
-            text: text.to_owned(),
-            is_conditional: depth > 0 || is_guarded,
-        });
+    while !unread.is_empty() {
+        let offset = script[..script.len() - unread.len()].matches('\n').count();
+        let Split { command, operator, rest } = split_command(unread);
+        let text = strip_keywords(command, &mut depth);
+        let is_conditional = depth > 0 || is_guarded;
+        all.push(Command { offset, text: text.to_owned(), is_conditional });
+        // Any command but a test is assumed to succeed, so `cd /data && etcd` always starts etcd.
         let is_test = text.starts_with('[') || text.starts_with("test ");
-        is_guarded = operator == "||" || operator == "&&" && (is_test || is_guarded);
-        rest = after;
+        is_guarded = operator == "||" || (operator == "&&" && (is_test || is_guarded));
+        unread = rest;
     }
     all
 }
 
-/// Expands a simple command and splits it into words. Redirections are dropped.
+/// Expands a simple command and splits it into words. The first redirection is dropped, and so is
+/// everything after it.
 pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
+    let mut words = Vec::new();
     // `None` is a word that has not begun. It differs from the empty word that `""` yields.
-    let mut words: Vec<Option<String>> = vec![None];
+    let mut current: Option<String> = None;
+    // The descriptor of a redirection must not become a word. This also affects quoted text.
     let command = command.replace(" 2>", " >").replace(" 1>", " >");
-    for unit in units(&command, unit).take_while(|unit| !["<", ">"].contains(unit)) {
+    for unit in units(&command, unit_length).take_while(|unit| !["<", ">"].contains(unit)) {
         // A shell does not split the value of an assignment into words.
-        let is_assigned =
-            words.iter().flatten().all(|word| assignment(word).is_some() || word == "export")
-                && words.last().is_some_and(Option::is_some);
+        let is_assigned = current.is_some()
+            && words.iter().chain(&current).all(|it| assignment(it).is_some() || it == "export");
         let is_quoted = unit.starts_with(['"', '\'']);
-        let is_whole = is_quoted || unit.starts_with('\\') || is_assigned && unit.len() > 1;
+        // A unit of one byte may be the space that ends the assignment.
+        let is_whole = is_quoted || unit.starts_with('\\') || (is_assigned && unit.len() > 1);
         let value = expand(unit, variables);
-        for (index, part) in
-            value.split(|character: char| !is_whole && character.is_ascii_whitespace()).enumerate()
-        {
+        let parts = value.split(|letter: char| !is_whole && letter.is_ascii_whitespace());
+        for (index, part) in parts.enumerate() {
             if index > 0 {
-                words.push(None);
+                words.extend(current.take());
             }
             if is_quoted || !part.is_empty() {
-                words
-                    .last_mut()
-                    .expect("the list starts with one word")
-                    .get_or_insert_default()
-                    .push_str(part);
+                current.get_or_insert_default().push_str(part);
             }
         }
     }
-    words.into_iter().flatten().collect()
+    words.extend(current);
+    words
 }
 
 /// Expands one lexical unit, and removes its quotes.
@@ -179,9 +193,9 @@ fn expand(unit: &str, variables: &[Setting]) -> String {
         [b'\\', b'\n'] => Some(String::new()),
         [b'\\', ..] => Some(unit[1..].to_owned()),
         [b'\'', ..] => Some(inside(1).to_owned()),
-        [b'"', ..] => Some(expand_all(inside(1), quoted_unit, variables)),
-        [b'`', ..] => output(inside(1), variables),
-        [b'$', b'(', ..] => output(inside(2), variables),
+        [b'"', ..] => Some(expand_all(inside(1), quoted_unit_length, variables)),
+        [b'`', ..] => known_output(inside(1), variables),
+        [b'$', b'(', ..] => known_output(inside(2), variables),
         [b'$', b'{', ..] => parameter(inside(2), variables),
         [b'$', _, ..] => parameter(&unit[1..], variables),
         [b'(', ..] => None,
@@ -198,7 +212,7 @@ fn expand_all(text: &str, lexer: Lexer, variables: &[Setting]) -> String {
 }
 
 /// The output of a command substitution, for the few commands whose output is known.
-fn output(command: &str, variables: &[Setting]) -> Option<String> {
+fn known_output(command: &str, variables: &[Setting]) -> Option<String> {
     match command.trim() {
         "hostname" | "hostname -s" => lookup(variables, "HOSTNAME"),
         known @ (ADDRESS | FULL_NAME) => lookup(variables, known),
@@ -209,17 +223,21 @@ fn output(command: &str, variables: &[Setting]) -> Option<String> {
 
 /// Expands the inside of `${...}`, or returns `None` if the result is not known. Source:
 /// POSIX.1-2017, Shell Command Language, section 2.6.2.
+///
+/// The supported operators are `-`, `=`, `?` and `+`, each with or without a colon, and `##*` with
+/// one separator. `=` does not assign. For these operators, a variable that no file sets is unset.
 fn parameter(text: &str, variables: &[Setting]) -> Option<String> {
     let (name, rest) = split_name(text);
     let value = lookup(variables, name).or_else(|| (name == "PWD").then(|| ".".to_owned()));
+    // With a colon, an empty value counts as unset.
     let value = value.filter(|value| !value.is_empty() || !rest.starts_with(':'));
     let rest = rest.trim_start_matches(':');
     if value.as_deref().and_then(unknown_in).is_some() || rest.is_empty() || rest.starts_with('?') {
         value
     } else if let Some(default) = rest.strip_prefix(['-', '=']) {
-        value.or_else(|| Some(expand_all(default, unit, variables)))
+        value.or_else(|| Some(expand_all(default, unit_length, variables)))
     } else if let Some(other) = rest.strip_prefix('+') {
-        Some(value.map(|_| expand_all(other, unit, variables)).unwrap_or_default())
+        Some(value.map(|_| expand_all(other, unit_length, variables)).unwrap_or_default())
     } else {
         let separator = rest.strip_prefix("##*").filter(|separator| separator.len() == 1)?;
         value?.rsplit(separator).next().map(str::to_owned)

@@ -47,13 +47,19 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
             continue;
         }
         let is_quoted = value.starts_with(['"', '\'']);
-        while value.ends_with('\\') || is_quoted && shlex::split(&value).is_none() {
+        while value.ends_with('\\') || (is_quoted && shlex::split(&value).is_none()) {
             let Some((_, next)) = lines.next() else {
                 return text.at(number).refuse(format!(
                     "the value of {name} does not end: close its quote, or remove the final `\\`"
                 ));
             };
-            value = value.strip_suffix('\\').map_or(format!("{value}\n"), str::to_owned) + next;
+            // A backslash joins two lines, and an open quote keeps the line break.
+            if value.ends_with('\\') {
+                value.pop();
+            } else {
+                value.push('\n');
+            }
+            value += next;
         }
         if is_quoted && let Some(words) = shlex::split(&value) {
             value = words.concat();
@@ -66,7 +72,7 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
 /// The syntax of references to variables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
-    /// `${NAME}`.
+    /// `${NAME}`. A default is read as for `Shell`, although systemd has none.
     Systemd,
     /// `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME-default}`. Any other operator is ignored,
     /// and a default is not expanded.
@@ -98,16 +104,20 @@ pub fn expand(
                 continue;
             }
         };
-        let (name, more) =
+        let (name, operator) =
             if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
         // `${NAME:-default}` treats an empty value as unset, and `${NAME-default}` does not.
         let value =
-            lookup(variables, name).filter(|value| !value.is_empty() || !more.starts_with(':'));
-        let default = more.trim_start_matches(':').strip_prefix('-').map(str::to_owned);
-        expanded += &value.or(default).unwrap_or_else(|| {
+            lookup(variables, name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
+        let default = operator.trim_start_matches(':').strip_prefix('-');
+        if let Some(value) = value.as_deref().or(default) {
+            expanded += value;
+        } else {
             unset.push(name.to_owned());
-            if syntax == Syntax::Kubernetes { format!("$({reference})") } else { String::new() }
-        });
+            if syntax == Syntax::Kubernetes {
+                expanded += &format!("$({reference})");
+            }
+        }
         rest = after;
     }
     expanded + rest

@@ -17,7 +17,7 @@ const MANIFESTS: &str = "/etc/kubernetes/manifests";
 const CONTROL_PLANE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
 
 /// Formats a setting as `NAME=value` for a unit or an environment file, with quotes if needed.
-fn assigned(setting: &Setting) -> String {
+fn assignment(setting: &Setting) -> String {
     let is_plain = !setting
         .value
         .contains(|character: char| character.is_whitespace() || "\"'\\$&;".contains(character));
@@ -55,7 +55,7 @@ impl Member {
         writes.chain(launcher.statements(host, &own_paths)).collect()
     }
 
-    /// The member's flags, or its variables.
+    /// The member's flags, or its variables. The result is empty for `Source::Key`.
     pub(crate) fn given_as(&self, source: Source) -> impl Iterator<Item = &Setting> {
         self.given.iter().filter(move |setting| setting.source == source)
     }
@@ -68,14 +68,15 @@ impl Member {
             Vec::from_iter(self.given_as(Source::Variable).chain(&self.launcher.tool_variables));
         for EnvironmentFile { local, on_host } in &self.launcher.environment_files {
             let own = variables.extract_if(.., |variable| variable.place.file == *local);
-            files.push((on_host.clone(), own.map(|variable| assigned(variable) + "\n").collect()));
+            files
+                .push((on_host.clone(), own.map(|variable| assignment(variable) + "\n").collect()));
             unit += &format!("EnvironmentFile={on_host}\n");
         }
         unit.extend(
-            variables.iter().map(|variable| format!("Environment={}\n", assigned(variable))),
+            variables.iter().map(|variable| format!("Environment={}\n", assignment(variable))),
         );
         unit += "ExecStart=/usr/local/bin/etcd";
-        unit.extend(self.given_as(Source::Flag).map(|flag| format!(" \\\n  {}", assigned(flag))));
+        unit.extend(self.given_as(Source::Flag).map(|flag| format!(" \\\n  {}", assignment(flag))));
         let name = self.place.file.rsplit('/').next().filter(|name| name.ends_with(".service"));
         files.insert(
             0,
@@ -93,6 +94,7 @@ impl Member {
                 .to_owned();
         for flag in self.given_as(Source::Flag) {
             let mut value = flag.value.clone();
+            // The settings hold the directories on the host, but etcd sees them in its container.
             if let Some(container) = &self.container
                 && flag.name.ends_with("-dir")
             {
@@ -108,6 +110,13 @@ impl Member {
         }
         let release = self.release.as_deref().unwrap_or("latest");
         text += &format!("    image: etcd:{release}\n    name: etcd\n    volumeMounts:\n");
+        text + &self.mounts_and_volumes()
+    }
+
+    /// The end of the manifest: the items of `volumeMounts`, and then the pod's volumes. Only the
+    /// directories of the host are mounted. The data's volume has the name that kubeadm gives it.
+    fn mounts_and_volumes(&self) -> String {
+        let mut mounts = String::new();
         let mut volumes = "  hostNetwork: true\n  volumes:\n".to_owned();
         for (index, (at, volume)) in
             self.container.iter().flat_map(|container| &container.mounts).enumerate()
@@ -116,12 +125,12 @@ impl Member {
             let has_data =
                 self.get("data-dir").is_some_and(|data| Path::new(&data).starts_with(path));
             let name = if has_data { "etcd-data".to_owned() } else { format!("volume-{index}") };
-            text += &format!("    - mountPath: {at}\n      name: {name}\n");
+            mounts += &format!("    - mountPath: {at}\n      name: {name}\n");
             volumes += &format!(
                 "  - hostPath:\n      path: {}\n      type: DirectoryOrCreate\n    name: {name}\n",
                 path.display()
             );
         }
-        text + &volumes
+        mounts + &volumes
     }
 }

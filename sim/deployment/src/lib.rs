@@ -119,7 +119,8 @@ pub struct Deployment {
     pub guesses: Vec<Guess>,
     /// The edits of [`Deployment::patched`] that could not be made in the files.
     pub by_hand: Vec<Edit>,
-    /// The release in the tag of the container image, such as `3.6.5`, if all members agree on it.
+    /// The release that an image's tag or a log names, such as `3.6.5`. It is `None` if no member
+    /// names one, or if two members name different ones.
     pub release: Option<String>,
     /// How the simulated cluster differs from the files, in sentences.
     pub changes: Vec<String>,
@@ -166,8 +167,10 @@ impl Deployment {
             ..Deployment::default()
         };
         formats::read_all(&request.files, &mut files, &mut deployment)?;
-        let mut tags = deployment.members.iter().filter_map(|member| member.release.clone());
-        deployment.release = tags.next().filter(|first| tags.all(|tag| tag == *first));
+        let releases = distinct(deployment.members.iter().filter_map(|it| it.release.clone()));
+        if let [release] = &releases[..] {
+            deployment.release = Some(release.clone());
+        }
         certificates::read(&mut deployment, &mut files, request.now_s)?;
         pattern::complete(
             &mut deployment,
@@ -191,7 +194,11 @@ impl Deployment {
         Ok(deployment)
     }
 
-    /// The longest election timeout of a member.
+    /// The longest election timeout of a member, but at most the longest that etcd accepts.
+    ///
+    /// # Panics
+    ///
+    /// Panics if there is no member. A deployment that was read has one.
     pub fn election(&self) -> Duration {
         // A member with a malformed value never starts, so the default serves as well as any other.
         let timeouts = self.members.iter().map(|member| {
@@ -263,7 +270,8 @@ pub fn initial_cluster(members: &[Member]) -> String {
 /// # Errors
 ///
 /// Returns the message of an [`Unreadable`] if a file is missing or malformed, or if a setting
-/// depends on a command that would have to be run.
+/// depends on a command that would have to be run. The error is a text because the runner, which
+/// is given this function, does not depend on this crate.
 pub fn read_launcher(
     path: &str,
     texts: &BTreeMap<String, String>,

@@ -64,6 +64,7 @@ pub struct Member {
     pub(crate) given: Vec<Setting>,
     /// The original text of etcd's configuration file, and its keys with any later changes.
     pub(crate) file: Option<(Text, Map<String, Value>)>,
+    /// The release of etcd, from the tag of the image or from a log.
     pub(crate) release: Option<String>,
     pub(crate) container: Option<Container>,
     pub(crate) access: Access,
@@ -71,6 +72,7 @@ pub struct Member {
     pub(crate) removed: Vec<String>,
     /// The paths that must exist for the unit to start the member.
     pub(crate) required: Vec<String>,
+    /// The name of the member's host, if the files determine it.
     pub(crate) hostname: Option<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
     /// The DNS names of the member's host, or `None` if the files do not determine them.
@@ -92,7 +94,8 @@ impl Member {
         self.given.iter().cloned().chain(keys).collect()
     }
 
-    /// The setting that gives a flag a non-empty value, if there is one.
+    /// The last written setting that gives a flag a non-empty value. etcd may ignore that setting,
+    /// as it does a flag beside a configuration file. [`Member::get`] has the effective value.
     pub fn setting(&self, flag: &str) -> Option<Setting> {
         self.written()
             .into_iter()
@@ -196,10 +199,10 @@ impl Member {
     /// `initial-cluster`.
     pub(crate) fn assume_default_route(&mut self) {
         let flag = "initial-advertise-peer-urls";
-        let is_open =
+        let listens_everywhere =
             self.list("listen-peer-urls").iter().any(|address| url::host(address) == "0.0.0.0");
         if let Some(own) = self.own_entry()
-            && is_open
+            && listens_everywhere
             && self.setting(flag).is_none()
             && url::has_routable_host(&own)
             && url::is_alike(&own, &self.peer_url())
@@ -224,6 +227,7 @@ impl Member {
         self.peer_urls().remove(0)
     }
 
+    /// The names and values of the member's flags and variables, without the file's keys.
     pub(crate) fn flags_and_variables(&self) -> Flags {
         self.given.iter().map(|setting| (setting.name.clone(), setting.value.clone())).collect()
     }
@@ -234,7 +238,7 @@ impl Member {
         detsim_settings::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
     }
 
-    /// Renders etcd's configuration file as YAML, without comments.
+    /// Renders etcd's configuration file as YAML, without comments. It is empty if there is none.
     pub(crate) fn file_text(&self) -> String {
         self.file.iter().map(|(_, keys)| yaml(keys, "")).collect()
     }
@@ -243,7 +247,9 @@ impl Member {
     /// file. Defaults are known only for the name, the data directory and the URLs.
     pub fn get(&self, flag: &str) -> Option<String> {
         let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
-        let settings = detsim_settings::effective(&self.flags_and_variables(), &files, true)?;
+        let has_exact_flags = true;
+        let settings =
+            detsim_settings::effective(&self.flags_and_variables(), &files, has_exact_flags)?;
         value_of(&settings, flag).filter(|value| !value.is_empty()).map(str::to_owned)
     }
 
@@ -375,12 +381,13 @@ impl Member {
 }
 
 /// Converts a flag's value to the type of its key in the configuration file. etcd rejects a value
-/// of another type there.
+/// of another type there. A value stays a string if it does not parse, or if 3.6 lacks its key.
 pub(crate) fn typed(flag: &str, value: &str) -> Value {
     let keys = file_keys(CompatVersion::V3_6);
     let parsed = match keys.iter().find(|key| key.path == flag).map(|key| key.shape) {
         Some(Shape::Texts) => Some(value.split(',').collect()),
         Some(Shape::Text) | None => None,
+        // A duration in the file is a plain number of nanoseconds.
         Some(_) => value.trim_end_matches("ns").parse().ok(),
     };
     parsed.unwrap_or_else(|| value.into())

@@ -46,6 +46,7 @@ pub fn complete(
         }
     }
     deployment.guesses.extend(unseen_members(&deployment.members, size));
+    // The founders come first, and otherwise the order is that of `initial-cluster`.
     let position = |member: &Member| listed.iter().position(|entry| entry.name == member.name());
     deployment
         .members
@@ -69,21 +70,21 @@ pub fn complete(
 }
 
 /// Derives further members from `pattern`, with invented names and addresses, until there are
-/// `size`.
+/// `size`. Fails if other hosts cannot reach the pattern's peer URL.
 fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<(), Unreadable> {
     let named = deployment.members.len();
     for number in named + 1..=size {
         let name = format!("{}{number}", stem(&pattern.name()));
-        let own = pattern.peer_url();
-        let own_host = url::host(&own);
+        let own_url = pattern.peer_url();
+        let own_host = url::host(&own_url);
         if !url::is_routable(own_host) {
             return pattern.place.refuse(format!(
-                "--members needs a peer URL that other hosts can reach, not {own}"
+                "--members needs a peer URL that other hosts can reach, not {own_url}"
             ));
         }
         let host = unused_address(deployment, own_host)
             .unwrap_or_else(|| format!("member{number}.{own_host}"));
-        derive(deployment, pattern, &name, &own.replacen(own_host, &host, 1))?;
+        derive(deployment, pattern, &name, &own_url.replacen(own_host, &host, 1))?;
     }
     // Further members join one at a time, so each lists only itself and the earlier ones.
     if !pattern.needs_data() {
@@ -103,6 +104,8 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
     let has_joined = first.launcher.kind == LauncherKind::StaticPod
         && members.iter().all(|member| member.joins() && !member.needs_data())
         && members.iter().any(|member| member.is_derived);
+    // Aliases and references show that a Compose file or a StatefulSet lists all members. For k3s
+    // and RKE2, the reader has already made this guess.
     let may_have_peers = members.len() == 1
         && size.is_none()
         && first.aliases.is_none()
@@ -122,7 +125,8 @@ fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
 }
 
 /// Combines members whose files each list only themselves into one cluster. A member that has data
-/// ignores `initial-cluster`, so the files of a running cluster may omit the other members.
+/// ignores `initial-cluster`, so the files of a running cluster may omit the other members. Fails
+/// if no peer can reach one of them.
 fn combine_lone_members(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, guesses, .. } = deployment;
     let is_alone =
@@ -155,13 +159,13 @@ fn combine_lone_members(deployment: &mut Deployment) -> Result<(), Unreadable> {
 }
 
 /// Replaces the placeholder `THIS_HOST` in each member's settings with a name from its
-/// `initial-cluster`.
+/// `initial-cluster`, or with `host1` if that has no usable name.
 fn name_hosts(deployment: &mut Deployment) {
     for member in &mut deployment.members {
         if member.written().iter().any(|setting| setting.value.contains(THIS_HOST)) {
             let listed = member.listed();
-            let own = member.peer_url();
-            let entry = listed.iter().find(|entry| entry.url == own).or(listed.first());
+            let own_url = member.peer_url();
+            let entry = listed.iter().find(|entry| entry.url == own_url).or(listed.first());
             let name =
                 entry.map(|entry| entry.name.clone()).filter(|name| !name.contains(THIS_HOST));
             let name = name.unwrap_or_else(|| "host1".to_owned());
@@ -215,27 +219,31 @@ fn unused_address(deployment: &Deployment, host: &str) -> Option<String> {
 }
 
 /// Adds a member with this name and peer URL, as a copy of `pattern` with the name and addresses
-/// replaced.
+/// replaced. Fails if `url` is on another host, but other hosts cannot reach the pattern.
 fn derive(
     deployment: &mut Deployment,
     pattern: &Member,
     name: &str,
     url: &str,
 ) -> Result<(), Unreadable> {
-    let own = pattern.peer_url();
-    let shares_host = url::host(&own) == url::host(url);
-    if !shares_host && !url::has_routable_host(&own) {
+    let own_url = pattern.peer_url();
+    let shares_host = url::host(&own_url) == url::host(url);
+    if !shares_host && !url::has_routable_host(&own_url) {
         return pattern.place.refuse(format!(
             "initial-cluster lists {name} at {url}, which cannot be derived from this member's \
-             peer URL {own}: pass a file for each member"
+             peer URL {own_url}: pass a file for each member"
         ));
     }
-    let mut pairs =
-        vec![(pattern.name(), name.to_owned()), (url::host(&own).into(), url::host(url).into())];
+    let mut pairs = vec![
+        (pattern.name(), name.to_owned()),
+        (url::host(&own_url).into(), url::host(url).into()),
+    ];
     if shares_host {
         pairs.extend(other_ports(pattern, url, deployment.members.len()));
     }
     pairs.retain(|(old, new)| old != new);
+    // The first host is that of the peer URL. Each further IPv4 address is replaced by one that no
+    // earlier member has, so two addresses of the pattern may become one.
     for other in pattern.hosts().into_iter().skip(1).filter(|host| url::is_routable(host)) {
         pairs.extend(unused_address(deployment, &other).map(|address| (other, address)));
     }
@@ -243,19 +251,11 @@ fn derive(
         Member { addresses: Vec::new(), aliases: None, is_derived: true, ..pattern.clone() };
     // A member that needs data lists only itself, so its `initial-cluster` is not shared.
     member.replace(&pairs, if pattern.needs_data() { Scope::All } else { Scope::Own });
+    // Two containers on one host cannot publish the same ports.
     if shares_host && let Some(container) = &mut member.container {
         container.published.clear();
     }
-    // A certificate that also names other members is shared by all of them, so the derived member
-    // gets it unchanged.
-    let mut others = pattern.listed();
-    others.retain(|entry| entry.url != own);
-    for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {
-        if others.iter().any(|entry| given.covers(url::host(&entry.url))) {
-            derived.names.clone_from(&given.names);
-            derived.common_name.clone_from(&given.common_name);
-        }
-    }
+    keep_shared_certificates(&mut member, pattern);
     pairs.dedup();
     let replaced: Vec<String> = pairs.iter().map(|(old, new)| format!("{new} for {old}")).collect();
     let has_same_names = member
@@ -271,8 +271,21 @@ fn derive(
     Ok(())
 }
 
+/// Gives a derived member the unchanged names of each certificate of `pattern` that also covers
+/// another member, because all members share such a certificate.
+fn keep_shared_certificates(member: &mut Member, pattern: &Member) {
+    let mut others = pattern.listed();
+    others.retain(|entry| entry.url != pattern.peer_url());
+    for (derived, given) in member.certificates.iter_mut().zip(&pattern.certificates) {
+        if others.iter().any(|entry| given.covers(url::host(&entry.url))) {
+            derived.names.clone_from(&given.names);
+            derived.common_name.clone_from(&given.common_name);
+        }
+    }
+}
+
 /// Maps the ports of `pattern` to those of another member on the same host. Only the peer port is
-/// known, so the other ports are invented.
+/// known, so the other ports are invented from `number`, the member's position in the cluster.
 fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<String, String> {
     let mut ports = BTreeMap::new();
     for flag in [
@@ -282,14 +295,14 @@ fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<Stri
         "advertise-client-urls",
         "listen-metrics-urls",
     ] {
-        for own in pattern.list(flag) {
-            let Ok(port) = url::port(&own).parse::<u16>() else { continue };
+        for own_url in pattern.list(flag) {
+            let Ok(port) = url::port(&own_url).parse::<u16>() else { continue };
             let new = if flag.ends_with("peer-urls") {
                 url::port(peer_url).to_owned()
             } else {
                 (usize::from(port) + PORT_STEP * number).to_string()
             };
-            ports.insert(url::port(&own).to_owned(), new);
+            ports.insert(url::port(&own_url).to_owned(), new);
         }
     }
     ports

@@ -136,13 +136,13 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     let name = member.name();
     let own = member.peer_url();
     let entry = member.own_entry();
-    let is_address = |address: &str| {
+    let needs_no_lookup = |address: &str| {
         url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
     };
     // etcd resolves names before it compares two URLs, and detsim cannot know what a name means.
     let may_match = |entry: &str| {
-        let has_name = !is_address(entry) || !is_address(&own);
-        url::has_loopback_host(entry) || has_name && url::is_alike(entry, &own)
+        let has_name = !needs_no_lookup(entry) || !needs_no_lookup(&own);
+        url::has_loopback_host(entry) || (has_name && url::is_alike(entry, &own))
     };
     let list_all = Remedy::new(
         "List each member in initial-cluster, with its name and peer URL.",
@@ -151,12 +151,14 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     let place = member.place_of(FLAG);
     Some(match &entry {
         None => match listed.iter().find(|listed| listed.url == own) {
-            Some(Listed { name: meant, .. }) => {
+            Some(Listed { name: listed_name, .. }) => {
                 let remedy = Remedy::new(
                     "Give each member the name that it has in initial-cluster.",
-                    [member.edit("name", meant)],
+                    [member.edit("name", listed_name)],
                 );
-                member.place_of("name").warn(format!("{FLAG} lists {name} as {meant}."), remedy)
+                member
+                    .place_of("name")
+                    .warn(format!("{FLAG} lists {name} as {listed_name}."), remedy)
             }
             None => place.warn(format!("{FLAG} does not list {name}."), list_all),
         },
@@ -203,7 +205,8 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
 }
 
 /// Whether one of the listen URLs in `flag` accepts connections from another host that dials
-/// `dialed`.
+/// `dialed`. A published port is translated first. Only the scheme and the port must match, because
+/// the files do not say which addresses the host has.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let mut published = member.container.iter().flat_map(|container| &container.published);
     let dialed = match published.find(|port| port.outer == url::port(dialed)) {
@@ -249,63 +252,60 @@ fn invalid_log_settings(member: &Member) -> Option<Problem> {
     ))
 }
 
+/// Whether clients can be expected to resolve a host. A name without a dot must be one of the
+/// member's aliases, if those are known.
+fn resolves(member: &Member, host: &str) -> bool {
+    host.contains(['.', ':'])
+        || member.aliases.as_ref().is_none_or(|names| names.iter().any(|name| name == host))
+}
+
+/// Whether clients on other hosts reach `member`, and no other member, at an HTTP or HTTPS URL.
+fn is_reachable_at(member: &Member, members: &[Member], address: &str) -> bool {
+    let host = url::host(address);
+    let is_on_host = |member: &Member| url::host(&member.peer_url()) == host;
+    url::is_routable(host)
+        && (is_on_host(member) || !members.iter().any(is_on_host))
+        && resolves(member, host)
+        && serves(member, "listen-client-urls", address)
+}
+
 /// Reports an advertised client URL that other hosts cannot reach. Clients that sync their
-/// endpoints dial every advertised URL.
+/// endpoints dial every advertised URL. Unix sockets are not examined.
 fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem> {
     if member.is_local() {
         return None;
     }
-    let flag = "advertise-client-urls";
+    let advertise = "advertise-client-urls";
     let listen = "listen-client-urls";
-    let is_of_other = |host: &str| {
-        host != url::host(&member.peer_url())
-            && members.iter().any(|other| url::host(&other.peer_url()) == host)
-    };
-    let resolves = |host: &str| {
-        host.contains(['.', ':'])
-            || member.aliases.as_ref().is_none_or(|names| names.iter().any(|name| name == host))
-    };
-    let fits = |address: &String| {
-        !address.starts_with("http")
-            || url::has_routable_host(address)
-                && !is_of_other(url::host(address))
-                && resolves(url::host(address))
-                && serves(member, listen, address)
-    };
-    let (mut right, wrong): (Vec<String>, _) = member.list(flag).into_iter().partition(fits);
+    let (mut right, wrong): (Vec<String>, _) = member
+        .list(advertise)
+        .into_iter()
+        .partition(|it| !it.starts_with("http") || is_reachable_at(member, members, it));
     let wrong = wrong.first()?;
     let what = format!(
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",
         member.name()
     );
-    let Some(listening) = member
-        .list(listen)
-        .into_iter()
-        .find(|address| address.starts_with("http") && !url::has_loopback_host(address))
-    else {
+    let is_public = |it: &String| it.starts_with("http") && !url::has_loopback_host(it);
+    let Some(listening) = member.list(listen).into_iter().find(is_public) else {
+        // A wildcard address includes the loopback address, so it replaces the existing URLs.
         let added = listener(member, wrong);
         let all = if added == *wrong { format!("{added},{}", member.get(listen)?) } else { added };
-        return Some(member.place_of(listen).reject(
-            what,
-            Remedy::new(
-                "Add the advertised URL to listen-client-urls.",
-                [member.edit(listen, &all)],
-            ),
-        ));
+        let title = "Add the advertised URL to listen-client-urls.";
+        let remedy = Remedy::new(title, [member.edit(listen, &all)]);
+        return Some(member.place_of(listen).reject(what, remedy));
     };
-    let hosts = [url::host(&listening).to_owned(), url::host(&member.peer_url()).to_owned()];
-    let host = hosts
-        .iter()
-        .chain(member.aliases.iter().flatten().next_back())
-        .find(|host| url::is_routable(host) && resolves(host));
+    // The remedy keeps the URLs that work. If none does, it looks for a host that clients can dial.
     if right.is_empty() {
+        let peer_url = member.peer_url();
+        let alias = member.aliases.iter().flatten().next_back().map(String::as_str);
+        let mut hosts = [url::host(&listening), url::host(&peer_url)].into_iter().chain(alias);
+        let host = hosts.find(|host| url::is_routable(host) && resolves(member, host));
         right.extend(host.map(|host| url::with_host(&listening, host)));
     }
-    let edit = (!right.is_empty()).then(|| member.edit(flag, &right.join(",")));
-    Some(member.place_of(flag).reject(
-        what,
-        Remedy::new("Set advertise-client-urls to where other hosts reach the member.", edit),
-    ))
+    let edit = (!right.is_empty()).then(|| member.edit(advertise, &right.join(",")));
+    let title = "Set advertise-client-urls to where other hosts reach the member.";
+    Some(member.place_of(advertise).reject(what, Remedy::new(title, edit)))
 }
 
 /// Reports a member that cannot write to its data directory or its WAL directory.
@@ -332,14 +332,15 @@ fn unwritable(member: &Member) -> Option<Problem> {
 fn container_problems(member: &Member) -> Vec<Problem> {
     let Some(container) = &member.container else { return Vec::new() };
     let mut all = Vec::new();
-    let is_fixed = |host: &str| {
+    // A pod with its own network has only the addresses that Kubernetes gives it.
+    let is_foreign = |host: &str| {
         url::is_routable(host)
             && host.parse().is_ok_and(|address| !member.addresses.contains(&address))
     };
     for flag in ["listen-peer-urls", "listen-client-urls"] {
-        let fixed = member.list(flag).into_iter().find(|address| is_fixed(url::host(address)));
+        let foreign = member.list(flag).into_iter().find(|address| is_foreign(url::host(address)));
         if let Network::Pod = container.network
-            && let Some(url) = fixed
+            && let Some(url) = foreign
             && let Some(setting) = member.setting(flag)
         {
             let what = format!("Without hostNetwork, the pod cannot listen on {url}.");
@@ -365,7 +366,8 @@ fn container_problems(member: &Member) -> Vec<Problem> {
 fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
     let token = "initial-cluster-token";
-    if !member.joins() && !other.joins() && member.get(token) != other.get(token) {
+    let are_founders = !member.joins() && !other.joins();
+    if are_founders && member.get(token) != other.get(token) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);
         return Some(
@@ -374,7 +376,7 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
                 .warn(format!("This member's {token} differs from that of {name}."), remedy),
         );
     }
-    if !member.joins() && !other.joins() && member.listed().len() > other.listed().len() {
+    if are_founders && member.listed().len() > other.listed().len() {
         let flag = "initial-cluster-state";
         let what = format!(
             "{} lists more members than {name}, so with `new` it creates another cluster.",

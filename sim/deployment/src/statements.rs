@@ -9,7 +9,7 @@ use detsim_language::flags::host_name;
 use detsim_language::value::{quoted, quoted_if_needed, show_duration};
 
 use crate::certificates::DAY_S;
-use crate::stand_ins::Expiry;
+use crate::stand_ins::{Certificate, Expiry};
 use crate::{Deployment, Member, Side, initial_cluster, scenario_name};
 
 /// A line of `flags` ends at about this column.
@@ -60,6 +60,7 @@ impl Member {
         let mut before = self.flags_and_variables();
         let after = to.flags_and_variables();
         let mut lines = Vec::new();
+        // No statement removes a single flag, so all are cleared and set again.
         if before.iter().any(|(old, _)| after.iter().all(|(new, _)| old != new)) {
             lines.push(format!("clear-flags {host}"));
             before.clear();
@@ -181,32 +182,31 @@ impl Deployment {
             let line = |line| format!("file {host} {path} line={}", quoted(line));
             lines.extend(member.file_text().lines().map(line));
         }
-        for certificate in &member.certificates {
-            let [path, key, cn, names] = [
-                &certificate.path,
-                &certificate.key_path,
-                &certificate.common_name,
-                &certificate.names.join(","),
-            ]
-            .map(|text| quoted_if_needed(text));
-            let usages = if certificate.usages.is_empty() {
-                String::new()
-            } else {
-                format!(" usages={}", certificate.usages.join(","))
-            };
-            let by = &self.authorities[certificate.issuer].name;
-            let expires = expires(certificate.expiry.as_ref());
-            lines.push(format!(
-                "certificate {host} file={path} key={key} by={by} cn={cn} \
-                 names={names}{usages}{expires}"
-            ));
-        }
+        lines.extend(member.certificates.iter().map(|it| self.certificate(host, it)));
         for trusted in &member.trusted {
             let path = quoted_if_needed(&trusted.path);
             let names = self.authority_names(&trusted.authorities);
             lines.push(format!("trust {host} file={path} authorities={names}"));
         }
         lines
+    }
+
+    /// The statement that issues a stand-in for one of a host's certificates.
+    fn certificate(&self, host: &str, certificate: &Certificate) -> String {
+        let Certificate { path, key_path, common_name, names, usages, issuer, expiry, .. } =
+            certificate;
+        let mut line = format!(
+            "certificate {host} file={} key={} by={} cn={} names={}",
+            quoted_if_needed(path),
+            quoted_if_needed(key_path),
+            self.authorities[*issuer].name,
+            quoted_if_needed(common_name),
+            quoted_if_needed(&names.join(",")),
+        );
+        if !usages.is_empty() {
+            line += &format!(" usages={}", usages.join(","));
+        }
+        line + &expires(expiry.as_ref())
     }
 
     /// The distinct names of the authorities with these indices, separated by commas.
@@ -225,10 +225,10 @@ impl Deployment {
         let Some(first) = secured.first() else { return Vec::new() };
         let mut lines = Vec::new();
         if let Some(trusted) = first.trusted_by(Side::Client) {
-            let current = |authority: &&usize| {
+            let is_valid = |authority: &&usize| {
                 self.authorities[**authority].expiry.as_ref().is_none_or(|expiry| expiry.left_s > 0)
             };
-            let by = trusted.authorities.iter().find(current).unwrap_or(&trusted.authorities[0]);
+            let by = trusted.authorities.iter().find(is_valid).unwrap_or(&trusted.authorities[0]);
             let names = quoted_if_needed(&first.list("client-cert-allowed-hostname").join(","));
             lines.push(format!(
                 "certificate clients by={} cn=root names={names}",
@@ -243,7 +243,8 @@ impl Deployment {
         lines
     }
 
-    /// A member as it must be configured for its first start.
+    /// A member as it must be configured for its first start. One that joins must list exactly the
+    /// members that exist by then. A founder must not join, whatever its file says.
     fn at_first(&self, index: usize) -> Member {
         let mut member = self.members[index].clone();
         let founders = self.founder_count();
@@ -272,11 +273,12 @@ impl Deployment {
         let within = show_duration(within);
         let founders = self.founder_count();
         let mut lines = Vec::new();
-        let mut undone = Vec::new();
-        let mut started = Vec::new();
+        let mut restoring = Vec::new();
+        let mut starting = Vec::new();
         for (index, (host, member)) in self.hosts().enumerate() {
-            lines.extend(member.change_to(&host, &self.at_first(index)));
-            undone.extend(self.at_first(index).change_to(&host, member));
+            let at_first = self.at_first(index);
+            lines.extend(member.change_to(&host, &at_first));
+            restoring.extend(at_first.change_to(&host, member));
             if index >= founders {
                 // etcd accepts a new member only after it has heard from all others for five
                 // seconds. The first member has no others to wait for.
@@ -285,15 +287,16 @@ impl Deployment {
                 }
                 lines.push(format!("member-add {host} via=leader\nwait 1s"));
             }
-            started.push(host);
+            // The founders start together, and each further member starts alone.
+            starting.push(host);
             if index + 1 >= founders {
-                let hosts = std::mem::take(&mut started).join(" ");
+                let hosts = std::mem::take(&mut starting).join(" ");
                 lines.extend([
                     format!("start {hosts}"),
                     format!("expect {hosts} ready within={within}"),
                 ]);
             }
         }
-        [lines, undone].concat()
+        [lines, restoring].concat()
     }
 }

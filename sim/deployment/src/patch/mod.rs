@@ -49,7 +49,7 @@ impl Deployment {
     }
 
     /// Whether an edit of a setting has taken effect. Other edits cannot be verified, and count as
-    /// done.
+    /// done. So does the removal of a key of the configuration file.
     fn reflects(&self, edit: &Edit) -> bool {
         if let Edit::Remove(removed) = edit {
             let is_same = |given: &Setting| {
@@ -60,9 +60,9 @@ impl Deployment {
             return !self.understood.iter().flat_map(|member| &member.given).any(is_same);
         }
         let Edit::Set { member, flag, value } = edit else { return true };
-        // An edit of the name renames its member, so any member may be the one that is meant.
-        let is_meant = |candidate: &&Member| candidate.name() == *member || flag == "name";
-        self.understood.iter().filter(is_meant).any(|candidate| candidate.has_value(flag, value))
+        // An edit of the name renames its member, so any member may be its target.
+        let is_target = |candidate: &&Member| candidate.name() == *member || flag == "name";
+        self.understood.iter().filter(is_target).any(|candidate| candidate.has_value(flag, value))
     }
 
     /// Applies edits to the texts of the files. Returns the new texts, and the edits whose places
@@ -70,13 +70,15 @@ impl Deployment {
     fn splice(&self, edits: &[Edit]) -> (BTreeMap<String, String>, Vec<Edit>) {
         let mut splices = Vec::new();
         let mut missed = Vec::new();
-        let mut done = BTreeSet::new();
+        let mut edited = BTreeSet::new();
         for edit in edits {
             let found = match edit {
                 Edit::Set { member, flag, value } => {
+                    // A derived member inherits the edits of its pattern's file. `patched` checks
+                    // whether that has had the effect.
                     let Some(member) = self.member_with_file(member) else { continue };
                     // The replicas of a StatefulSet share one text, so edit each place only once.
-                    let is_first = done.insert((&member.place, flag));
+                    let is_first = edited.insert((&member.place, flag));
                     if !is_first {
                         continue;
                     }
@@ -93,11 +95,14 @@ impl Deployment {
         splices.sort_by_key(|Splice { file, range, new }| {
             (file.clone(), range.start, range.end, new.clone())
         });
-        // Of two splices that overlap, only the first is made.
+        // Of two splices that overlap, only the first is made. `patched` notices that only if the
+        // other one changes a setting.
         splices.dedup_by(|later, earlier| {
-            later == earlier || later.file == earlier.file && later.range.start < earlier.range.end
+            later == earlier
+                || (later.file == earlier.file && later.range.start < earlier.range.end)
         });
         let mut texts = self.texts.clone();
+        // Going backwards keeps the offsets of the remaining splices valid.
         for Splice { file, range, new } in splices.into_iter().rev() {
             texts
                 .get_mut(&file)
@@ -124,25 +129,29 @@ impl Deployment {
     }
 
     /// Finds the splice that sets or removes a flag. A new flag is written next to an
-    /// existing setting that `all` the edits leave in place.
+    /// existing setting that the `edits` leave in place.
     fn splice_flag(
         &self,
         member: &Member,
         flag: &str,
         value: &str,
-        all: &[Edit],
+        edits: &[Edit],
     ) -> Option<Splice> {
-        let is_shared = self.understood.iter().all(|other| all.contains(&other.edit(flag, value)));
+        // A value that differs between the pods of a StatefulSet is written with the template's
+        // references. A value that all members get is written as it is.
+        let is_shared =
+            self.understood.iter().all(|other| edits.contains(&other.edit(flag, value)));
         let value = url::replace(value, if is_shared { &[] } else { &member.references });
         let mut written = member.written();
+        // With a configuration file, etcd reads only its keys.
         written.retain(|setting| (setting.source == Source::Key) == member.file.is_some());
         if let Some(setting) = written.iter().rfind(|setting| setting.flag() == flag) {
             let span = self.span(setting)?;
             return Some(if value.is_empty() { span.remove() } else { span.set(flag, &value) });
         }
-        let stays = |setting: &&Setting| {
-            let is_removed = all.contains(&member.edit(&setting.flag(), ""))
-                || all.contains(&Edit::Remove((*setting).clone()));
+        let can_be_neighbour = |setting: &&Setting| {
+            let is_removed = edits.contains(&member.edit(&setting.flag(), ""))
+                || edits.contains(&Edit::Remove((*setting).clone()));
             !is_removed
                 && is_flag(&setting.flag())
                 && setting.flag() != CONFIG_FILE
@@ -153,11 +162,12 @@ impl Deployment {
         written
             .sort_by_key(|setting| (setting.place.file != member.place.file, setting.place.line));
         let neighbour =
-            written.iter().rev().filter(stays).find_map(|setting| self.span(setting))?;
+            written.iter().rev().filter(can_be_neighbour).find_map(|setting| self.span(setting))?;
         Some(neighbour.add(flag, &value))
     }
 
-    /// Finds the splice for an [`Edit::Replace`] or an [`Edit::Insert`].
+    /// Finds the splice for an [`Edit::Replace`] or an [`Edit::Insert`]. An insertion needs its
+    /// neighbour at the start of a line, or within a mapping in braces.
     fn splice_text(&self, edit: &Edit) -> Option<Splice> {
         let (place, sought) = match edit {
             Edit::Replace { place, old, .. } => (place, old.as_str()),

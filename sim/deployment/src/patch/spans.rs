@@ -19,9 +19,36 @@ pub struct Splice {
 /// The prefixes that may precede a setting that is alone on its line.
 const LEADS: [&str; 7] = ["", "-", "export", "-e", "--env", "Environment=", "- {"];
 
-/// The offset at which a line begins.
+/// The offset at which a line begins. Lines count from 1, and 0 also means the first.
 pub fn line_start(text: &str, line: usize) -> usize {
     text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum()
+}
+
+/// The regular expressions for the ways to write a setting, in the order in which to try them. In
+/// each, the first group is the name and the second is the value.
+fn notations(setting: &Setting) -> Vec<String> {
+    // A key in a section is written without the section's name.
+    let name = escape(setting.name.rsplit('.').next().unwrap_or_default());
+    // A value is quoted, or is the known value, or is a word without the `,` or `]` of a list, or
+    // is empty.
+    let value = format!(r#"("[^"]*"|'[^']*'|{}\b|[^\s"']*[^\s"',\]]|)"#, escape(&setting.value));
+    let assigned = format!("({name})={value}");
+    let keyed = format!(r#"({name})["']?: *{value}"#);
+    match setting.source {
+        // `--name=true`, or `--name` alone.
+        Source::Flag if setting.value == "true" => {
+            vec![format!("--?{assigned}"), format!("--?({name})()")]
+        }
+        // `--name=value`, or the value as the next word, on the next line or in the next item.
+        Source::Flag => {
+            vec![format!("--?{assigned}"), format!(r#"--?({name})["']?,?\s+(?:\\\s+|- )?{value}"#)]
+        }
+        // An item of Kubernetes' `env`, `NAME=value`, or `NAME: value`.
+        Source::Variable => {
+            vec![format!(r#"name: *["']?({name})["']?,?\s+value: *{value}\}}?"#), assigned, keyed]
+        }
+        Source::Key => vec![keyed],
+    }
 }
 
 /// The byte ranges at which a setting is written in a text.
@@ -39,29 +66,8 @@ pub struct Span<'a> {
 impl<'a> Span<'a> {
     /// Finds a setting on the line that its place names, in any of the notations of its source.
     pub fn find(text: &'a str, setting: &Setting) -> Option<Span<'a>> {
-        let name = escape(setting.name.rsplit('.').next()?);
-        // In each form, the first group is the name and the second is the value.
-        let value =
-            format!(r#"("[^"]*"|'[^']*'|{}\b|[^\s"']*[^\s"',\]]|)"#, escape(&setting.value));
-        let assigned = format!("({name})={value}");
-        let keyed = format!(r#"({name})["']?: *{value}"#);
-        let forms = match setting.source {
-            Source::Flag if setting.value == "true" => {
-                vec![format!("--?{assigned}"), format!("--?({name})()")]
-            }
-            Source::Flag => vec![
-                format!("--?{assigned}"),
-                format!(r#"--?({name})["']?,?\s+(?:\\\s+|- )?{value}"#),
-            ],
-            Source::Variable => vec![
-                format!(r#"name: *["']?({name})["']?,?\s+value: *{value}\}}?"#),
-                assigned,
-                keyed,
-            ],
-            Source::Key => vec![keyed],
-        };
         let line = line_start(text, setting.place.line)..line_start(text, setting.place.line + 1);
-        let found = forms.iter().find_map(|form| {
+        let found = notations(setting).iter().find_map(|form| {
             let pattern = Regex::new(form).expect("the pattern's variable parts are escaped");
             pattern
                 .captures_at(text, line.start)
@@ -120,9 +126,11 @@ impl<'a> Span<'a> {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
             Source::Key => typed(flag, value).to_string(),
+            // In YAML, a value without quotes could turn into a number or a Boolean.
             _ if is_quoted || self.gap().contains(':') || self.gap().ends_with("- ") => {
                 format!("\"{value}\"")
             }
+            // A Boolean flag that stands alone has no `=` yet.
             _ if self.gap().is_empty() => format!("={value}"),
             _ => value.to_owned(),
         }
@@ -160,16 +168,16 @@ impl<'a> Span<'a> {
     /// The splice that removes the setting, and its whole line if nothing else is on it.
     pub fn remove(&self) -> Splice {
         let rest = self.text[self.whole.end..].split_inclusive('\n').next().unwrap_or_default();
-        let first = self.whole.start - self.lead().len();
-        let last = self.whole.end + rest.len();
+        let line_begin = self.whole.start - self.lead().len();
+        let line_end = self.whole.end + rest.len();
         let begins_line = LEADS.contains(&self.lead().trim());
         let removed = match rest.split(" #").next().unwrap_or_default().trim() {
             // The last line of a continued command takes the previous line's `\` with it.
             "" if begins_line && self.continuation() == " \\" => {
-                self.text[..first].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
+                self.text[..line_begin].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
             }
-            "" | "\\" | "," if begins_line => first..last,
-            _ => self.whole.start..last - rest.trim_start_matches([',', ' ']).len(),
+            "" | "\\" | "," if begins_line => line_begin..line_end,
+            _ => self.whole.start..line_end - rest.trim_start_matches([',', ' ']).len(),
         };
         self.splice(removed, String::new())
     }

@@ -17,7 +17,7 @@ use detsim_spec::watches::watches_of;
 const STALE_AFTER: Duration = Duration::from_secs(1);
 
 /// Records the situations that some application of a run has met, and the applications that
-/// have met none besides `AnyFault`.
+/// have met none besides `AnyFault`. An application without a host, or that never ran, is skipped.
 pub(crate) fn note_situations(record: &mut RunRecord) {
     let RunRecord { history, internals, .. } = &*record;
     if history.apps.is_empty() {
@@ -38,13 +38,13 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
             continue;
         }
         let subject = Subject { history, internals, app, host, election_lease };
-        let met = Vec::from_iter(Situation::ALL.iter().copied().filter(|situation| {
+        let situations = Vec::from_iter(Situation::ALL.iter().copied().filter(|situation| {
             subject.has_met_in_kubernetes(*situation) || subject.has_met(*situation)
         }));
-        if met.iter().all(|situation| *situation == Situation::AnyFault) {
+        if situations.iter().all(|situation| *situation == Situation::AnyFault) {
             unreached.push(history.app_name(app).to_owned());
         }
-        all.extend(met);
+        all.extend(situations);
     }
     record.situations = all.into_iter().collect();
     record.unreached_apps = unreached;
@@ -52,7 +52,7 @@ pub(crate) fn note_situations(record: &mut RunRecord) {
 
 /// How long a fault lasts, compared with the TTL of an application's lease.
 #[derive(PartialEq)]
-enum Length {
+enum FaultLength {
     /// The application has no lease, does not run, or has no renewal that the fault must delay.
     Harmless,
     WithinTtl,
@@ -93,13 +93,17 @@ impl Subject<'_> {
                 })
             }
             Situation::ShortPartition => {
-                self.isolations(host).any(|cut| self.length(cut) == Length::WithinTtl)
+                self.isolations(host).any(|cut| self.length_of(cut) == FaultLength::WithinTtl)
             }
             Situation::LongPartition => {
-                self.isolations(host).any(|cut| self.length(cut) == Length::BeyondTtl)
+                self.isolations(host).any(|cut| self.length_of(cut) == FaultLength::BeyondTtl)
             }
-            Situation::ShortPause => pauses.any(|pause| self.length(pause) == Length::WithinTtl),
-            Situation::LongPause => pauses.any(|pause| self.length(pause) == Length::BeyondTtl),
+            Situation::ShortPause => {
+                pauses.any(|pause| self.length_of(pause) == FaultLength::WithinTtl)
+            }
+            Situation::LongPause => {
+                pauses.any(|pause| self.length_of(pause) == FaultLength::BeyondTtl)
+            }
             Situation::BrokenWatch => watches_of(history, app).iter().any(|watch| {
                 watch.operation.reply().is_none()
                     && watch.is_broken(history)
@@ -144,6 +148,7 @@ impl Subject<'_> {
         let Subject { history, app, host, .. } = *self;
         let requests = history.api_requests_of(app);
         let faults = &history.facts().faults;
+        // These are the partitions that cut a link to the application after it began to watch.
         let mut cuts = faults.of_kind(FaultKind::Partition).filter(|cut| {
             cut.fault.links.iter().any(|(_, to)| *to == Some(host))
                 && requests.clone().any(|(at, request)| at < cut.from && request.verb == "watch")
@@ -176,6 +181,7 @@ impl Subject<'_> {
         faults.map(|(at, _)| at).chain(stops.map(|stop| stop.from)).any(|at| self.is_running(at))
     }
 
+    /// Whether a call or a watch of the application failed because its token was invalid.
     fn has_expired_token(&self) -> bool {
         let Subject { history, app, .. } = *self;
         let mut cancelled = history
@@ -218,14 +224,16 @@ impl Subject<'_> {
         })
     }
 
-    fn length(&self, fault: &LastingFault) -> Length {
+    /// Compares a fault with the TTL of the application's lease. Without one, the longest
+    /// Kubernetes Lease of a leader election counts.
+    fn length_of(&self, fault: &LastingFault) -> FaultLength {
         let lasts = fault.to.since(fault.from);
         match self.history.ttl_of(self.app, fault.from).or(self.election_lease) {
-            _ if !self.is_running(fault.from) => Length::Harmless,
-            Some(ttl) if lasts > ttl => Length::BeyondTtl,
+            _ if !self.is_running(fault.from) => FaultLength::Harmless,
+            Some(ttl) if lasts > ttl => FaultLength::BeyondTtl,
             // Clients renew a lease after a third of its TTL.
-            Some(ttl) if lasts >= ttl / 3 => Length::WithinTtl,
-            _ => Length::Harmless,
+            Some(ttl) if lasts >= ttl / 3 => FaultLength::WithinTtl,
+            _ => FaultLength::Harmless,
         }
     }
 

@@ -41,6 +41,7 @@ const NOTE_STEPS_MAX: u64 = 500_000;
 /// A set of facts makes the verdict undecided unless the violation is proven under it too, so also
 /// if the search runs out of steps. Any other set adds a note only if the history then passes.
 pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent> {
+    // An importer offers at most four conventions, so all subsets can be tried.
     let subset = |mask: usize| {
         let chosen = conventions.iter().enumerate().filter(|(nth, _)| mask & (1 << nth) != 0);
         chosen.map(|(_, convention)| *convention).collect::<Vec<_>>()
@@ -107,16 +108,16 @@ impl Convention {
         text.to_owned()
     }
 
-    /// The history as this convention interprets it; `None` if the convention can make no
-    /// difference.
+    /// The history as this convention interprets it; `None` if the convention does not suit
+    /// the kind of object, or if the history has no read that it concerns.
     fn apply(self, mut history: History) -> Option<History> {
         let History { operations, effects } = &mut history;
         match (self, effects) {
             (Convention::Initially(value), Effects::States(initial, accesses)) => {
-                let mut accesses = accesses.iter().flatten().map(|it| &it.access);
-                if !accesses.any(
-                    |it| matches!(it, Access::Read(old) | Access::Swap(old, _) if old == value),
-                ) {
+                let observes_value = accesses.iter().flatten().any(|cell| {
+                    matches!(&cell.access, Access::Read(old) | Access::Swap(old, _) if old == value)
+                });
+                if !observes_value {
                     return None;
                 }
                 value.clone_into(initial);
@@ -151,7 +152,9 @@ impl Convention {
                     elements.sort_unstable();
                     elements.dedup();
                 }
-                reads.into_iter().for_each(|(_, growths)| growths.clear());
+                for (_, earlier) in reads {
+                    earlier.clear();
+                }
             }
             _ => return None,
         }

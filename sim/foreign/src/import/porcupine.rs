@@ -50,7 +50,8 @@ impl<'a> Envelope<'a> {
             .as_i64()
             .ok_or_else(|| format!("expected a time as `Call`, found `{called}`"))?;
         let returned = match field(record, "Return").unwrap_or(&Value::Null) {
-            // A time before the call, such as -1, also means that there was no answer.
+            // A time before the call, such as -1, also means that there was no answer. So does any
+            // number that is not an `i64`. That can hide a violation, but cannot cause one.
             Value::Number(at) => at.as_i64().filter(|at| (called..NEVER).contains(at)),
             Value::Null => None,
             other => return Err(format!("expected a time as `Return`, found `{other}`")),
@@ -84,18 +85,7 @@ pub(super) fn import(
             Err(what) => unsupported.note(what, &location),
         }
     }
-    // Go writes `"Ok":false` for every operation that does not use the field. So the value has a
-    // meaning only if another operation of the same kind has `true`.
-    for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
-        let first_with =
-            |ok| requests.iter().find(|it| it.kind == kind && it.reported_ok() == Some(ok));
-        if first_with(true).is_some()
-            && let Some(request) = first_with(false)
-        {
-            let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
-            unsupported.note(what.to_owned(), &request.location);
-        }
-    }
+    note_ambiguous_results(&requests, &mut unsupported);
     if let Some(undecided) = unsupported.undecided(FORMAT) {
         return Ok(undecided);
     }
@@ -111,11 +101,26 @@ pub(super) fn import(
     Ok(Imported::of(FORMAT, parts))
 }
 
+/// Notes an `"Ok":false` whose meaning is not known. Go writes it for every operation that does not
+/// use the field, so it has a meaning only if another operation of the same kind has `true`.
+fn note_ambiguous_results(requests: &[Request<'_>], unsupported: &mut Unsupported<'_>) {
+    for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
+        let first_with =
+            |ok| requests.iter().find(|it| it.kind == kind && it.reported_ok() == Some(ok));
+        if first_with(true).is_some()
+            && let Some(request) = first_with(false)
+        {
+            let what = "`\"Ok\":false`, which may mean a failure, a timeout or a missing key";
+            unsupported.note(what.to_owned(), &request.location);
+        }
+    }
+}
+
 /// The initial value: 0 if the history reads that number and never an empty value, and otherwise
 /// the empty string.
 fn zero_value(requests: &[Request<'_>]) -> &'static str {
-    let seen = || requests.iter().filter_map(Request::seen);
-    let is_numeric = seen().any(|it| it == 0) && !seen().any(|it| text(it).is_empty());
+    let observed = || requests.iter().filter_map(Request::observed);
+    let is_numeric = observed().any(|it| it == 0) && !observed().any(|it| text(it).is_empty());
     if is_numeric { "0" } else { "" }
 }
 
@@ -188,7 +193,7 @@ impl<'a> Request<'a> {
         let others = other_fields(request.envelope.input, known);
         let others = others.chain(other_fields(answer, &["Value", "Ok"]));
         others.for_each(|name| unsupported.field(name, location));
-        let written = request.value("Value");
+        let written = request.argument("Value");
         let result = request.result();
         let is_acknowledgement = |result: &Value| {
             is_default(result) || result == true || text(result).eq_ignore_ascii_case("ok")
@@ -212,7 +217,7 @@ impl<'a> Request<'a> {
     }
 
     /// A field of the input, which `omitempty` may have left out.
-    fn value(&self, name: &str) -> &'a Value {
+    fn argument(&self, name: &str) -> &'a Value {
         self.input(name).unwrap_or(&Value::Null)
     }
 
@@ -234,17 +239,17 @@ impl<'a> Request<'a> {
     }
 
     /// The value that a read returned, or that a compare-and-set expected unless it failed.
-    fn seen(&self) -> Option<&'a Value> {
+    fn observed(&self) -> Option<&'a Value> {
         match self.kind {
             InputKind::Get => self.result(),
-            InputKind::Cas if self.reported_ok() != Some(false) => Some(self.value("From")),
+            InputKind::Cas if self.reported_ok() != Some(false) => Some(self.argument("From")),
             _ => None,
         }
     }
 
     /// The access and its display text.
     fn access(&self, initial: &str) -> (Access, String) {
-        let [value, from, to] = ["Value", "From", "To"].map(|name| self.value(name));
+        let [value, from, to] = ["Value", "From", "To"].map(|name| self.argument(name));
         match (self.kind, self.result()) {
             (InputKind::Get, None) => (Access::Read(String::new()), "read".to_owned()),
             (InputKind::Get, Some(read)) => (Access::Read(text(read)), format!("read {read}")),

@@ -34,6 +34,7 @@ pub enum Shape {
 struct Object<'a> {
     /// The operations that added each element, excluding failed ones.
     added: BTreeMap<&'a str, Vec<usize>>,
+    /// The first read of each operation, in the order of the operations.
     reads: Vec<Read<'a>>,
 }
 
@@ -52,21 +53,23 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
         .iter()
         .map(|operation| Interval { earliest: operation.invoked, latest: operation.returned })
         .collect();
-    let mut all = Vec::with_capacity(objects.len());
+    let mut versions_by_object = Vec::with_capacity(objects.len());
     for (key, object) in &objects {
         let judge = Judge { key, object, operations, growths, has_effect: &has_effect };
         let versions = match shape {
-            Shape::Lists => judge.list(),
-            Shape::Sets => judge.set(&mut intervals),
+            Shape::Lists => judge.list_versions(),
+            Shape::Sets => judge.set_versions(&mut intervals),
         };
         match versions {
-            Ok(versions) => all.push(versions),
+            Ok(versions) => versions_by_object.push(versions),
             Err(found) => violations.extend(found),
         }
     }
     if violations.is_empty() {
         let mut order = Order::new(intervals);
-        all.iter().for_each(|versions| order.add_object(versions));
+        for versions in &versions_by_object {
+            order.add_object(versions);
+        }
         violations.extend(order.violation(operations));
     }
     if violations.is_empty() {
@@ -88,6 +91,7 @@ fn group_by_object<'a>(
         if operation.end == End::Failed {
             continue;
         }
+        // The elements that this operation has added so far. Its later reads must end with them.
         let mut own: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
         for growth in growths {
             match growth {
@@ -176,36 +180,32 @@ impl Judge<'_> {
     }
 
     /// The versions of a list. The elements that one operation appends form one version.
-    fn list(&self) -> Result<Vec<Version>, Vec<Violation>> {
+    fn list_versions(&self) -> Result<Vec<Version>, Vec<Violation>> {
         let reads = &self.object.reads;
         let longest = reads.iter().max_by_key(|read| read.found.len());
         if let Some(longest) = longest {
             self.check_prefixes(longest)?;
         }
         let found = longest.map_or(&[][..], |longest| longest.found.as_slice());
+        let unread = self.unread(found);
         let mut violations = Vec::new();
         let mut versions = vec![Version::default()];
         // How long the list is in each version.
         let mut lengths = vec![0];
-        for (index, element) in found.iter().enumerate() {
-            let writer = self.object.added[element][0];
-            if versions.last().is_some_and(|last| last.writers == [writer]) {
-                lengths.pop();
-            } else {
-                versions.push(Version::written_by(vec![writer]));
-            }
-            lengths.push(index + 1);
-        }
-        let unread = self.unread(found);
-        for (version, span) in versions[1..].iter().zip(lengths.windows(2)) {
+        let mut length = 0;
+        // `check_prefixes` has found an adder for each element, and an importer allows only one.
+        let writer_of = |element: &str| self.object.added[element][0];
+        for elements in found.chunk_by(|one, next| writer_of(one) == writer_of(next)) {
             let read = longest.expect("elements were read");
-            let writer = version.writers[0];
-            violations.extend(self.reordered(read, writer, &found[span[0]..span[1]]));
+            let writer = writer_of(elements[0]);
+            length += elements.len();
+            lengths.push(length);
+            versions.push(Version::written_by(vec![writer]));
+            violations.extend(self.reordered(read, writer, elements));
             if unread.contains(&writer) && writer != read.operation {
                 violations.push(self.intermediate(read, writer));
             }
         }
-        let mut readers_of_longest = BTreeSet::new();
         for read in reads {
             match lengths.binary_search(&read.found.len()) {
                 _ if self.shows_own(read) => {
@@ -213,23 +213,17 @@ impl Judge<'_> {
                     violations.push(internal(self.operations, read.operation, self.key, fact));
                 }
                 Ok(version) => versions[version].readers.push(read.operation),
+                // The read ends within the elements of one operation.
                 Err(version) => {
                     violations.push(self.intermediate(read, versions[version].writers[0]))
                 }
             }
-            if read.found.len() == found.len() {
-                readers_of_longest.insert(read.operation);
-            }
         }
-        // An operation that read the longest list and then appended must precede the other appends
-        // that were never read.
-        let (next, rest): (Vec<usize>, Vec<usize>) =
-            unread.into_iter().partition(|adder| readers_of_longest.contains(adder));
-        versions.extend(next.into_iter().map(|writer| Version::written_by(vec![writer])));
-        if !rest.is_empty() {
-            versions.push(Version::written_by(rest));
+        if !violations.is_empty() {
+            return Err(violations);
         }
-        if violations.is_empty() { Ok(versions) } else { Err(violations) }
+        add_unread_versions(&mut versions, unread);
+        Ok(versions)
     }
 
     /// The elements that an operation adds to this object, in order.
@@ -311,10 +305,9 @@ impl Judge<'_> {
         Violation { rule: Rule::IntermediateRead, operations: vec![writer, read.operation], text }
     }
 
-    /// The versions of a set. Every read must contain all smaller reads. If several operations add
-    /// the same element, it appears between their first invocation and their first return, and one
-    /// of them represents all.
-    fn set(&self, intervals: &mut [Interval]) -> Result<Vec<Version>, Vec<Violation>> {
+    /// The versions of a set. Every read must contain all smaller reads. This widens some of the
+    /// `intervals`, as `version_added_by` explains.
+    fn set_versions(&self, intervals: &mut [Interval]) -> Result<Vec<Version>, Vec<Violation>> {
         let mut reads: Vec<&Read<'_>> = self.object.reads.iter().collect();
         reads.sort_by_key(|read| read.found.len());
         let mut violations: Vec<Violation> = Vec::new();
@@ -325,14 +318,13 @@ impl Judge<'_> {
                 let new = without(&read.found, last);
                 violations.extend(self.unexplained(&new));
                 if !without(last, &read.found).is_empty() {
-                    violations.push(self.crossed(read));
+                    violations.push(self.incomparable(read));
                 } else if new.len() + last.len() != read.found.len() {
                     // The two reads show some old element a different number of times.
                     violations.extend(self.unexplained(&read.found));
                 }
-                let writers =
-                    new.iter().filter_map(|element| self.choose_writer(element, intervals));
-                versions.push(Version::written_by(writers.collect()));
+                let adders = new.iter().filter_map(|element| self.object.added.get(*element));
+                versions.push(version_added_by(adders, intervals));
                 last = &read.found;
             }
             let version = versions.last_mut().expect("the initial version exists");
@@ -350,23 +342,13 @@ impl Judge<'_> {
         let rest = self.object.added.iter().filter(|(element, adders)| {
             last.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
         });
-        let writers: Vec<usize> =
-            rest.filter_map(|(element, _)| self.choose_writer(element, intervals)).collect();
-        versions.push(Version::written_by(writers));
+        versions.push(version_added_by(rest.map(|(_, adders)| adders), intervals));
         Ok(versions)
-    }
-
-    /// Picks a representative of the operations that added an element, and adjusts its interval.
-    fn choose_writer(&self, element: &str, intervals: &mut [Interval]) -> Option<usize> {
-        let adders = self.object.added.get(element)?;
-        let writer = adders.iter().copied().min_by_key(|adder| intervals[*adder].latest)?;
-        intervals[writer].earliest = adders.iter().map(|adder| intervals[*adder].earliest).min()?;
-        Some(writer)
     }
 
     /// Reports a read that lacks an element of a smaller or equally large read, so that neither
     /// contains the other.
-    fn crossed(&self, read: &Read<'_>) -> Violation {
+    fn incomparable(&self, read: &Read<'_>) -> Violation {
         let is_other = |other: &&Read<'_>| {
             other.found.len() <= read.found.len() && !without(&other.found, &read.found).is_empty()
         };
@@ -423,6 +405,38 @@ impl Judge<'_> {
     fn name(&self, operation: usize) -> String {
         self.operations[operation].name()
     }
+}
+
+/// Extends the versions of a list by those of the `unread` appenders. An operation that read the
+/// longest list and then appended must precede the others, whose order is unknown.
+fn add_unread_versions(versions: &mut Vec<Version>, unread: BTreeSet<usize>) {
+    // The readers are sorted, because reads are collected in the order of their operations.
+    let readers = &versions.last().expect("the initial version exists").readers;
+    let (next, rest): (Vec<usize>, _) =
+        unread.into_iter().partition(|adder| readers.binary_search(adder).is_ok());
+    versions.extend(next.into_iter().map(|writer| Version::written_by(vec![writer])));
+    if !rest.is_empty() {
+        versions.push(Version::written_by(rest));
+    }
+}
+
+/// The version of a set that adds some elements, given the adders of each. An element appears
+/// between the first invocation and the first return of its adders. So the adder that returns first
+/// represents all of them, and its interval is widened to begin at that invocation.
+fn version_added_by<'a>(
+    elements: impl Iterator<Item = &'a Vec<usize>>,
+    intervals: &mut [Interval],
+) -> Version {
+    let mut writers = Vec::new();
+    for adders in elements {
+        let first_to_return = adders.iter().min_by_key(|adder| intervals[**adder].latest);
+        let writer = *first_to_return.expect("an added element has an adder");
+        for &adder in adders {
+            intervals[writer].earliest = intervals[writer].earliest.min(intervals[adder].earliest);
+        }
+        writers.push(writer);
+    }
+    Version::written_by(writers)
 }
 
 /// The set difference of two sorted slices.

@@ -182,10 +182,10 @@ impl Order {
         None
     }
 
-    /// The operations along a path, merging consecutive edges on the same object, and the kinds of
-    /// the edges between them.
+    /// The indices of the operations along a path, merging consecutive edges on the same object,
+    /// and the kinds of the edges between them.
     fn steps(&self, path: &[usize]) -> (Vec<usize>, Vec<DependencyKind>) {
-        let mut operations: Vec<usize> = Vec::new();
+        let mut indices: Vec<usize> = Vec::new();
         let mut kinds: Vec<DependencyKind> = Vec::new();
         let mut object = None;
         for pair in path.windows(2) {
@@ -196,7 +196,7 @@ impl Order {
                     if object != Some(of) =>
                 {
                     object = Some(of);
-                    operations.push(from);
+                    indices.push(from);
                     kinds
                         .push(DependencyKind { misses: matches!(to, Node::Read(_)), finds: false });
                 }
@@ -208,9 +208,9 @@ impl Order {
             }
         }
         if let Some(Node::Operation(last)) = path.last().map(|last| self.nodes[*last]) {
-            operations.push(last);
+            indices.push(last);
         }
-        (operations, kinds)
+        (indices, kinds)
     }
 
     /// Describes a path as a violation, and classifies it by Adya's phenomena, as Elle does.

@@ -19,7 +19,9 @@ pub(super) enum Supply {
 /// An operation to place: a required one, or one from a class of equivalent optional ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Candidate {
+    /// An index of `Machine::required`.
     Required(u32),
+    /// An index of `Machine::optional`.
     Optional(u32),
 }
 
@@ -40,17 +42,19 @@ pub(super) struct Position<'a> {
     pub calls: Calls,
     /// The number of unplaced required operations.
     pub left: usize,
+    /// The value that each cell holds now.
     pub cells: Vec<Value>,
     /// Every change of a cell, with what it held before.
     changes: Vec<(usize, Value)>,
+    /// The placed operations, in order.
     pub path: Vec<Placed>,
     /// A hash sum over the placed required operations and the cell values.
     pub sum: u128,
     /// For each observed value, how many unplaced required operations read it.
     pub expected: Vec<u32>,
     /// For each observed value, how many unplaced operations write it or a prefix of it.
-    given: Vec<u32>,
-    /// How many optional operations of each class are placed.
+    suppliers: Vec<u32>,
+    /// How many optional operations of each class are placed. With `Supply::Endless`, all stay 0.
     pub used: Vec<u32>,
     /// The classes with a placed operation, in order of first use.
     pub in_use: Vec<u32>,
@@ -65,26 +69,10 @@ impl<'a> Position<'a> {
     /// The initial state.
     pub fn new(machine: &'a mut Machine, supply: Supply) -> Position<'a> {
         let count = machine.values.count();
-        let mut expected = vec![0; count];
-        let mut given = vec![0; count];
-        let mut give = |steps: &[Step<Value>], times: u32| {
-            for step in steps {
-                if let CellEffect::Set(value) = step.effect {
-                    machine.values.reach(value).for_each(|it| given[it as usize] += times);
-                }
-            }
-        };
-        machine.required.iter().for_each(|item| give(&item.steps, 1));
-        machine.optional.iter().for_each(|class| give(&class.steps, class.members.len() as u32));
-        for step in machine.required.iter().flat_map(|item| &item.steps) {
-            if let Precondition::Is(value) = step.precondition {
-                expected[value.0 as usize] += 1;
-            }
-        }
         let cells = machine.initial.clone();
         let hashes = cells.iter().enumerate().map(|(cell, value)| cell_hash(cell, *value));
         let sum = hashes.fold(0, u128::wrapping_add);
-        Position {
+        let mut position = Position {
             supply,
             calls: Calls::new(
                 machine.required.iter().map(|item| (item.invoked, item.returned)),
@@ -95,12 +83,20 @@ impl<'a> Position<'a> {
             changes: Vec::new(),
             path: Vec::with_capacity(machine.required.len()),
             sum,
-            expected,
-            given,
+            expected: vec![0; count],
+            suppliers: vec![0; count],
             used: vec![0; machine.optional.len()],
             in_use: Vec::new(),
             machine,
+        };
+        for item in 0..position.left as u32 {
+            position.adjust_counts(Candidate::Required(item), 1);
         }
+        for class in 0..position.used.len() {
+            let members = position.machine.optional[class].members.len();
+            position.adjust_counts(Candidate::Optional(class as u32), members as i32);
+        }
+        position
     }
 
     /// How many required operations are placed.
@@ -162,15 +158,16 @@ impl<'a> Position<'a> {
     /// unplaced operation must still read it, if there is one.
     pub fn place(&mut self, what: Candidate) -> Option<Value> {
         self.path.push(Placed { what, changes: self.changes.len(), sum: self.sum });
-        self.adjust_counts(what, -1);
         match what {
             Candidate::Required(item) => {
+                self.adjust_counts(what, -1);
                 self.left -= 1;
                 self.sum = self.sum.wrapping_add(mix(0, u64::from(item)));
                 self.calls.lift(item);
             }
             Candidate::Optional(_) if self.supply == Supply::Endless => {}
             Candidate::Optional(class) => {
+                self.adjust_counts(what, -1);
                 self.used[class as usize] += 1;
                 if self.used[class as usize] == 1 {
                     self.in_use.push(class);
@@ -201,7 +198,8 @@ impl<'a> Position<'a> {
     fn missed(&self, held: Value, after: Value) -> Option<Value> {
         let kept = self.machine.values.reach(after);
         let mut past = self.machine.values.reach(held).filter(|value| !kept.contains(value));
-        past.find(|&it| self.expected[it as usize] > 0 && self.given[it as usize] == 0).map(Value)
+        past.find(|&it| self.expected[it as usize] > 0 && self.suppliers[it as usize] == 0)
+            .map(Value)
     }
 
     /// Undoes the last placement.
@@ -211,14 +209,15 @@ impl<'a> Position<'a> {
             self.cells[cell] = held;
         }
         self.sum = sum;
-        self.adjust_counts(what, 1);
         match what {
             Candidate::Required(item) => {
+                self.adjust_counts(what, 1);
                 self.left += 1;
                 self.calls.put_back(item);
             }
             Candidate::Optional(_) if self.supply == Supply::Endless => {}
             Candidate::Optional(class) => {
+                self.adjust_counts(what, 1);
                 self.used[class as usize] -= 1;
                 if self.used[class as usize] == 0 {
                     self.in_use.pop();
@@ -227,11 +226,11 @@ impl<'a> Position<'a> {
         }
     }
 
-    /// Updates `expected` and `given`; `change` is -1 for a placement and 1 for its undo.
+    /// Updates `expected` and `suppliers` after the number of unplaced operations like `what` has
+    /// changed by `change`.
     fn adjust_counts(&mut self, what: Candidate, change: i32) {
         let steps = match what {
             Candidate::Required(item) => &self.machine.required[item as usize].steps,
-            Candidate::Optional(_) if self.supply == Supply::Endless => return,
             Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
         };
         for step in steps {
@@ -241,8 +240,8 @@ impl<'a> Position<'a> {
             }
             if let CellEffect::Set(value) = step.effect {
                 for value in self.machine.values.reach(value) {
-                    let given = &mut self.given[value as usize];
-                    *given = given.wrapping_add_signed(change);
+                    let suppliers = &mut self.suppliers[value as usize];
+                    *suppliers = suppliers.wrapping_add_signed(change);
                 }
             }
         }

@@ -152,7 +152,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Searches for at most `steps` placements.
+    /// Tries at most `steps` continuations. The reads that `place_reads` places cost no step.
     fn run(&mut self, mut steps: u64) -> Found {
         // False while the last placement has destroyed a value that must still be read.
         let mut is_viable = true;
@@ -163,7 +163,8 @@ impl<'a> Search<'a> {
                 if self.at.left == 0 {
                     return Found::Order;
                 }
-                if self.record_visit() {
+                let is_new = self.record_visit();
+                if is_new {
                     self.push_continuations(until);
                 }
             }
@@ -191,6 +192,7 @@ impl<'a> Search<'a> {
             steps -= 1;
             is_viable = match next {
                 Next::One(candidate) => self.place(candidate),
+                // A detour ends at its first placement that is not viable.
                 Next::Detour(detour) => detour.into_iter().all(|candidate| self.place(candidate)),
             };
         }
@@ -222,7 +224,7 @@ impl<'a> Search<'a> {
     fn place(&mut self, what: Candidate) -> bool {
         match self.at.place(what) {
             Some(missed) if self.goal == Goal::Complete => {
-                self.note_missed(missed);
+                self.note_missed(missed, what);
                 false
             }
             _ => true,
@@ -269,7 +271,8 @@ impl<'a> Search<'a> {
         true
     }
 
-    /// Pushes the continuations onto `untried`, with the one that returns first on top.
+    /// Pushes the required operations that fit onto `untried`, with the one that returns first on
+    /// top, and defers the optional ones that were invoked by the time `until`.
     fn push_continuations(&mut self, until: u64) {
         let helpers = self.optional_index.helpers(&mut self.at, &self.callable, until);
         // The longest order may end here, even if an optional operation can follow.
@@ -292,7 +295,8 @@ impl<'a> Search<'a> {
 
     /// Defers optional operations until the alternatives of the last few steps are exhausted.
     fn defer(&mut self, helpers: Vec<Candidate>) {
-        /// How many steps back alternatives take priority.
+        /// How many steps back alternatives take priority. The number affects only the order in
+        /// which the search tries continuations.
         const LOOKBACK: usize = 32;
         if helpers.is_empty() {
             return;
@@ -311,43 +315,47 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Records an obstacle: nothing can be placed, and `item` is the first to return.
+    /// Whether the current path places more required operations than any that met an obstacle.
+    fn is_longest_attempt(&self) -> bool {
+        self.obstacle.is_none_or(|known| known.placed < self.at.placed())
+    }
+
+    /// Records an obstacle of the longest attempt: nothing can be placed, and `item` is blocked.
     fn note_stuck(&mut self, item: u32) {
+        if !self.is_longest_attempt() {
+            return;
+        }
         let at = &self.at;
         let steps = at.steps(Candidate::Required(item));
         let mismatching = steps.iter().find(|step| !at.meets(step)).or(steps.first());
         let cell = mismatching.map(|step| step.cell);
         let writes =
             |step: &Step<Value>| Some(step.cell) == cell && step.effect != CellEffect::Nothing;
-        self.note_obstacle(|at| {
-            let mut path = at.path.iter().rev();
-            let last = path.find(|placed| at.steps(placed.what).iter().any(writes));
-            (item, last.map(|placed| at.operation(placed.what)))
-        });
+        let last = at.path.iter().rfind(|placed| at.steps(placed.what).iter().any(writes));
+        self.set_obstacle(item, last.map(|placed| placed.what));
     }
 
-    /// Records an obstacle: the last operation overwrote a value that another must read.
-    fn note_missed(&mut self, value: Value) {
-        let wants = |step: &Step<Value>| step.precondition == Precondition::Is(value);
-        self.note_obstacle(|at| {
-            let mut left = at.calls.remaining();
-            let item = left.find(|item| at.steps(Candidate::Required(*item)).iter().any(wants));
-            let last = at.path.last().map(|placed| at.operation(placed.what));
-            (item.expect("an unplaced operation reads the value"), last)
-        });
-    }
-
-    /// Records the blocked operation and the conflicting write, if this is the longest attempt so
-    /// far.
-    fn note_obstacle(&mut self, obstacle: impl FnOnce(&Position<'_>) -> (u32, Option<usize>)) {
-        let placed = self.at.placed();
-        if self.obstacle.is_none_or(|known| known.placed < placed) {
-            let (item, after) = obstacle(&self.at);
-            self.obstacle = Some(Obstacle { placed, item: item as usize, after });
-            self.longest.truncate(self.shared);
-            self.longest.extend(self.at.path[self.shared..].iter().map(|placed| placed.what));
-            self.shared = self.longest.len();
+    /// Records an obstacle of the longest attempt: `writer` overwrote a value that another
+    /// operation must read.
+    fn note_missed(&mut self, value: Value, writer: Candidate) {
+        if !self.is_longest_attempt() {
+            return;
         }
+        let at = &self.at;
+        let wants = |step: &Step<Value>| step.precondition == Precondition::Is(value);
+        let reads_value = |item: &u32| at.steps(Candidate::Required(*item)).iter().any(wants);
+        let reader = at.calls.remaining().find(reads_value);
+        self.set_obstacle(reader.expect("an unplaced operation reads the value"), Some(writer));
+    }
+
+    /// Records the current path as the longest, with the blocked operation and the write that
+    /// conflicts with it.
+    fn set_obstacle(&mut self, item: u32, writer: Option<Candidate>) {
+        let after = writer.map(|writer| self.at.operation(writer));
+        self.obstacle = Some(Obstacle { placed: self.at.placed(), item: item as usize, after });
+        self.longest.truncate(self.shared);
+        self.longest.extend(self.at.path[self.shared..].iter().map(|placed| placed.what));
+        self.shared = self.longest.len();
     }
 
     /// The history indexes of `longest`. The operations of a class are used in the order of their
@@ -365,11 +373,11 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether the multiset `few` is contained in `total`. Both list classes in ascending order, each
+/// Whether the multiset `part` is contained in `total`. Both list classes in ascending order, each
 /// with its count.
-fn is_within(few: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
+fn is_within(part: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
     let mut total = total.iter();
-    few.iter().all(|(class, count)| {
+    part.iter().all(|(class, count)| {
         let found = total.find(|(other, _)| other >= class);
         found.is_some_and(|(other, has)| other == class && has >= count)
     })

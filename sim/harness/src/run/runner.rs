@@ -51,7 +51,6 @@ const OPERATOR_DELAY: Duration = Duration::from_millis(200);
 pub const OVERDUE: Duration = Duration::from_secs(60);
 
 /// How an offline tool, such as a restore, has terminated.
-#[derive(Clone, Debug)]
 pub enum ToolExit {
     /// The tool exited by itself.
     Done(Result<(), Exit>),
@@ -459,6 +458,11 @@ impl<'w> Runner<'w> {
         }
         let op = self.send(via, call, timeout);
         self.await_end(op, timeout)
+    }
+
+    /// Like [`Self::ask`], with the default timeout of clients.
+    pub fn query(&mut self, via: MemberIndex, call: Call) -> Result<Outcome, Stop> {
+        Ok(self.ask(via, call, self.traffic.timeout())?.outcome)
     }
 
     /// Sends a call from the scenario's client at once. [`Self::dial`] waits for the member first.

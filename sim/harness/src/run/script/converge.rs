@@ -389,10 +389,32 @@ fn probe(
     cluster: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
-    match probe_write(runner, cluster, until)? {
-        None => probe_reads(runner, cluster, until),
-        failure => Ok(failure),
+    if let Some(failure) = probe_write(runner, cluster, until)? {
+        return Ok(Some(failure));
     }
+    for &index in cluster {
+        if !runner.cluster.is_healthy(index) {
+            continue;
+        }
+        // A member that is not a voter, or ceases to be one, need not serve.
+        while runner.cluster[index].is_voter() {
+            let ended = attempt(runner, index, probe_read(), until)?;
+            if ended.outcome.is_ok() {
+                break;
+            }
+            if runner.world.now() >= until {
+                let name = &runner.cluster[index].name;
+                return Ok(Some(format!("no linearizable read succeeds through {name}")));
+            }
+            // A new member fails to join if the peer that it asks has not applied its addition yet.
+            if has_yet_to_join(&runner.cluster[index]) {
+                runner.pass(JOIN_RETRY)?;
+                runner.control().restart_after_fault(index)?;
+            }
+            runner.pass(RETRY)?;
+        }
+    }
+    Ok(None)
 }
 
 /// The write of [`probe`]. The run is cut short if the client lacks the permission for it.
@@ -432,37 +454,6 @@ fn probe_write(
     }
 }
 
-/// The reads of [`probe`]. A new voter that has failed to join is started again.
-fn probe_reads(
-    runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
-    until: Time,
-) -> Result<Option<String>, Stop> {
-    for &index in cluster {
-        if !runner.cluster.is_healthy(index) {
-            continue;
-        }
-        // A member that is not a voter, or ceases to be one, need not serve.
-        while runner.cluster[index].is_voter() {
-            let ended = attempt(runner, index, probe_read(), until)?;
-            if ended.outcome.is_ok() {
-                break;
-            }
-            if runner.world.now() >= until {
-                let name = &runner.cluster[index].name;
-                return Ok(Some(format!("no linearizable read succeeds through {name}")));
-            }
-            // A new member fails to join if the peer that it asks has not applied its addition yet.
-            if has_yet_to_join(&runner.cluster[index]) {
-                runner.pass(JOIN_RETRY)?;
-                runner.control().restart_after_fault(index)?;
-            }
-            runner.pass(RETRY)?;
-        }
-    }
-    Ok(None)
-}
-
 /// Asks every healthy member of a cluster for the hash of its keys, for the checkers to compare.
 /// The members must have caught up, because the revision is that of the first.
 fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
@@ -471,7 +462,7 @@ fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<()
     let Some(&first) = running.first() else { return Ok(()) };
     let revision = runner.world.status(first).revision;
     for index in running {
-        runner.ask(index, Call::HashKv { revision }, runner.options.client_timeout())?;
+        runner.query(index, Call::HashKv { revision })?;
     }
     Ok(())
 }
@@ -513,17 +504,16 @@ fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result
 fn compare_statuses(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<Statuses, Stop> {
     let mut positions = BTreeSet::new();
     for index in running_members(runner, cluster) {
-        let ended = runner.ask(index, Call::Status, runner.options.client_timeout())?;
+        let outcome = runner.query(index, Call::Status)?;
         // etcd 3.6 gives its status only to root, and nobody can log in at a learner.
-        let is_refused = LEARNER_REFUSALS.iter().any(|error| ended.outcome.failed_with(error));
+        let is_refused = LEARNER_REFUSALS.iter().any(|error| outcome.failed_with(error));
         if is_refused && !runner.cluster[index].is_voter() {
             continue;
         }
-        if ended.outcome.failed_with(LOGGED_OUT) {
+        if outcome.failed_with(LOGGED_OUT) {
             return Ok(Statuses::Outdated);
         }
-        let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) =
-            ended.outcome
+        let Outcome::Ok(Reply { header, body: Body::Status { raft_applied_index, .. } }) = outcome
         else {
             return Ok(Statuses::Unequal);
         };

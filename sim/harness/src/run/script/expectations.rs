@@ -315,8 +315,7 @@ fn all_data(
     let mut all = Vec::new();
     for &member in members {
         let everything = Range { serializable: true, ..Range::with_prefix(&Blob::default()) };
-        let ended = runner.ask(member, Call::Range(everything), runner.traffic.timeout())?;
-        all.push(match ended.outcome {
+        all.push(match runner.query(member, Call::Range(everything))? {
             Outcome::Ok(Reply { header, body: Body::Range(range) }) => {
                 Some(Contents { revision: header.revision, kvs: range.kvs })
             }
@@ -388,7 +387,7 @@ fn expect_clusters(
     loop {
         let mut ids = Vec::new();
         for member in members {
-            ids.push(match runner.ask(*member, Call::Status, runner.traffic.timeout())?.outcome {
+            ids.push(match runner.query(*member, Call::Status)? {
                 Outcome::Ok(reply) => Some(reply.header.cluster_id),
                 _ => None,
             });
@@ -423,9 +422,7 @@ fn expect_members(
         names.iter().map(|name| runner.cluster.index_of(name)).collect::<Result<_, _>>()?;
     let until = runner.deadline(within);
     loop {
-        let ended =
-            runner.ask(via, Call::MemberList { linearizable: true }, runner.traffic.timeout())?;
-        let found = match ended.outcome {
+        let found = match runner.query(via, Call::MemberList { linearizable: true })? {
             Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) => members,
             _ => Vec::new(),
         };

@@ -21,7 +21,7 @@ const SHOWN: usize = 3;
 const CONTENT_SHOWN: usize = 120;
 
 /// How a stored object differs from the expected ones. The variants are sorted so that a flaw that
-/// probably causes others comes first.
+/// probably causes others comes first. The record gets a variant's name in lower case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Flaw {
     Finalizer,
@@ -45,7 +45,8 @@ struct Difference {
 /// the objects that are not garbage. Garbage with a finalizer is left in etcd, because Kubernetes
 /// would not delete it at once either.
 pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
-    if !read_prefix(runner, REGISTRY)? {
+    let is_read = read_prefix(runner, REGISTRY)?;
+    if !is_read {
         return Err(Stop::CutShort(
             "the Kubernetes objects cannot be checked, because etcd does not respond".into(),
         ));
@@ -55,7 +56,7 @@ pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
         if Object::read(garbage).is_some_and(|object| object.metadata("finalizers").is_null()) {
             let delete = DeleteRange::key(garbage.key.clone());
             let via = runner.control().any_ready(None);
-            runner.ask(via, Call::DeleteRange(delete), runner.traffic.timeout())?;
+            runner.query(via, Call::DeleteRange(delete))?;
         }
     }
     Ok(Object::all(&keys))
@@ -76,19 +77,19 @@ pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<()
     }
     let until = runner.world.now().after(PATIENCE);
     let mut was_right = false;
-    let found = loop {
+    loop {
         runner.pass(POLL)?;
         let found = differences(&collect_garbage(runner)?, expected);
         if found.is_empty() && was_right {
             runner.execution.met.push("Kubernetes held the expected objects".to_owned());
             return Ok(());
-        } else if !found.is_empty() && runner.world.now() >= until {
-            break found;
         }
         was_right = found.is_empty();
-    };
-    runner.execution.deviations.push(deviation(runner, &found, until));
-    Err(Stop::Failed)
+        if !was_right && runner.world.now() >= until {
+            runner.execution.deviations.push(deviation(runner, &found, until));
+            return Err(Stop::Failed);
+        }
+    }
 }
 
 /// The deviation for the differences that were left at the time `until`. There must be at least
@@ -106,16 +107,17 @@ fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviatio
     if found.len() > SHOWN {
         clauses.push(format!("{} more differ", found.len() - SHOWN));
     }
+    // The deviation is attributed to the running application that has written last.
     let requests = history.api_server().into_iter().flat_map(|server| server.api_requests());
     let mut writes = requests.rev().filter(|(_, request)| request.kind() == "write");
-    let is_running = |user: &str| {
+    let running_app = |user: &str| {
         runner.cluster.index_of(user).ok().filter(|host| runner.cluster[*host].is_up())
     };
-    let last = writes.find_map(|(at, request)| Some((at, is_running(&request.user)?)));
+    let last_write = writes.find_map(|(at, request)| Some((at, running_app(&request.user)?)));
     // The HTML report opens at this time, which is just after the last fault or write.
-    let at = history.facts().disturbances().chain(last.map(|(at, _)| at)).max();
+    let at = history.facts().disturbances().chain(last_write.map(|(at, _)| at)).max();
     Deviation {
-        apps: Vec::from_iter(last.map(|(_, host)| host)),
+        apps: Vec::from_iter(last_write.map(|(_, host)| host)),
         detail: Some(format!("{} {kind}", format!("{flaw:?}").to_lowercase())),
         ..Deviation::new(
             at.map_or(until, |at| at.after(POLL)),

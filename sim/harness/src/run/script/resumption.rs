@@ -74,14 +74,14 @@ pub fn expect_resumption(
         runner.pass(POLL)?;
     }
     let expected = format!("{} within {}", activity.describe(prefix), show_duration(patience));
-    let deviation = lapse(runner, lacking, activity, &expected);
+    let deviation = not_resumed(runner, lacking, activity, &expected);
     runner.execution.deviations.push(deviation);
     Ok(())
 }
 
 /// Builds the deviation for applications that have not resumed an activity. It describes the
 /// application that tried last, so `apps` must not be empty.
-fn lapse(
+fn not_resumed(
     runner: &Runner<'_>,
     mut apps: Vec<MemberIndex>,
     activity: Activity,
@@ -133,7 +133,7 @@ fn healed_at(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
     let now = runner.world.now().after(Duration::from_nanos(1));
     let is_member_down =
         cluster.members.iter().any(|host| host.is_in_configuration() && !host.is_up());
-    let (Some(calm), false) = (facts.undisturbed_since(now, matters), is_member_down) else {
+    let Some(calm) = facts.undisturbed_since(now, matters).filter(|_| !is_member_down) else {
         return Err(Stop::Impossible(
             "a fault is still active, or a member is down: add `heal` before this line".to_owned(),
         ));
@@ -156,5 +156,5 @@ fn healed_at(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Result<Time, Stop> {
 pub(super) fn read_prefix(runner: &mut Runner<'_>, prefix: &str) -> Result<bool, Stop> {
     let range = Range::with_prefix(&Blob::text(prefix));
     let via = runner.control().any_ready(None);
-    Ok(runner.ask(via, Call::Range(range), runner.traffic.timeout())?.outcome.is_ok())
+    Ok(runner.query(via, Call::Range(range))?.is_ok())
 }

@@ -66,49 +66,38 @@ impl Runner<'_> {
 
     /// The members that a target selects, which may be none.
     fn expand_target(&mut self, target: &Target) -> Result<Vec<MemberIndex>, Stop> {
-        let configured = self.cluster.select(Member::is_in_configuration);
-        Ok(match target {
-            Target::Name(name) => vec![self.cluster.index_of(name)?],
-            Target::All => configured,
-            Target::Leader => vec![self.awaited_leader()?],
+        let mut members = self.cluster.select(Member::is_in_configuration);
+        let size = members.len();
+        match target {
+            Target::Name(name) => members = vec![self.cluster.index_of(name)?],
+            Target::All => {}
+            Target::Leader => members = vec![self.awaited_leader()?],
             Target::Followers => {
                 let leader = self.awaited_leader()?;
-                configured.into_iter().filter(|member| *member != leader).collect()
+                members.retain(|member| *member != leader);
             }
             Target::Follower => {
                 let leader = self.awaited_leader()?;
-                let follows =
-                    |member: &MemberIndex| *member != leader && self.cluster[*member].is_up();
-                let followers = configured.into_iter().filter(follows).collect();
-                self.drawn(followers, 1)
+                members.retain(|member| *member != leader && self.cluster[*member].is_up());
+                self.keep_random(&mut members, 1);
             }
-            Target::Minority => {
-                let count = configured.len().saturating_sub(1) / 2;
-                self.drawn(configured, count)
-            }
-            Target::Majority => {
-                let count = configured.len() / 2 + 1;
-                self.drawn(configured, count)
-            }
+            Target::Minority => self.keep_random(&mut members, size.saturating_sub(1) / 2),
+            Target::Majority => self.keep_random(&mut members, size / 2 + 1),
             Target::Any => {
-                let up =
-                    configured.into_iter().filter(|member| self.cluster[*member].is_up()).collect();
-                self.drawn(up, 1)
+                members.retain(|member| self.cluster[*member].is_up());
+                self.keep_random(&mut members, 1);
             }
-            Target::Rest => configured
-                .into_iter()
-                .filter(|member| self.cluster[*member].aliases.is_empty())
-                .collect(),
-            Target::Clients => Vec::new(),
-        })
+            Target::Rest => members.retain(|member| self.cluster[*member].aliases.is_empty()),
+            Target::Clients => members.clear(),
+        }
+        Ok(members)
     }
 
-    /// A random subset of `count` members, in ascending order.
-    fn drawn(&mut self, mut members: Vec<MemberIndex>, count: usize) -> Vec<MemberIndex> {
-        self.target_stream.shuffle(&mut members);
+    /// Keeps a random subset of at most `count` members, in ascending order.
+    fn keep_random(&mut self, members: &mut Vec<MemberIndex>, count: usize) {
+        self.target_stream.shuffle(members);
         members.truncate(count);
         members.sort_unstable();
-        members
     }
 
     /// Waits until there is a leader. If none appears, this records a failed expectation.

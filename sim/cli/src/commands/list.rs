@@ -113,7 +113,7 @@ pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
                 let rules: Vec<&str> = checker.rules().map(Rule::name).collect();
                 command.print_checker(checker.name(), checker.description(), &rules);
             }
-            for name in registry.checkers() {
+            for &(name, _) in registry.own_checks() {
                 command.print_checker(name, "registered by this program", &[]);
             }
         }

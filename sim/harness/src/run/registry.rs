@@ -152,11 +152,6 @@ impl Registry {
         self.nemeses.iter().find(|(known, _)| *known == name).map(|(_, draw)| *draw)
     }
 
-    /// The names of the checkers that are not built in.
-    pub fn checkers(&self) -> impl Iterator<Item = &'static str> {
-        self.checkers.iter().map(|(name, _)| *name)
-    }
-
     /// The checkers that are not built in, with their names.
     pub fn own_checks(&self) -> &'static [(&'static str, Check)] {
         self.checkers

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Blob, Call, History, MemberIndex, Operation, Reply, Time};
+use detsim_record::{Blob, Call, History, MemberIndex, Operation, Time};
 use detsim_spec::deadlines::{Bounds, PATIENCE};
 use detsim_spec::errors::{error_of, is_unserved};
 use detsim_spec::model::{Refusal, Span};
@@ -19,7 +19,8 @@ use detsim_spec::watches::{position, responses, stream_of};
 const EXPIRY_AWAITED: Duration = Duration::from_secs(5);
 
 /// Whether one of the `survivors` has failed to serve a request about keys or leases that was sent
-/// at `since` or later.
+/// at `since` or later. Requests of applications do not count, nor do those whose client gave up
+/// within `PATIENCE`.
 pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
     let recent = history.operations.iter().rev().take_while(|operation| operation.invoked >= since);
     let mut own = recent.filter(|operation| {
@@ -33,22 +34,14 @@ pub fn has_failed_request(history: &History, survivors: &[MemberIndex], since: T
 }
 
 /// Whether an open watch on one of the `survivors` lacks an acknowledged change, or has got no
-/// response to its progress requests since `since`.
+/// response to its progress requests since `since`. Watches whose client reads slowly on purpose,
+/// or whose connection may be gone, do not count.
 pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Time) -> bool {
-    // The revision of the last acknowledged put and of the last deletion of each key.
-    let mut newest: BTreeMap<Change<'_>, i64> = BTreeMap::new();
+    let newest = newest_changes(history);
     // The newest revision in a response up to `since`. An empty store is at revision 1.
-    let mut acknowledged = 1;
-    for operation in &history.operations {
-        let Some(reply) = operation.reply() else { continue };
-        if operation.completed <= since {
-            acknowledged = reply.header.revision.max(acknowledged);
-        }
-        for change in changes(operation, reply) {
-            let last = newest.entry(change).or_default();
-            *last = reply.header.revision.max(*last);
-        }
-    }
+    let early = history.operations.iter().filter(|operation| operation.completed <= since);
+    let acknowledged =
+        early.filter_map(Operation::reply).map(|reply| reply.header.revision).fold(1, i64::max);
     let received = responses(history);
     let mut open = history
         .own_operations()
@@ -93,22 +86,31 @@ enum Change<'a> {
     Delete(&'a Blob),
 }
 
-/// The changes that a reply shows.
-fn changes<'a>(operation: &'a Operation, reply: &'a Reply) -> Vec<Change<'a>> {
-    let mut all = Vec::new();
-    for step in taken(&operation.call, reply).steps {
-        match step {
-            Step::Put { put, .. } => all.push(Change::Put(&put.key)),
-            Step::Delete { delete, deleted: 1.., prev_kvs } => {
-                if delete.range_end.is_empty() {
-                    all.push(Change::Delete(&delete.key));
+/// The revision of the last acknowledged put and of the last acknowledged deletion of each key.
+fn newest_changes(history: &History) -> BTreeMap<Change<'_>, i64> {
+    let mut newest = BTreeMap::new();
+    for operation in &history.operations {
+        let Some(reply) = operation.reply() else { continue };
+        let mut note = |change| {
+            let last = newest.entry(change).or_default();
+            *last = reply.header.revision.max(*last);
+        };
+        for step in taken(&operation.call, reply).steps {
+            match step {
+                Step::Put { put, .. } => note(Change::Put(&put.key)),
+                Step::Delete { delete, deleted: 1.., prev_kvs } => {
+                    if delete.range_end.is_empty() {
+                        note(Change::Delete(&delete.key));
+                    }
+                    for kv in prev_kvs {
+                        note(Change::Delete(&kv.key));
+                    }
                 }
-                all.extend(prev_kvs.iter().map(|kv| Change::Delete(&kv.key)));
+                Step::Delete { .. } | Step::Range { .. } => {}
             }
-            Step::Delete { .. } | Step::Range { .. } => {}
         }
     }
-    all
+    newest
 }
 
 /// The IDs of the leases that are about to expire, and the time by which all of them must be gone.
@@ -143,19 +145,16 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
 /// Whether a quorum has lost its data after the last successful linearizable request. No response
 /// can have revealed the loss then.
 pub fn has_unread_loss(history: &History) -> bool {
-    let mut requests =
-        history.operations.iter().filter(|operation| operation.call.is_linearizable());
-    let answered = requests.rfind(|request| request.reply().is_some());
+    let mut requests = history.operations.iter();
+    let answered = requests.rfind(|it| it.call.is_linearizable() && it.reply().is_some());
     answered.is_some_and(|request| history.has_lost_quorum_data(request.invoked, Time::NEVER))
 }
 
 /// Whether a quorum has lost its data after a lease was granted. A grant does not change the
 /// revision, so a read cannot reveal that loss.
 pub fn may_have_lost_leases(history: &History) -> bool {
-    let mut grants = history
-        .operations
-        .iter()
-        .filter(|operation| matches!(operation.call, Call::LeaseGrant { .. }));
-    let granted = grants.find(|grant| grant.reply().is_some());
+    let granted = history.operations.iter().find(|request| {
+        matches!(request.call, Call::LeaseGrant { .. }) && request.reply().is_some()
+    });
     granted.is_some_and(|grant| history.has_lost_quorum_data(grant.invoked, Time::NEVER))
 }

@@ -27,6 +27,7 @@ pub struct Loaded {
 }
 
 impl Loaded {
+    /// Whether the member is started from a unit or a manifest.
     pub fn has_files(&self) -> bool {
         self.launcher.is_some()
     }
@@ -110,7 +111,8 @@ fn is_loaded(path: &str) -> bool {
     !name.starts_with('.') && !name.starts_with("sed")
 }
 
-/// Gives the member's next start the flags of its files.
+/// Gives the member's next start the flags of its files, if it has any. The run stops as
+/// unsupported if the flags cannot be determined.
 pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     let loaded = runner.supervisors.services.get(&member).map(|service| &service.loaded);
     let Some(Loaded { launcher: Some(path), environment, texts }) = loaded else { return Ok(()) };

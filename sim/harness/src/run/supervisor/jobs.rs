@@ -17,11 +17,13 @@ use crate::stop::Stop;
 /// wakes at different moments when it replays a plan.
 const POLL: Duration = Duration::from_millis(10);
 
+// These are the messages of `systemctl` for a job that has not succeeded.
 const FAILED: &str =
     "Job for etcd.service failed because the control process exited with error code.";
 const TIMED_OUT: &str = "Job for etcd.service failed because a timeout was exceeded.";
 const CANCELED: &str = "Job for etcd.service canceled.";
 
+/// What a job does to its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verb {
     Start,
@@ -36,9 +38,10 @@ pub struct Job {
     /// The `systemctl` command that waits for this job. `None` with `--no-block`.
     command: Option<CallId>,
     /// The process that must end, by its number in `Member::starts`.
-    stops: Option<u32>,
+    old_process: Option<u32>,
     /// The process that must then become ready.
-    starts: Option<u32>,
+    new_process: Option<u32>,
+    /// When the stop times out, or, once the old process has ended, the start.
     deadline: Time,
     /// When [`poll`] checks the job next.
     pub next_at: Time,
@@ -90,8 +93,8 @@ pub fn begin(
     let targets = runner.cluster.named(&[member]);
     let host = &mut runner.cluster[member];
     let keeps_process = verb == Verb::Start && host.process == Process::Running;
-    let stops = (host.is_up() && !keeps_process).then_some(host.starts);
-    let starts = (verb != Verb::Stop).then_some(host.starts + u32::from(!keeps_process));
+    let old_process = (host.is_up() && !keeps_process).then_some(host.starts);
+    let new_process = (verb != Verb::Stop).then_some(host.starts + u32::from(!keeps_process));
     // A stop cancels the start that would follow a shutdown in progress.
     if let (Verb::Stop, Process::Stopping(next)) = (verb, &mut host.process) {
         *next = None;
@@ -105,15 +108,20 @@ pub fn begin(
     act(runner, &action, Source::Supervisor)?;
     let now = runner.world.now();
     // systemd merges a job with an identical one that is in progress, so both share a deadline.
-    let same = runner
-        .supervisors
-        .jobs
-        .iter()
-        .find(|job| (job.member, job.stops, job.starts) == (member, stops, starts));
-    let timeout = if stops.is_some() { policy.stop_timeout } else { policy.start_timeout };
+    let same = runner.supervisors.jobs.iter().find(|job| {
+        (job.member, job.old_process, job.new_process) == (member, old_process, new_process)
+    });
+    let timeout = if old_process.is_some() { policy.stop_timeout } else { policy.start_timeout };
     let (deadline, next_at) =
         same.map_or((now.after(timeout), now.after(POLL)), |job| (job.deadline, job.next_at));
-    runner.supervisors.jobs.push(Job { member, command, stops, starts, deadline, next_at });
+    runner.supervisors.jobs.push(Job {
+        member,
+        command,
+        old_process,
+        new_process,
+        deadline,
+        next_at,
+    });
     Ok(())
 }
 
@@ -144,13 +152,13 @@ fn advance(runner: &mut Runner<'_>, job: &mut Job) -> Result<Progress, Stop> {
     let host = &runner.cluster[job.member];
     let now = runner.world.now();
     let process = host.is_up().then_some(host.starts);
-    if job.stops.is_some() && job.stops != process {
+    if job.old_process.is_some() && job.old_process != process {
         // The old process has ended, so the start gets its own time limit.
-        job.stops = None;
+        job.old_process = None;
         job.deadline = now.after(runner.supervisors.policy(job.member).start_timeout);
     }
     let is_late = now >= job.deadline;
-    if job.stops.is_some() {
+    if job.old_process.is_some() {
         if is_late {
             let restarts = matches!(host.process, Process::Stopping(Some(_)));
             act(runner, &Action::Kill(runner.cluster.named(&[job.member])), Source::Supervisor)?;
@@ -160,9 +168,12 @@ fn advance(runner: &mut Runner<'_>, job: &mut Job) -> Result<Progress, Stop> {
         }
         return Ok(Progress::Pending);
     }
-    let is_awaited = job.starts == process;
-    Ok(match state(runner, job.member) {
-        _ if job.starts.is_none() => Progress::Done,
+    let state = state(runner, job.member);
+    if job.new_process.is_none() {
+        return Ok(Progress::Done);
+    }
+    let is_awaited = job.new_process == process;
+    Ok(match state {
         State::Active if is_awaited => Progress::Done,
         State::Activating if is_awaited && is_late => {
             begin(runner, job.member, Verb::Stop, None)?;

@@ -9,6 +9,7 @@ use detsim_record::{Call, MemberIndex, OpId, Outcome, Rule, Time, words};
 use crate::cluster::member::Process;
 use crate::run::runner::Runner;
 
+/// One `http-probe` of a member.
 #[derive(Debug)]
 pub struct Probe {
     path: String,
@@ -19,6 +20,7 @@ pub struct Probe {
     delay: Duration,
     period: Duration,
     timeout: Duration,
+    /// After this many failures in a row, the kubelet restarts the member.
     threshold: u64,
     progress: Progress,
 }
@@ -37,7 +39,8 @@ struct Progress {
 impl Probe {
     /// Creates a probe from the settings of `http-probe`, with the defaults of Kubernetes.
     pub fn of(settings: &Settings) -> Probe {
-        let time = |name, default| settings.duration(name).unwrap_or(Duration::from_secs(default));
+        let time =
+            |name, default_s| settings.duration(name).unwrap_or(Duration::from_secs(default_s));
         let path = settings.text("path").expect("the parser requires it").to_owned();
         let is_of_health = path.starts_with("/health") || path.starts_with("/readyz");
         let needs_quorum = is_of_health && !path.contains("serializable=true");

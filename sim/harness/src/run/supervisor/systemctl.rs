@@ -84,11 +84,14 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
 
     runner.control().remember_data_directory(member);
     let is_pod = runner.supervisors.policy(member).kind == Kind::Kubelet;
-    let own = runner.supervisors.services.get(&member).and_then(|service| service.loaded.unit());
+    let loaded_unit =
+        runner.supervisors.services.get(&member).and_then(|service| service.loaded.unit());
     let (etcd_units, other_units): (Vec<_>, Vec<_>) =
-        units.into_iter().partition(|unit| *unit == "etcd" || Some(*unit) == own);
+        units.into_iter().partition(|unit| *unit == "etcd" || Some(*unit) == loaded_unit);
     let is_of_etcd = !etcd_units.is_empty();
-    let listed = format!("{}.service", if is_pod { "kubelet" } else { own.unwrap_or("etcd") });
+    let listed =
+        format!("{}.service", if is_pod { "kubelet" } else { loaded_unit.unwrap_or("etcd") });
+
     let is_running = |unit: &&str| !runner.supervisors.is_stopped(member, unit);
     // A pod is no unit, so systemd knows nothing of an etcd that the kubelet runs.
     let state = if is_of_etcd && !is_pod {
@@ -103,17 +106,9 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
             change_other(runner, member, verb, unit);
         }
     }
-    let state_code = if state == State::Active { 0 } else { INACTIVE };
-    let state_name = format!("{state:?}").to_lowercase();
+
     let (code, output) = match command {
-        Command::IsActive if options.iter().any(|option| matches!(*option, "-q" | "--quiet")) => {
-            (state_code, String::new())
-        }
-        Command::IsActive => (state_code, state_name),
-        Command::Status if state == State::Active => {
-            (0, "     Active: active (running)".to_owned())
-        }
-        Command::Status => (INACTIVE, format!("     Active: {state_name}")),
+        Command::IsActive | Command::Status => report(command, state, &options),
         Command::List => (0, listed),
         _ if is_of_etcd && is_pod => (NOT_FOUND, "Unit etcd.service not found.".to_owned()),
         Command::DaemonReload if !is_pod => {
@@ -129,6 +124,18 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
     };
     runner.sidecars()?.answer(id, code, &output);
     Ok(())
+}
+
+/// The exit code and the output of `is-active` or `status` for a unit in this state.
+fn report(command: Command, state: State, options: &[&str]) -> (u8, String) {
+    let name = format!("{state:?}").to_lowercase();
+    let output = match command {
+        Command::Status if state == State::Active => "     Active: active (running)".to_owned(),
+        Command::Status => format!("     Active: {name}"),
+        _ if options.contains(&"-q") || options.contains(&"--quiet") => String::new(),
+        _ => name,
+    };
+    (if state == State::Active { 0 } else { INACTIVE }, output)
 }
 
 /// Starts or stops a unit that is not etcd's.

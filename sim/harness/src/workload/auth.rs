@@ -95,7 +95,7 @@ fn key(number: u64) -> Blob {
 }
 
 /// A random key or range, as `key` and `range_end`.
-fn span(stream: &mut Stream) -> (Blob, Blob) {
+fn draw_span(stream: &mut Stream) -> (Blob, Blob) {
     let first = stream.below(KEYS);
     let end = match stream.below(5) {
         0 | 1 => Blob::default(),
@@ -106,19 +106,21 @@ fn span(stream: &mut Stream) -> (Blob, Blob) {
 }
 
 /// A random transaction. It has few parts, so that often only one of them lacks permission.
-fn txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
-    let [success, failure] = [(); 2].map(|()| {
-        let (key, range_end) = span(stream);
+fn draw_txn(put: &mut dyn FnMut(Blob) -> Put, stream: &mut Stream) -> Txn {
+    let mut draw_branch = || {
+        let (key, range_end) = draw_span(stream);
         let prev_kv = stream.one_in(3);
         match stream.below(8) {
             0 | 1 => vec![TxnOp::Put(put(key))],
             2 => vec![TxnOp::Range(Range { key, range_end, ..Range::default() })],
             3 => vec![TxnOp::DeleteRange(DeleteRange { key, range_end, prev_kv })],
-            4 | 5 => vec![TxnOp::Txn(txn(put, stream))],
+            4 | 5 => vec![TxnOp::Txn(draw_txn(put, stream))],
             _ => Vec::new(),
         }
-    });
-    let (key, range_end) = span(stream);
+    };
+    let success = draw_branch();
+    let failure = draw_branch();
+    let (key, range_end) = draw_span(stream);
     let compare =
         Compare { key, range_end, operator: Operator::Greater, target: Target::Version(0) };
     Txn { compare: if stream.one_in(2) { vec![compare] } else { Vec::new() }, success, failure }
@@ -152,7 +154,7 @@ impl AuthWorkload {
 
     /// A random request of an administrator. Some are invalid, because they name something that
     /// does not exist or exists already.
-    fn change(&mut self, stream: &mut Stream) -> AuthCall {
+    fn draw_change(&mut self, stream: &mut Stream) -> AuthCall {
         let of_user = stream.below(NAMES);
         let of_role = stream.below(NAMES);
         let user = user_name(of_user);
@@ -161,15 +163,16 @@ impl AuthWorkload {
         let grants = &mut self.grants[of_role as usize];
         match stream.below(100) {
             0..32 if grants.len() < GRANTS_MAX => {
-                let (key, end) = span(stream);
+                let (key, end) = draw_span(stream);
                 let range_end = if stream.one_in(12) { Blob::UNBOUNDED } else { end };
                 grants.push((key.clone(), range_end.clone()));
                 let (_, right) = *stream.pick(&Right::WORDS);
                 AuthCall::RoleGrant { role, right, key, range_end }
             }
+            // A role that has reached `GRANTS_MAX` gets a revocation in place of a grant.
             0..52 => {
                 let (key, range_end) = match grants.len() as u64 {
-                    0 => span(stream),
+                    0 => draw_span(stream),
                     count => grants[stream.below(count) as usize].clone(),
                 };
                 AuthCall::RoleRevoke { role, key, range_end }
@@ -200,7 +203,7 @@ impl AuthWorkload {
 
     /// A worker's request. One login in five tries the password before the latest. If there was no
     /// change yet, that is a password that the user never had.
-    fn work(&mut self, index: usize, stream: &mut Stream) -> Call {
+    fn draw_work(&mut self, index: usize, stream: &mut Stream) -> Call {
         let number = index as u64 % NAMES;
         let worker = &mut self.workers[index];
         if worker.needs_login {
@@ -208,7 +211,7 @@ impl AuthWorkload {
             let password = password(latest - i64::from(stream.one_in(5)));
             return Call::Authenticate { user: user_name(number), password };
         }
-        let (key, range_end) = span(stream);
+        let (key, range_end) = draw_span(stream);
         let prev_kv = stream.one_in(3);
         // Only reads may reach the keys of other workloads.
         let read_end = if stream.one_in(6) { Blob::UNBOUNDED } else { range_end.clone() };
@@ -219,7 +222,7 @@ impl AuthWorkload {
             30..40 => Call::Range(Range { serializable: true, ..range }),
             40..60 => Call::Put(put(key)),
             60..70 => Call::DeleteRange(DeleteRange { key, range_end, prev_kv }),
-            70..90 => Call::Txn(Box::new(txn(&mut put, stream))),
+            70..90 => Call::Txn(Box::new(draw_txn(&mut put, stream))),
             90..95 => Call::Watch(Watch { key, range_end: read_end, ..Watch::default() }),
             // Only root may make the following calls, so a worker must be refused.
             95 => Call::HashKv { revision: 0 },
@@ -251,10 +254,10 @@ impl Workload for AuthWorkload {
     fn woken(&mut self, slot: usize, clients: &mut dyn Clients) {
         let call = match slot.checked_sub(ADMINISTRATORS) {
             Some(index) if self.workers[index].has_watch => return clients.close(slot),
-            Some(index) => self.work(index, clients.stream(slot)),
+            Some(index) => self.draw_work(index, clients.stream(slot)),
             None => {
                 let next = self.queued.pop_front();
-                Call::Auth(Box::new(next.unwrap_or_else(|| self.change(clients.stream(slot)))))
+                Call::Auth(Box::new(next.unwrap_or_else(|| self.draw_change(clients.stream(slot)))))
             }
         };
         if let Call::Watch(_) = call {
@@ -272,6 +275,7 @@ impl Workload for AuthWorkload {
         clients: &mut dyn Clients,
     ) {
         let Some(index) = slot.checked_sub(ADMINISTRATORS) else {
+            // Only a revocation that has succeeded makes room for another grant.
             if let Call::Auth(change) = &operation.call
                 && let Outcome::Ok(_) = outcome
                 && let AuthCall::RoleRevoke { role: name, key, range_end } = &**change

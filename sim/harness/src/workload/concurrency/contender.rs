@@ -21,14 +21,13 @@ use crate::workload::lease::{Held, granted, is_missing};
 use crate::workload::{Clients, choose_member, draw_ttl_s, wake_within};
 
 /// Retries of a step before the contender abandons its session.
-const REPEATS_MAX: u32 = 5;
+const RETRIES_MAX: u32 = 5;
 /// The delay before a retry.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_millis(500));
 /// How far a careless contender's pause may exceed its lease's TTL.
 const TOO_LONG: Duration = Duration::from_secs(2);
 
 /// Settings shared by all contenders.
-#[derive(Clone, Debug)]
 pub struct ContenderConfig {
     pub recipe: Recipe,
     pub prefix: String,
@@ -39,7 +38,7 @@ pub struct ContenderConfig {
     pub contests: u64,
     pub ttl_s: (u64, u64),
     pub pause: (Duration, Duration),
-    /// How long a contender waits for its turn.
+    /// How long a contender watches its predecessor before it gives up. Polling has no limit.
     pub wait_timeout: (Duration, Duration),
     /// The maximum number of writes before a release.
     pub writes: u64,
@@ -99,12 +98,12 @@ pub struct Contender {
     is_careless: bool,
     calls_service: bool,
     /// Whether a renewal has found that the lease is gone.
-    is_lost: bool,
+    is_lease_gone: bool,
     has_watch: bool,
     /// Its wait for the predecessor has timed out, so it will leave the queue.
     has_given_up: bool,
     /// How often the current step has failed in a row.
-    repeats: u32,
+    failures: u32,
 }
 
 impl Contender {
@@ -116,12 +115,12 @@ impl Contender {
 
     /// The lease to renew, if any.
     pub fn lease_to_renew(&self) -> Option<Held> {
-        self.lease.filter(|_| !self.is_careless && !self.is_lost)
+        self.lease.filter(|_| !self.is_careless && !self.is_lease_gone)
     }
 
     /// Records that a renewal found the lease gone.
-    pub fn lose(&mut self, lease: i64) {
-        self.is_lost |= self.lease.is_some_and(|held| held.id == lease);
+    pub fn note_lease_gone(&mut self, lease: i64) {
+        self.is_lease_gone |= self.lease.is_some_and(|held| held.id == lease);
     }
 
     /// Handles the slot's timer.
@@ -131,7 +130,8 @@ impl Contender {
             clients.close(slot);
             return;
         }
-        let call = self.call(config, clients.stream(slot));
+        let call = self.next_call(config, clients.stream(slot));
+        // Seeds rely on the member being drawn before the timeout.
         let member = choose_member(slot, clients);
         if matches!(call, Call::Watch(_)) {
             self.has_watch = true;
@@ -157,18 +157,18 @@ impl Contender {
         clients: &mut dyn Clients,
     ) {
         self.has_watch = false;
-        let is_settled = self.learn(&operation.call, outcome, config, clients.stream(slot));
-        if is_settled {
-            self.repeats = 0;
+        let has_advanced = self.advance(&operation.call, outcome, config, clients.stream(slot));
+        if has_advanced {
+            self.failures = 0;
         } else {
-            self.repeats += 1;
-            if self.repeats > REPEATS_MAX {
+            self.failures += 1;
+            if self.failures > RETRIES_MAX {
                 self.begin_again();
             }
         }
         let is_watching = matches!(self.step, Step::Wait { watches: true, .. });
         let pause = match self.lease {
-            _ if !is_settled => AFTER_FAILURE,
+            _ if !has_advanced => AFTER_FAILURE,
             // A careless contender outwaits its lease before its last write.
             Some(held) if self.is_careless && matches!(self.step, Step::Hold { left: 1 }) => {
                 let ttl = Duration::from_secs(held.ttl_s as u64);
@@ -180,12 +180,13 @@ impl Contender {
         wake_within(slot, pause, clients);
     }
 
+    /// Abandons the session. Its lease is not renewed any more, and so expires if it still exists.
     fn begin_again(&mut self) {
         self.step = Step::Grant;
         self.token = None;
         self.lease = None;
-        self.is_lost = false;
-        self.repeats = 0;
+        self.is_lease_gone = false;
+        self.failures = 0;
         self.has_given_up = false;
     }
 
@@ -213,7 +214,8 @@ impl Contender {
         })
     }
 
-    fn call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
+    /// The request of the current step.
+    fn next_call(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         if self.calls_service
             && let Some(requested) = self.service_call(config.recipe)
         {
@@ -234,11 +236,12 @@ impl Contender {
             }
             (Step::Leave, Some(token)) => recipe::leave(config.recipe, token),
             (Step::Revoke, _) => Call::LeaseRevoke { id: lease },
-            // This is `Step::Grant`, because the other steps that remain always have a token.
-            _ => self.grant(config, stream),
+            (Step::Grant, _) => self.grant(config, stream),
+            (_, None) => unreachable!("a contender in the queue has a token"),
         }
     }
 
+    /// Draws how a new session behaves, and returns the request for its lease.
     fn grant(&mut self, config: &ContenderConfig, stream: &mut Stream) -> Call {
         self.begin_again();
         self.name = config.draw_name(stream);
@@ -269,15 +272,16 @@ impl Contender {
         }
     }
 
-    /// Processes an outcome. Returns false if the operation must be retried.
-    fn learn(
+    /// Chooses the next step from an outcome. Returns false if the step has failed and must be
+    /// retried.
+    fn advance(
         &mut self,
         call: &Call,
         outcome: &Outcome,
         config: &ContenderConfig,
         stream: &mut Stream,
     ) -> bool {
-        if is_missing(outcome) || (self.is_lost && !self.is_careless) {
+        if is_missing(outcome) || (self.is_lease_gone && !self.is_careless) {
             self.begin_again();
             return true;
         }
@@ -298,7 +302,7 @@ impl Contender {
                 self.token =
                     Some(Token { key: key.clone(), create_revision: create_revision.unwrap_or(0) });
                 self.step = match create_revision {
-                    Some(_) => hold(config, stream),
+                    Some(_) => draw_hold(config, stream),
                     None => Step::Confirm,
                 };
             }
@@ -312,13 +316,14 @@ impl Contender {
             (Step::Confirm, Some((Body::Range(reply), _))) => {
                 self.confirmed(reply.kvs.first(), config, stream);
             }
+            // A use that fails is not repeated. Only a failed fence ends the session.
             (Step::Hold { left }, _) => {
                 let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded)
                     || matches!(outcome, Outcome::Fail(text) if text == ELECTION_NOT_LEADER);
-                match left {
-                    _ if is_stopped => self.begin_again(),
-                    0 | 1 => self.step = Step::Leave,
-                    left => self.step = Step::Hold { left: left - 1 },
+                if is_stopped {
+                    self.begin_again();
+                } else {
+                    self.step = if left > 1 { Step::Hold { left: left - 1 } } else { Step::Leave };
                 }
             }
             (Step::Leave, Some(_)) => {
@@ -338,7 +343,7 @@ impl Contender {
     fn confirmed(&mut self, own: Option<&KeyValue>, config: &ContenderConfig, stream: &mut Stream) {
         match (own, &mut self.token) {
             (Some(own), Some(token)) if token.create_revision == own.create_revision => {
-                self.step = hold(config, stream);
+                self.step = draw_hold(config, stream);
             }
             // The key may stem from an earlier call that timed out, and may have been deleted and
             // put again since the response. So the contender looks for predecessors before it uses
@@ -390,11 +395,12 @@ impl Contender {
                 Step::Wait { revision, watches: stream.below(3) != 0 }
             }
             None if self.predecessor.is_some() && config.recipe == Recipe::Lock => Step::Confirm,
-            None => hold(config, stream),
+            None => draw_hold(config, stream),
         };
     }
 }
 
-fn hold(config: &ContenderConfig, stream: &mut Stream) -> Step {
+/// Draws how often a contender uses the lock or leadership that it has just got.
+fn draw_hold(config: &ContenderConfig, stream: &mut Stream) -> Step {
     Step::Hold { left: 1 + stream.below(config.writes.max(1)) }
 }

@@ -103,7 +103,6 @@ pub struct ConcurrencyWorkload {
 }
 
 /// A slot's role.
-#[derive(Clone, Copy)]
 enum Role {
     Contender(usize),
     /// Renews the lease of the contender with this index.
@@ -201,7 +200,7 @@ impl Workload for ConcurrencyWorkload {
                 if let Call::LeaseKeepAlive { id } = operation.call
                     && is_gone(outcome)
                 {
-                    self.contenders[at].lose(id);
+                    self.contenders[at].note_lease_gone(id);
                 }
                 // As in etcd's client, a lease is renewed after a third of its TTL.
                 let pause = match (self.contenders[at].lease_to_renew(), outcome) {

@@ -1,5 +1,5 @@
 //! `kubernetes`: the traffic of Kubernetes API servers and controllers. Writers update objects
-//! conditionally, informers list and watch, compactors coordinate through a record, candidates
+//! conditionally, informers list and watch, compactors coordinate through a key, candidates
 //! elect a leader through another, and events are attached to leases.
 //!
 //! Requests have the same form as an API server's. Every retry is a separate operation.
@@ -61,13 +61,13 @@ pub const ENTRY: Entry = Entry {
 const INFORMERS_BEGIN_WITHIN: Duration = Duration::from_millis(500);
 
 /// Settings shared by all slots.
-#[derive(Clone, Debug)]
 struct KubernetesConfig {
     prefix: String,
     resources: u64,
     objects: u64,
     page: i64,
     ttl_s: (u64, u64),
+    /// The size of values. It is 0 without `size=`, and values then have a few bytes.
     object_bytes: usize,
 }
 
@@ -152,7 +152,8 @@ impl Kubernetes {
         }
     }
 
-    /// Schedules a slot's next operation after its role's usual pause.
+    /// Schedules a slot's next operation after its role's usual pause. An informer gets only its
+    /// first pause here, because it chooses the later ones itself.
     fn rest(&mut self, slot: usize, clients: &mut dyn Clients) {
         let bounds = match self.slots.role(slot) {
             Role::Writer(_) => return self.pace.rest(slot, clients),
@@ -213,7 +214,8 @@ impl Workload for Kubernetes {
                 return wake_within(slot, pause, clients);
             }
             Role::Compactor(compactor) => {
-                if compactor.completed(&operation.call, outcome) {
+                let compacts_next = compactor.completed(&operation.call, outcome);
+                if compacts_next {
                     return clients.wake(slot, now);
                 }
             }

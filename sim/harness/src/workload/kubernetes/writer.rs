@@ -18,9 +18,9 @@ const REUSE_PERCENT: u32 = 20;
 const EVENTS_PER_LEASE: u32 = 20;
 
 /// A lease to which new events are attached.
-#[derive(Clone, Copy, Debug)]
 struct EventLease {
     id: i64,
+    /// The time from which the lease is not reused.
     until: Time,
     events: u32,
 }
@@ -49,6 +49,7 @@ impl Writer {
 
     /// The next request.
     pub fn call(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
+        // The object is drawn even if it is not used. Seeds rely on this order of the draws.
         let resource = config.resource(stream.below(config.resources));
         let number = stream.below(config.objects.max(1));
         let object = Blob::text(&format!("{resource}o{number}"));
@@ -62,6 +63,8 @@ impl Writer {
             (0..10, _) => Call::Range(Range::get(object.clone())),
             (10..13, _) => return Call::Range(Range { count_only: true, ..list }),
             (13..17, _) => return Call::Range(Range { serializable: true, ..list }),
+            // An object that the writer has not seen is created instead of being changed. Some
+            // creations are of objects that it has seen, and so probably conflict.
             (17..32, _) | (32..92, None) => {
                 requests::create(&object, self.generator.value(config.object_bytes), 0)
             }

@@ -47,7 +47,7 @@ pub fn add_app(
     Ok(runner.world.check_flags(&runner.default_launch(host))?)
 }
 
-/// An application's statement and its line, for messages.
+/// An application's statement and its line, for messages. `host` must run an application.
 pub fn declaration(runner: &Runner<'_>, host: MemberIndex) -> (Statement, u32) {
     let Member { name, app, .. } = &runner.cluster[host];
     let name = name.clone();
@@ -111,7 +111,7 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
         let has_other_work = is_called || !app.callees.is_empty() || member.on.is_some();
         let may_have_called =
             app.unread.is_some() || !app.clients.is_empty() || !app.claims.is_empty();
-        if may_have_called || member.launch.is_some() && has_other_work {
+        if may_have_called || (member.launch.is_some() && has_other_work) {
             continue;
         }
         let why = match runner.history.own_exits().rfind(|exit| exit.member == host) {

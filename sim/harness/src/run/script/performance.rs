@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim_language::performance::{Limit, PerformanceExpectation, RequestClass};
 use detsim_language::value::{Value, show_duration};
 use detsim_measure::{NEVER, Requests, WHOLE};
-use detsim_record::words::measured as show;
+use detsim_record::words::measured as show_nanos;
 use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Rule, Time};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
@@ -21,7 +21,7 @@ const NOT_ETCD: &str = "whether etcd meets these performance expectations: detcd
 /// The result of measuring one performance expectation.
 struct Measured {
     /// The violated rule, if the measured value is not within the limit.
-    broken: Option<Rule>,
+    violated: Option<Rule>,
     /// The measured value in words, such as "the latency was 3 ms".
     text: String,
     /// See `PerformanceResult::badness`.
@@ -37,7 +37,7 @@ impl Measured {
     fn new(rule: Rule, is_within: bool, badness: impl TryInto<i64>, text: String) -> Measured {
         let badness = badness.try_into().unwrap_or(i64::MAX);
         Measured {
-            broken: (!is_within).then_some(rule),
+            violated: (!is_within).then_some(rule),
             text,
             badness,
             evidence: None,
@@ -61,7 +61,7 @@ impl Measured {
                 &format!("; {only}{achieved:.0}/s of the offered {offered:.0}/s were served");
         }
         Measured {
-            broken: self.broken.or(load.falls_short().then_some(Rule::ExpectShortfall)),
+            violated: self.violated.or(load.falls_short().then_some(Rule::ExpectShortfall)),
             ..self
         }
     }
@@ -80,7 +80,7 @@ fn latency(
     let slow = samples.iter().filter(|sample| sample.latency >= limit);
     let mut text = match latency {
         NEVER => "that request got no answer".to_owned(),
-        latency => format!("the latency was {}", show(latency)),
+        latency => format!("the latency was {}", show_nanos(latency)),
     };
     if !samples.is_empty() {
         text += &format!(
@@ -112,34 +112,35 @@ fn measure(
         Some(requests(history, &samples, class, period)).filter(|measured| measured.ended > 0)
     };
     // Watchers have no rate of their own, so the load for them is that of the writers.
-    let load = |class, own| {
-        if class == RequestClass::Watch { of_class(RequestClass::Write) } else { Some(own) }
+    let load_of = |class, requests| {
+        if class == RequestClass::Watch { of_class(RequestClass::Write) } else { Some(requests) }
     };
     Some(match limit {
         Limit::Latency { percentile, of, below } => {
-            let own = Vec::from_iter(samples.iter().filter(|sample| sample.is_in(of, period)));
-            let measured = of_class(of)?;
-            latency(&measured, &own, percentile, below)?.under_load(&load(of, measured)?)
+            let counted = Vec::from_iter(samples.iter().filter(|sample| sample.is_in(of, period)));
+            let requests = of_class(of)?;
+            latency(&requests, &counted, percentile, below)?.under_load(&load_of(of, requests)?)
         }
         Limit::Deviation { of, below } => {
-            let measured = of_class(of)?;
-            let deviation = measured.latencies.deviation()?;
+            let requests = of_class(of)?;
+            let deviation = requests.latencies.deviation()?;
             let text = match deviation {
                 NEVER => "a request got no answer".to_owned(),
-                _ => format!("the standard deviation was {}", show(deviation)),
+                _ => format!("the standard deviation was {}", show_nanos(deviation)),
             };
             let is_within = u128::from(deviation) < below.as_nanos();
             Measured::new(Rule::ExpectLatency, is_within, deviation, text)
-                .under_load(&load(of, measured)?)
+                .under_load(&load_of(of, requests)?)
         }
         Limit::Outage { below } => {
             let all = cluster_outages(history, &(period.start..now));
             let is_open = all.iter().any(|(outage, _)| outage.is_open());
             let (outage, what) = all.into_iter().max()?;
             let Outage { lasts, from, first, .. } = outage;
-            let long = show(lasts.as_nanos() as u64);
+            let length = show_nanos(lasts.as_nanos() as u64);
             let open = if outage.is_open() { ", and none has since" } else { "" };
-            let text = format!("no {what} succeeded for {long}, from {} on{open}", show(from.0));
+            let text =
+                format!("no {what} succeeded for {length}, from {} on{open}", show_nanos(from.0));
             let evidence = Some((first, from.after(below)));
             Measured {
                 evidence,
@@ -198,7 +199,7 @@ pub fn expect_performance(
     // may still be sent.
     let unsent = Vec::from_iter(runner.traffic.unsent(now));
     let measured = measure(expectation.limit, &runner.history, &unsent, &period, now);
-    let Measured { broken, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
+    let Measured { violated, text, badness, evidence, is_open } = measured.unwrap_or_else(|| {
         let why = "no request of this kind was answered in the measured period. A measurement \
              needs a `workload`, a `run`, and a cluster that serves requests";
         Measured::without_value(Rule::ExpectUnmeasured, why.to_owned())
@@ -216,12 +217,12 @@ pub fn expect_performance(
     }
     let result = PerformanceResult {
         expectation: expectation.to_string(),
-        holds: broken.is_none(),
+        holds: violated.is_none(),
         measured: text.clone(),
         badness,
     };
     execution.performance.push(result);
-    let Some(rule) = broken else {
+    let Some(rule) = violated else {
         execution.met.push(format!("`expect {expectation}` holds: {text}"));
         if is_open {
             let why = "holds only so far: an outage was still going on at that line";

@@ -40,7 +40,8 @@ impl Workloads {
         let Some((entry, build)) = registry.workload(&named.kind) else {
             return Err(Stop::Harness(format!("there is no workload `{}`", named.kind)));
         };
-        let settings = self.avoiding(runner, named, entry).with_defaults(entry.parameters);
+        let settings =
+            self.with_avoided_requests(runner, named, entry).with_defaults(entry.parameters);
         let mut settings = self.with_fresh_keys(&named.kind, settings);
         // The workload also gets settings that the runner derives, and that the plan leaves out.
         let mut derived = Vec::new();
@@ -81,7 +82,12 @@ impl Workloads {
 
     /// A workload's settings, with an `avoid=` for the servers' known bugs unless the scenario
     /// gives one. The avoided words are remembered for [`Workloads::workarounds`].
-    fn avoiding(&mut self, runner: &Runner<'_>, named: &Named, entry: &Entry) -> Settings {
+    fn with_avoided_requests(
+        &mut self,
+        runner: &Runner<'_>,
+        named: &Named,
+        entry: &Entry,
+    ) -> Settings {
         let mut settings = named.settings.clone();
         let parameter = entry.parameters.iter().find(|parameter| parameter.name == AVOID);
         let Some(ValueType::Words(words)) = parameter.map(|parameter| parameter.kind) else {
@@ -124,7 +130,7 @@ impl Workloads {
         });
         let has_lost_power = !runner.history.facts().processes.power_losses.is_empty();
         let is_avoided = |name| runner.cluster.avoided.iter().any(|defect| defect.name == name);
-        let done = defects.iter().filter_map(|defect| {
+        let applied = defects.iter().filter_map(|defect| {
             let what = match defect.workaround? {
                 Workaround::Avoid(word) if self.avoided.contains(word) => {
                     format!("Workloads had `avoid={word}`")
@@ -136,7 +142,7 @@ impl Workloads {
             };
             Some(defect.explain(&what))
         });
-        inherited.chain(done).chain(runner.cluster.workarounds.iter().cloned()).collect()
+        inherited.chain(applied).chain(runner.cluster.workarounds.iter().cloned()).collect()
     }
 }
 

@@ -177,6 +177,8 @@ impl<M> Default for Connections<M> {
 }
 
 impl<M> Connections<M> {
+    /// Takes a slot for a new connection, and returns its dialing end. The accepting end stays
+    /// closed until `try_connect` finds a listener.
     fn open(&mut self, host: HostId) -> SocketId {
         let index = self.free.pop().unwrap_or_else(|| {
             self.sockets.extend([(); 2].map(|()| Socket::new(host, 0, TcpState::Closed)));
@@ -205,6 +207,7 @@ impl<M> Connections<M> {
         self.still_open(id).expect("a socket is not used after it is closed")
     }
 
+    /// Closes one end. If the other is closed too, frees the slot, which makes both ids stale.
     fn close(&mut self, id: SocketId) {
         let [socket, peer] = self.expect_open(id);
         socket.state = TcpState::Closed;
@@ -271,6 +274,7 @@ impl<M> Connections<M> {
 /// connection that was reset is dropped, and sending before it is established panics.
 impl<M, T> Kernel<M, T> {
     /// Connects to `address`, which is `host:port`. `Event::Writable` or `Event::Closed` follows.
+    /// Panics if the host has no process.
     pub fn connect(&mut self, host: HostId, address: String, token: u32) -> SocketId {
         assert!(self.has_process(host), "only processes connect");
         let id = self.network.connections.open(self.machine(host));
@@ -357,7 +361,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Notes that the process has read received bytes, which opens the sender's window.
+    /// Notes that the process has read received bytes, which opens the sender's window. Panics if
+    /// the process has read more than was sent.
     pub fn consume(&mut self, id: SocketId, bytes: u64) {
         let [socket, peer] = self.network.connections.expect_open(id);
         peer.unconsumed = peer.unconsumed.checked_sub(bytes).expect("only sent bytes are read");
@@ -383,7 +388,8 @@ impl<M, T> Kernel<M, T> {
         self.network.connections.expect_open(id)[1].process
     }
 
-    /// Closes a socket. Data already sent still arrives. The socket's pending events are dropped.
+    /// Closes a socket, and drops its pending events. Data already sent still arrives, if the
+    /// network delivers it before the other end is closed or reset.
     pub fn close(&mut self, id: SocketId) {
         self.shutdown(id);
         self.network.connections.close(id);
@@ -417,18 +423,16 @@ impl<M, T> Kernel<M, T> {
         all.len()
     }
 
-    /// Drops one end of a connection, and tells its process.
+    /// Drops one end of a connection, which must be established, and tells its process.
     fn abort(&mut self, id: SocketId, reason: CloseReason) {
-        let Some([socket, _]) = self.network.connections.pair(id) else { return };
-        if socket.state == TcpState::Established {
-            let host = socket.process;
-            if let Some(event) = self.network.connections.reset(id, reason) {
-                self.post(host, event);
-            }
+        let process = self.network.connections.expect_open(id)[0].process;
+        if let Some(event) = self.network.connections.reset(id, reason) {
+            self.post(process, event);
         }
     }
 }
 
+/// What the rest of the kernel asks of connections, and the helpers of the calls above.
 impl<M, T> Kernel<M, T> {
     /// Closes the listeners and sockets of a process that has ended.
     pub(crate) fn close_all(&mut self, host: HostId) {
@@ -460,6 +464,9 @@ impl<M, T> Kernel<M, T> {
     }
 
     /// Sends a SYN, and decides its answer at once. Data cannot arrive before a round trip is over.
+    ///
+    /// The first SYN was sent at the time `since`. Returns the dialing process and its event if the
+    /// connection is now established or has timed out. A refusal arrives later, as an RST.
     pub(crate) fn try_connect(
         &mut self,
         id: SocketId,
@@ -470,6 +477,7 @@ impl<M, T> Kernel<M, T> {
         let here = socket.host;
         let dialer = socket.process;
         let binding = network.resolve(&network.connections.sockets[id.index as usize].address);
+        // The dialer's own machine refuses an address that is bound nowhere.
         let there = binding.map_or(here, |binding| self.hosts[binding.host.0].machine);
         let [socket, peer] = network.connections.expect_open(id);
         let Some(next_syn) = socket.timeouts.next_syn(self.now - since) else {
@@ -511,13 +519,15 @@ impl<M, T> Kernel<M, T> {
         Some((dialer, Event::Writable(id)))
     }
 
-    /// Handles a segment at the host of the socket `id`.
+    /// Handles a segment at the host of the socket `id`. Returns the socket's process and its
+    /// event, unless the process notices nothing.
     pub(crate) fn arrive(
         &mut self,
         id: SocketId,
         segment: Segment<M>,
     ) -> Option<(HostId, Event<M, T>)> {
         let [socket, peer] = self.network.connections.pair(id)?;
+        let process = socket.process;
         if socket.state == TcpState::Established {
             // The sender hears the acknowledgement.
             socket.silence.begin(self.now);
@@ -530,16 +540,14 @@ impl<M, T> Kernel<M, T> {
             }
             (TcpState::Established, Segment::Bytes(bytes)) => Event::Bytes(id, bytes),
             (TcpState::Established, Segment::Message(message, bytes)) => {
-                let host = socket.process;
+                // A message is read as it arrives. For bytes, the process calls `consume`.
                 self.consume(id, bytes.into());
-                return Some((host, Event::Message(id, message)));
+                Event::Message(id, message)
             }
             (TcpState::Established, Segment::WindowUpdate) => Event::Writable(id),
             (TcpState::Established, Segment::Fin) => Event::Closed(id, CloseReason::Eof),
             (TcpState::Established, Segment::Rst) => {
-                let host = socket.process;
-                let event = self.network.connections.reset(id, CloseReason::Reset)?;
-                return Some((host, event));
+                self.network.connections.reset(id, CloseReason::Reset)?
             }
             (TcpState::SynRepeated, Segment::Rst) => {
                 socket.state = TcpState::Reset;
@@ -560,7 +568,7 @@ impl<M, T> Kernel<M, T> {
             }
             _ => return None,
         };
-        Some((socket.process, event))
+        Some((process, event))
     }
 
     /// Returns an event, unless it is for a socket that the process has closed meanwhile.

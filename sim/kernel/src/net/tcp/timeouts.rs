@@ -7,6 +7,7 @@ use super::{CloseReason, Segment, SocketId, TcpState};
 use crate::{HostId, Kernel, Scheduled, Time};
 
 const SECOND: u64 = 1_000_000_000;
+/// `TCP_RTO_MAX`: the longest time between two retransmissions.
 const RETRANSMISSION_MAX_NS: u64 = 120 * SECOND;
 /// The total time of the retransmissions that `tcp_retries2 = 15` allows.
 const RETRIES_NS: u64 = 924_600_000_000;
@@ -19,7 +20,8 @@ const SYN_RETRIES: [u64; 11] = [1, 2, 3, 4, 5, 7, 11, 19, 35, 67, 131];
 pub struct Timeouts {
     /// `SO_KEEPALIVE`.
     pub keep_alive: Option<KeepAlive>,
-    /// `TCP_USER_TIMEOUT`: how long a SYN, data or keepalive probes may go unanswered.
+    /// `TCP_USER_TIMEOUT`: how long a SYN, data or keepalive probes may go unanswered. Linux's
+    /// value 0, which selects the defaults, is `None` here.
     pub user: Option<Duration>,
 }
 
@@ -46,7 +48,7 @@ impl Timeouts {
     }
 
     /// When a connection times out if the segment that it sent at the time `sent` is never
-    /// acknowledged.
+    /// acknowledged. `timeout_ns` is the path's retransmission timeout.
     pub(super) fn gives_up_at(&self, sent: u64, timeout_ns: u64) -> u64 {
         // Linux counts from the first retransmission after the tail loss probe.
         let first = sent + 2 * timeout_ns;
@@ -66,6 +68,7 @@ impl Timeouts {
 
 /// The time of the first retransmission, at or after `now`, of a segment that was sent at the time
 /// `sent`. A tail loss probe comes first (RFC 8985), and then the timeout doubles (RFC 6298).
+/// `timeout_ns` is the path's retransmission timeout, which must be more than zero.
 pub(super) fn next_retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
     let mut at = sent;
     while at < now {
@@ -88,10 +91,12 @@ pub struct TimedOut {
 /// For how long a socket has not heard from its peer.
 #[derive(Debug, Default)]
 pub(super) struct Silence {
+    /// When the socket last heard from its peer.
     since: u64,
-    /// How many probes were not answered, and when the last was sent.
+    /// How many probes have not been answered since then.
     probes: u32,
-    probed: u64,
+    /// When the last of those probes was sent.
+    probed_at: u64,
 }
 
 impl Silence {
@@ -104,10 +109,12 @@ impl Silence {
     fn next_probe(&self, KeepAlive { idle, interval, .. }: KeepAlive) -> u64 {
         match self.probes {
             0 => self.since + idle.as_nanos() as u64,
-            _ => self.probed + interval.as_nanos() as u64,
+            _ => self.probed_at + interval.as_nanos() as u64,
         }
     }
 
+    /// Whether the connection is given up in place of its next probe. As in Linux, a user timeout
+    /// replaces the count of probes, but applies only once a probe has gone unanswered.
     fn is_too_long(&self, timeouts: &Timeouts, now: u64) -> bool {
         match timeouts.user_ns() {
             Some(user_ns) => self.probes > 0 && self.since + user_ns <= now,
@@ -118,6 +125,7 @@ impl Silence {
 
 impl<M, T> Kernel<M, T> {
     /// Replaces a socket's timeouts. When one expires, its process gets `CloseReason::TimedOut`.
+    /// Panics if the process has closed the socket.
     pub fn set_timeouts(&mut self, id: SocketId, timeouts: Timeouts) {
         self.network.connections.expect_open(id)[0].timeouts = timeouts;
         self.arm_timeout(id);
@@ -128,7 +136,8 @@ impl<M, T> Kernel<M, T> {
         &self.network.timed_out
     }
 
-    /// When a connection is next probed or given up.
+    /// When a connection is next probed or given up. Returns `None` if it is not established, or if
+    /// it is neither stalled nor probed.
     fn next_timeout(&mut self, id: SocketId) -> Option<u64> {
         let [socket, peer] = self.network.connections.pair(id)?;
         if socket.state != TcpState::Established {
@@ -155,10 +164,11 @@ impl<M, T> Kernel<M, T> {
     /// Handles `Scheduled::Timeout`: probes the connection or gives it up, unless the entry is
     /// stale.
     pub(crate) fn handle_timeout(&mut self, id: SocketId) {
-        match self.network.connections.pair(id) {
-            Some([socket, _]) if socket.armed_at == self.now => socket.armed_at = u64::MAX,
-            _ => return,
+        let Some([socket, _]) = self.network.connections.pair(id) else { return };
+        if socket.armed_at != self.now {
+            return;
         }
+        socket.armed_at = u64::MAX;
         if self.next_timeout(id).is_some_and(|at| at <= self.now) {
             let [socket, peer] = self.network.connections.expect_open(id);
             if socket.stalled_since.is_some()
@@ -182,7 +192,7 @@ impl<M, T> Kernel<M, T> {
             || !self.hosts[peer.host.0].is_powered
         {
             socket.silence.probes += 1;
-            socket.silence.probed = self.now;
+            socket.silence.probed_at = self.now;
             return;
         }
         socket.silence.begin(self.now);

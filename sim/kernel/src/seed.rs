@@ -227,8 +227,8 @@ pub trait Draw: RngCore {
     fn by_rank(&mut self, n: u64) -> u64 {
         let doublings = u64::from(u64::BITS - n.leading_zeros());
         let doubling = self.below(doublings);
-        let first = (1 << doubling) - 1;
-        let end = ((2 << doubling) - 1).min(n);
+        let first: u64 = (1 << doubling) - 1;
+        let end = (2 * first + 1).min(n);
         first + self.below(end - first)
     }
 
@@ -282,6 +282,12 @@ mod tests {
         assert!((9_500..10_500).contains(&counts[0]) && (4_500..5_500).contains(&counts[2]));
         assert!(counts.iter().all(|count| *count > 50), "{counts:?}");
         assert_eq!(stream.by_rank(1), 0);
+    }
+
+    #[test]
+    fn zipf_reaches_the_last_bucket_of_the_largest_range() {
+        let mut stream = Streams::new(1).stream("ranks");
+        assert!((0..10_000).any(|_| stream.by_rank(u64::MAX) > u64::MAX / 2));
     }
 
     #[test]

@@ -76,8 +76,9 @@ impl Streams {
     }
 
     /// The stream of this name, from its beginning. Names are paths: `network`,
-    /// `disk/n1`, `workload/0/client/3`.
+    /// `disk/n1`, `workload/0/client/3`. The first part determines the stream's [`RandomSource`].
     pub fn stream(&self, name: &str) -> Stream {
+        // The key consists of a fixed tag, the seed, and the hash of the name.
         let mut root = [0; 32];
         root[..8].copy_from_slice(b"detsim/1");
         root[8..16].copy_from_slice(&self.seed.to_le_bytes());
@@ -112,12 +113,10 @@ pub struct Stream {
 
 impl Stream {
     fn new(root: [u8; 32], source: Option<(Arc<Branches>, RandomSource)>) -> Stream {
-        let mut stream = Stream { rng: ChaCha8Rng::from_seed(root), root, branch: 0, source };
-        stream.follow_branch();
-        stream
+        Stream { rng: ChaCha8Rng::from_seed(root), root, branch: 0, source }
     }
 
-    /// Derives an independent stream of the same source.
+    /// Derives an independent stream of the same source. This draws its key from `self`.
     pub fn split(&mut self) -> Stream {
         let mut root = [0; 32];
         self.fill_bytes(&mut root);
@@ -125,15 +124,15 @@ impl Stream {
     }
 
     /// A sibling stream: the same key with another ChaCha stream number. Siblings with different
-    /// numbers stay independent of each other after a branch.
+    /// numbers stay independent of each other after a branch. An original stream has the number 0,
+    /// so `number` must not be 0.
     pub fn beside(&self, number: u64) -> Stream {
         let mut other = self.clone();
-        other.follow_branch();
         other.rng.set_stream(number);
         other
     }
 
-    /// Reseeds the stream if its source has branched.
+    /// Reseeds the stream if its source has branched. Every draw calls this first.
     fn follow_branch(&mut self) {
         let Some((branches, source)) = &self.source else { return };
         let branch = branches.of(*source);
@@ -167,7 +166,7 @@ impl RngCore for Stream {
     }
 }
 
-/// FNV-1a with 128 bits.
+/// FNV-1a with 128 bits. The two constants are the standard's offset basis and prime.
 fn fnv_128(bytes: &[u8]) -> u128 {
     bytes.iter().fold(0x6c62_272e_07bb_0142_62b8_2175_6295_c58d, |hash: u128, &byte| {
         (hash ^ u128::from(byte)).wrapping_mul(0x0000_0000_0100_0000_0000_0000_0000_013b)

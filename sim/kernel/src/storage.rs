@@ -38,6 +38,7 @@ pub struct CrashPoint {
     pub names_only: bool,
 }
 
+/// A host's disk, and what the kernel tracks about its pending operations.
 #[derive(Debug)]
 pub(crate) struct Storage {
     pub disk: Disk,
@@ -48,6 +49,7 @@ pub(crate) struct Storage {
     is_crashing: bool,
     /// The content that `roll_back_disk` restores.
     remembered: Option<Disk>,
+    /// Seeds the disks that `wipe_disk` and `remember_disk` create.
     stream: Stream,
 }
 
@@ -67,7 +69,8 @@ impl Storage {
     /// been issued.
     pub fn forget_process(&mut self) {
         self.due = [None; LANES];
-        if std::mem::take(&mut self.is_crashing) {
+        if self.is_crashing {
+            self.is_crashing = false;
             self.crash_point = None;
         }
     }
@@ -83,6 +86,7 @@ impl Storage {
         })
     }
 
+    /// How often the disk's faults have affected an operation.
     pub fn effects(&self) -> EffectCounts {
         let counts = self.disk.fault_counts();
         let mut effects = EffectCounts::default();
@@ -124,7 +128,8 @@ impl<M, T> Kernel<M, T> {
         true
     }
 
-    /// Asks for `Event::DiskDone` when the operations since `begin_io` are complete.
+    /// Asks for `Event::DiskDone` when the operations since `begin_io` are complete. If they
+    /// include the operation of the crash point, this also schedules the crash.
     pub fn end_io(&mut self, id: HostId, lane: usize) {
         let host = &mut self.hosts[id.0];
         if !host.storage.is_crashing
@@ -139,7 +144,8 @@ impl<M, T> Kernel<M, T> {
     /// Schedules a `Scheduled::Disk` for when the lane's operations are expected to end.
     fn await_lane(&mut self, id: HostId, lane: usize) {
         let storage = &mut self.hosts[id.0].storage;
-        let at = *storage.due[lane].insert(storage.disk.completion_in(lane).0.max(self.now));
+        let at = storage.disk.completion_in(lane).0.max(self.now);
+        storage.due[lane] = Some(at);
         self.queue.push(at, Scheduled::Disk(id, lane));
     }
 
@@ -198,7 +204,8 @@ impl<M, T> Kernel<M, T> {
         self.disk(id).hang(self.now());
     }
 
-    /// Ends a disk's lasting faults.
+    /// Ends a disk's lasting faults. Pending operations are scheduled anew. If the disk was hung,
+    /// every process that uses it gets `Event::DiskRecovered`.
     pub fn recover_disk(&mut self, id: HostId) {
         let was_hung = self.disk(id).is_hung();
         self.disk(id).recover(self.now());
@@ -215,7 +222,11 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Replaces the disk of a host without a process by an empty one.
+    /// Replaces a host's disk by an empty one.
+    ///
+    /// # Panics
+    ///
+    /// If a process uses the disk.
     pub fn wipe_disk(&mut self, id: HostId) {
         assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let storage = &mut self.hosts[id.0].storage;
@@ -228,8 +239,12 @@ impl<M, T> Kernel<M, T> {
         storage.remembered = Some(storage.disk.fork(storage.stream.next_u64()));
     }
 
-    /// Restores the remembered content, if there is any, on a host without a process. The content
-    /// is then forgotten, so a second call does nothing.
+    /// Restores the remembered content, if there is any. The content is then forgotten, so a second
+    /// call does nothing.
+    ///
+    /// # Panics
+    ///
+    /// If a process uses the disk.
     pub fn roll_back_disk(&mut self, id: HostId) {
         assert!(self.processes_with(id).is_empty(), "no process has the disk open");
         let host = &mut self.hosts[id.0];

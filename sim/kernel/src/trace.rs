@@ -18,6 +18,9 @@ const SHORT_MAX: usize = 64;
 
 /// A streaming 64-bit hash. Every step is a bijection of the state, so identical later input never
 /// cancels an earlier difference.
+///
+/// `write` pads its last word with zeros, so trailing zero bytes may not change the hash. Slices
+/// are not affected, because `Hash` writes their length first.
 #[derive(Clone, Copy, Debug)]
 pub struct TraceHasher(u64);
 
@@ -31,6 +34,7 @@ impl Default for TraceHasher {
 impl TraceHasher {
     #[inline]
     fn add(&mut self, word: u64) {
+        // A product carries a difference only towards the high bits. The rotation brings it back.
         self.0 = (self.0.rotate_left(23) ^ word).wrapping_mul(MULTIPLIER);
     }
 }
@@ -66,6 +70,7 @@ impl Hasher for TraceHasher {
     }
 
     fn finish(&self) -> u64 {
+        // The shifts fold the high bits, which depend on most of the input, into the low ones.
         let mixed = (self.0 ^ (self.0 >> 32)).wrapping_mul(MULTIPLIER);
         mixed ^ (mixed >> 29)
     }
@@ -95,6 +100,7 @@ impl Trace {
     }
 
     /// Traces a program's input or output: adds it to the hash, and to the lines if they are kept.
+    /// The time goes only into the line.
     #[inline]
     pub fn record(
         &mut self,
@@ -108,11 +114,13 @@ impl Trace {
         }
     }
 
+    /// Adds the time and the host of an event to the hash. It leaves no line.
     pub(crate) fn event(&mut self, time: u64, host: usize) {
         self.hash.add(time);
         self.hash.add(host as u64);
     }
 
+    /// Traces bytes that a process sends, by their length and digest.
     pub(crate) fn bytes(&mut self, time: u64, bytes: &[u8]) {
         self.fact(Time(time), ("bytes", bytes.len(), digest(bytes)));
     }

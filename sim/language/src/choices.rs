@@ -52,12 +52,31 @@ enum Decision {
 /// Given a decision and its number of alternatives, returns the index of the chosen one.
 type Pick<'a> = &'a mut dyn FnMut(Decision, usize) -> usize;
 
+/// Numbers all alternatives of a file, as [`Pairs`] needs. Those of one choice are consecutive.
+#[derive(Default)]
+struct Numbering {
+    firsts: BTreeMap<Decision, usize>,
+    /// The lowest number that no alternative has yet.
+    next: usize,
+}
+
+impl Numbering {
+    /// The number of the first of a decision's `count` alternatives. A new decision gets the next
+    /// free numbers.
+    fn first_of(&mut self, decision: Decision, count: usize) -> usize {
+        let first = *self.firsts.entry(decision).or_insert(self.next);
+        self.next = self.next.max(first + count);
+        first
+    }
+}
+
 /// A line after all its choices have been made.
 #[derive(Clone, Default)]
 struct Chosen {
     number: u32,
     text: String,
-    /// For each character, its column in the file.
+    /// For each character, its column in the file. Replacing `${each}` or `${members}` does not
+    /// update this, so the column of an error after one of them is only approximate.
     columns: Vec<u32>,
 }
 
@@ -138,40 +157,37 @@ impl Template {
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
         let mut pairs = Pairs::new(series.stream("pairs"));
         let mut random = series.stream("repeats");
-        let mut numbers = BTreeMap::new();
-        // The decisions that each row has made. A row is one script of the series.
-        let mut made = BTreeSet::<(u32, Decision)>::new();
-        let mut pick = |row: u32, decision, count: usize| match decision {
-            Decision::Size => size % count,
-            // If a group is repeated, only its first round takes part in the coverage of pairs.
-            Decision::At(line, column) if !made.contains(&(row, decision)) => {
-                if made.last().is_none_or(|(last_row, _)| *last_row < row) {
-                    pairs.next_row();
+        let mut numbering = Numbering::default();
+        // A row is one script of the series. Its choices depend on those of all earlier rows,
+        // which are therefore replayed.
+        let mut row = 0;
+        loop {
+            let mut made = BTreeSet::new();
+            let mut pick = |decision, count: usize| match decision {
+                Decision::Size => size % count,
+                // If a group is repeated, only its first round takes part in the coverage of pairs.
+                Decision::At(line, column) if !made.contains(&decision) => {
+                    made.insert(decision);
+                    let mark = self.source.lines[line as usize - 1].mark;
+                    let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
+                    let first = numbering.first_of(decision, count);
+                    let allowed = first..first + if is_forced { 1 } else { count };
+                    let equally_weighted = Vec::from_iter(allowed.map(|number| (number, 1)));
+                    pairs.choose(&equally_weighted) - first
                 }
-                made.insert((row, decision));
-                let mark = self.source.lines[line as usize - 1].mark;
-                let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
-                // `Pairs` needs one number for each alternative of the whole file. Those of one
-                // choice are consecutive, and have the same weight.
-                let mut all = Vec::new();
-                for index in 0..count {
-                    let next = numbers.len();
-                    all.push((*numbers.entry((decision, index)).or_insert(next), 1));
-                }
-                let chosen = pairs.choose(if is_forced { &all[..1] } else { &all });
-                chosen - numbers[&(decision, 0)]
+                _ => random.below(count as u64) as usize,
+            };
+            if row == nth {
+                return self.draw(&mut pick);
             }
-            _ => random.below(count as u64) as usize,
-        };
-        // The choices of a row depend on those of all earlier rows, which are therefore replayed.
-        for row in 0..nth {
-            self.expand(&mut |decision, count| pick(row, decision, count));
+            self.expand(&mut pick);
+            pairs.next_row();
+            row += 1;
         }
-        self.draw(&mut |decision, count| pick(nth, decision, count))
     }
 
     /// Makes all choices. Alternatives that are valid alone may be invalid together, and the
-    /// choices are then made again.
+    /// choices are then made again. After `DRAWS_MAX` attempts, the result is the first sample.
     fn draw(&self, pick: Pick<'_>) -> Script {
         for _ in 0..DRAWS_MAX {
             if let Ok(script) = self.script(pick)
@@ -192,7 +208,8 @@ impl Template {
     }
 
     /// Builds one script for each alternative. All unrelated choices in it take their first
-    /// alternative.
+    /// alternative. The search is breadth-first: a sample that meets a decision for the first time
+    /// queues one more sample for each of the other alternatives.
     fn samples(&self) -> Result<Vec<Script>, Vec<SyntaxError>> {
         let mut samples = Vec::new();
         let mut seen = BTreeSet::from([Decision::Unused]);
@@ -242,15 +259,17 @@ impl Template {
             let rounds = if let Mark::Times(count) = first.mark { count } else { 1 };
             for _ in 0..rounds {
                 let mut lines = self.choose(group, pick);
-                for line in lines.iter_mut().filter(|line| needs_members && is_cluster(&line.text))
-                {
-                    members = resize(&mut line.text, pick);
+                for line in &mut lines {
+                    if needs_members && is_cluster(&line.text) {
+                        members = resize_cluster(&mut line.text, pick);
+                    }
                 }
                 let all = members.join(" ");
                 // Without members, `${each}` stays in the text, and the parser reports it.
                 let once = [EACH.to_owned()];
                 let has_each = lines.iter().any(|line| line.text.contains(EACH));
-                for member in if has_each && !all.is_empty() { &members[..] } else { &once } {
+                let each = if has_each && !all.is_empty() { &members[..] } else { &once };
+                for member in each {
                     expanded.extend(lines.iter().cloned().map(|line| Chosen {
                         text: line.text.replace(EACH, member).replace(MEMBERS, &all),
                         ..line
@@ -266,13 +285,14 @@ impl Template {
     }
 
     /// Makes a group's choices. It draws the same numbers with and without `?`, so that adding a
-    /// `?` to a file changes no other choice of a seed.
+    /// `?` to a statement other than `cluster` changes no other choice of a seed.
     fn choose(&self, group: &Group, pick: Pick<'_>) -> Vec<Chosen> {
         let first = &self.source.lines[group[0].start];
         let own = Decision::At(first.number, 0);
-        let is_left_out = first.mark == Mark::Optional && pick(own, 2) == 1;
-        let is_statement = !first.pieces.is_empty() && !is_cluster(&first.text);
-        if is_statement && first.mark != Mark::Optional {
+        let mut is_left_out = false;
+        if first.mark == Mark::Optional {
+            is_left_out = pick(own, 2) == 1;
+        } else if !first.pieces.is_empty() && !is_cluster(&first.text) {
             pick(Decision::Unused, 2);
         }
         let branch = if first.mark == Mark::Either { pick(own, group.len()) } else { 0 };
@@ -288,6 +308,7 @@ impl Template {
 }
 
 impl Chosen {
+    /// Appends the pieces, with one alternative of each choice.
     fn add(&mut self, pieces: &[Piece], pick: Pick<'_>) {
         for piece in pieces {
             match piece {
@@ -311,7 +332,7 @@ fn is_cluster(line: &str) -> bool {
 /// Draws the `size=` of a `cluster` line, and returns the remaining members. The other names and
 /// the setting become spaces, which keeps the columns. An invalid size is left for the parser, and
 /// so is a `size=` that does not directly follow the names.
-fn resize(line: &mut String, pick: Pick<'_>) -> Vec<String> {
+fn resize_cluster(line: &mut String, pick: Pick<'_>) -> Vec<String> {
     let mut words: Vec<String> = line.split(' ').map(str::to_owned).collect();
     let end = words.iter().take_while(|word| !word.contains('=')).count();
     let names: Vec<usize> = (1..end).filter(|at| !words[*at].is_empty()).collect();

@@ -6,7 +6,9 @@ use std::ops::Range;
 use crate::SyntaxError;
 use crate::value::{meant, word_for};
 
+/// Stands for one member's name. Its group of lines is repeated for each member.
 pub const EACH: &str = "${each}";
+/// Stands for the names of all members.
 pub const MEMBERS: &str = "${members}";
 /// The largest count in a mark like `20x`. It keeps a typo from expanding to a huge script.
 const TIMES_MAX: u64 = 1_000;
@@ -21,14 +23,17 @@ pub struct Source {
 /// The indexes of a line and of its `and` lines. An `either` has one more range for each `or`.
 pub type Group = Vec<Range<usize>>;
 
+/// A line of the file, before its choices are made.
 #[derive(Clone, Debug)]
 pub struct SourceLine {
+    /// The 1-based line number.
     pub number: u32,
     pub mark: Mark,
     /// The text between the mark and the comment, with single spaces.
     pub text: String,
     /// `text`, split into characters and choices. Empty for a blank line and for `profile`.
     pub pieces: Vec<Piece>,
+    /// The comment, without the `#`.
     pub comment: Option<String>,
 }
 
@@ -55,7 +60,9 @@ const MARKS: [(&str, Mark); 5] = [
 /// A part of a statement, with its column.
 #[derive(Clone, Debug)]
 pub enum Piece {
+    /// A character that is the same for every seed.
     Letter(u32, char),
+    /// `{a|b}`, with the pieces of each alternative. The column is that of the `{`.
     Choice(u32, Vec<Vec<Piece>>),
 }
 
@@ -89,18 +96,23 @@ impl Source {
     /// Adds a line to the last group if it is an `or`, an `and` or blank, and otherwise begins a
     /// group. Fails with a message if the line's mark is not allowed here.
     fn add(&mut self, line: SourceLine) -> Result<(), String> {
-        let own = self.lines.len()..self.lines.len() + 1;
-        let above = self.groups.last_mut().map(|group| (&self.lines[group[0].start], group));
-        match (line.mark, above.filter(|(first, _)| !first.pieces.is_empty())) {
-            (Mark::Profile, _) if self.lines.iter().any(|above| !above.is_blank()) => {
+        match line.mark {
+            Mark::Profile if self.lines.iter().any(|above| !above.is_blank()) => {
                 return Err("`profile` must be the first statement of its file".to_owned());
             }
-            (mark, _) if line.text.is_empty() && !matches!(mark, Mark::Plain | Mark::Profile) => {
+            Mark::Plain | Mark::Profile => {}
+            mark if line.text.is_empty() => {
                 return Err(format!("expected a statement after `{mark}`"));
             }
-            (Mark::Times(count), _) if !(1..=TIMES_MAX).contains(&count) => {
+            Mark::Times(count) if !(1..=TIMES_MAX).contains(&count) => {
                 return Err(format!("expected `1x` to `{TIMES_MAX}x`, found `{count}x`"));
             }
+            _ => {}
+        }
+        let own = self.lines.len()..self.lines.len() + 1;
+        let above = self.groups.last_mut().map(|group| (&self.lines[group[0].start], group));
+        // A group that begins with a blank line or with `profile` cannot be joined.
+        match (line.mark, above.filter(|(first, _)| !first.pieces.is_empty())) {
             (Mark::Or, Some((first, group))) if first.mark == Mark::Either => group.push(own),
             (Mark::Or, _) => return Err("`or` has no `either` above it".to_owned()),
             (Mark::And, None) => return Err("`and` has no statement above it".to_owned()),
@@ -117,7 +129,7 @@ impl Source {
 impl SourceLine {
     /// Fails with the column of a `{` that is not closed.
     fn read(number: u32, line: &str) -> Result<SourceLine, u32> {
-        let (letters, comment) = scan(line);
+        let (letters, comment) = split_comment(line);
         let word: String = letters
             .iter()
             .map(|letter| letter.letter)
@@ -125,8 +137,9 @@ impl SourceLine {
             .collect();
         let times = word.strip_suffix('x').and_then(|count| count.parse().ok()).map(Mark::Times);
         let mark = meant(&MARKS, &word).or(times);
+        // The mark and the space after it are no part of the statement.
         let letters = letters.get(mark.map_or(0, |_| word.len() + 1)..).unwrap_or_default();
-        let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { pieces(letters)? };
+        let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { find_choices(letters)? };
         let text = letters.iter().map(|letter| letter.letter).collect();
         Ok(SourceLine { number, mark: mark.unwrap_or(Mark::Plain), text, pieces, comment })
     }
@@ -135,6 +148,7 @@ impl SourceLine {
         self.mark == Mark::Plain && self.text.is_empty()
     }
 
+    /// Whether the line mentions `${each}` or `${members}`.
     pub fn names_members(&self) -> bool {
         self.text.contains(EACH) || self.text.contains(MEMBERS)
     }
@@ -156,7 +170,7 @@ impl fmt::Display for Mark {
 
 /// Splits off a line's comment, and leaves single spaces between its words. Quotes and comments
 /// must be found as `crate::lexer` finds them: a `#` begins a comment only where a token can begin.
-fn scan(line: &str) -> (Vec<Letter>, Option<String>) {
+fn split_comment(line: &str) -> (Vec<Letter>, Option<String>) {
     let mut letters = Vec::<Letter>::new();
     let mut comment = None;
     let mut is_quoted = false;
@@ -189,7 +203,7 @@ struct OpenBrace {
 
 /// Finds the choices. Braces without a `|`, as in `${n1.peer}`, are ordinary text. Fails with the
 /// column of a choice that is not closed.
-fn pieces(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
+fn find_choices(letters: &[Letter]) -> Result<Vec<Piece>, u32> {
     let mut pieces = Vec::new();
     let mut open = Vec::<OpenBrace>::new();
     for (at, &Letter { column, letter, is_quoted }) in letters.iter().enumerate() {

@@ -35,10 +35,11 @@ pub const OWN_NAME: &str = "${name}";
 pub fn host_name(url: &str) -> Option<String> {
     let (host, _) =
         url.strip_prefix("http://").or(url.strip_prefix("https://"))?.rsplit_once(':')?;
-    let is_name = !["", "localhost"].contains(&host)
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
+    let is_name = !["", "localhost"].contains(&host.as_str())
         && host.chars().all(|letter| letter.is_ascii_alphanumeric() || "-._".contains(letter))
         && host.parse::<IpAddr>().is_err();
-    is_name.then(|| host.trim_end_matches('.').to_ascii_lowercase())
+    is_name.then_some(host)
 }
 
 /// Whether the harness or some version of etcd has this flag. Every name that begins with
@@ -255,4 +256,17 @@ pub const OTHERS: &str = "client-cert-allowed-hostname client-cert-file client-c
 /// The names of all flags.
 pub fn names() -> impl Iterator<Item = &'static str> {
     FLAGS.iter().map(|(name, _, _)| *name).chain(OTHERS.split(' '))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_normalized_before_it_counts_as_a_name() {
+        assert_eq!(host_name("https://DB1.test.:2379").as_deref(), Some("db1.test"));
+        for host in ["LocalHost", "localhost.", ".", "10.0.0.1"] {
+            assert_eq!(host_name(&format!("http://{host}:2379")), None, "{host}");
+        }
+    }
 }

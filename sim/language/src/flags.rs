@@ -24,6 +24,9 @@ pub fn short(flag: &str) -> &str {
 /// line.
 pub const SERVER: &str = "server";
 
+/// The flag of detcd that selects the version of etcd to emulate.
+pub const COMPAT_VERSION: &str = "compat-version";
+
 /// The flag that names a configuration file. etcd then ignores all other flags and variables.
 pub const CONFIG_FILE: &str = "config-file";
 
@@ -45,7 +48,7 @@ pub fn host_name(url: &str) -> Option<String> {
 /// Whether the harness or some version of etcd has this flag. Every name that begins with
 /// `experimental-` is accepted, because those are not listed.
 pub fn is_flag(name: &str) -> bool {
-    let is_ours = matches!(name, "compat-version" | SERVER);
+    let is_ours = matches!(name, COMPAT_VERSION | SERVER);
     names().any(|known| known == name) || name.starts_with("experimental-") || is_ours
 }
 
@@ -58,6 +61,7 @@ pub fn is_variable(name: &str) -> bool {
 }
 
 /// The flag that etcd would set from an environment variable: `data-dir` for `ETCD_DATA_DIR`.
+/// Returns `None` if the variable belongs to no flag of a server.
 pub fn set_by(variable: &str) -> Option<String> {
     let flag = variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
     (is_flag(&flag) && flag != SERVER).then_some(flag)
@@ -76,7 +80,7 @@ pub enum Values {
     Any,
     /// The value must be one of these words.
     Words(&'static [&'static str]),
-    /// A whole number.
+    /// A whole number that fits into an `i64`. The flag's own range is left to the server.
     Number,
 }
 
@@ -253,7 +257,7 @@ pub const OTHERS: &str = "client-cert-allowed-hostname client-cert-file client-c
     proxy-refresh-interval proxy-write-timeout self-signed-cert-validity socket-reuse-address \
     socket-reuse-port trusted-ca-file warning-unary-request-duration";
 
-/// The names of all flags.
+/// The names in [`FLAGS`] and [`OTHERS`]. [`is_flag`] accepts a few more.
 pub fn names() -> impl Iterator<Item = &'static str> {
     FLAGS.iter().map(|(name, _, _)| *name).chain(OTHERS.split(' '))
 }
@@ -261,6 +265,13 @@ pub fn names() -> impl Iterator<Item = &'static str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_example_is_a_legal_value() {
+        for (name, example, _) in FLAGS {
+            assert!(values(name).accepts(example), "{name}={example}");
+        }
+    }
 
     #[test]
     fn a_host_is_normalized_before_it_counts_as_a_name() {

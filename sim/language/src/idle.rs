@@ -3,6 +3,7 @@
 //! Only definite mistakes are rejected here, with a suggested fix. Statements that merely had no
 //! effect in one run are reported with its verdict.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::Vocabulary;
@@ -22,7 +23,7 @@ pub fn refuse_idle(
     vocabulary: Vocabulary,
 ) -> Result<(), Vec<SyntaxError>> {
     let error = |(line, what)| SyntaxError::invalid(file, line, 1, what);
-    let errors = Vec::from_iter(find(script, vocabulary).into_iter().map(error));
+    let errors = Vec::from_iter(find_problems(script, vocabulary).into_iter().map(error));
     if errors.is_empty() { Ok(()) } else { Err(errors) }
 }
 
@@ -38,11 +39,13 @@ struct Waiting<'a> {
     nemeses: Vec<(u32, &'a Named)>,
     /// Workloads that have had no time to do anything.
     workloads: Vec<(u32, &'a Named)>,
-    problems: Vec<(u32, String)>,
+    /// The line numbers and messages so far. This is a set because a line in a `repeat` has the
+    /// same problem in each round.
+    problems: BTreeSet<(u32, String)>,
 }
 
 /// Returns the line number and error message of each statement that can never take effect.
-fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
+fn find_problems(script: &Script, vocabulary: Vocabulary) -> BTreeSet<(u32, String)> {
     let is_plan = script.statements().any(|(_, statement)| matches!(statement, Statement::Seed(_)));
     let mut waiting = Waiting { vocabulary, is_plan, ..Waiting::default() };
     for (line, statement) in script.statements() {
@@ -50,9 +53,9 @@ fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
             Statement::At(after, _) => waiting.timed.push((line, *after)),
             Statement::Nemesis(nemesis) => waiting.nemeses.push((line, nemesis)),
             Statement::Workload(workload) => waiting.workloads.push((line, workload)),
-            Statement::Run(time) => waiting.run(line, *time),
+            Statement::Run(time) => waiting.report_late_faults(line, *time),
             Statement::Settle | Statement::Check { .. } => {
-                waiting.settle(&format!("`{statement}` in line {line}"));
+                waiting.report_idle_workloads(&format!("`{statement}` in line {line}"));
             }
             _ => {}
         }
@@ -60,18 +63,16 @@ fn find(script: &Script, vocabulary: Vocabulary) -> Vec<(u32, String)> {
             waiting.workloads.clear();
         }
     }
-    waiting.settle("the end of the script");
-    waiting.end();
+    waiting.report_idle_workloads("the end of the script");
+    waiting.report_pending_faults();
     waiting.problems.extend(never_started(script));
-    waiting.problems.sort();
-    // A line in a `repeat` has the same problem in each round.
-    waiting.problems.dedup();
     waiting.problems
 }
 
 impl Waiting<'_> {
     /// Reports the faults that come too late for the `run` in `run_line`, which lasts for `time`.
-    fn run(&mut self, run_line: u32, time: Duration) {
+    /// No fault is pending afterwards.
+    fn report_late_faults(&mut self, run_line: u32, time: Duration) {
         let run = format!("`run {}` in line {run_line}", show_duration(time));
         for (line, after) in std::mem::take(&mut self.timed) {
             if after >= time && !self.is_plan {
@@ -80,7 +81,7 @@ impl Waiting<'_> {
                     "`at {after}` is never reached, because {run} ends first: run longer, or use \
                      an earlier time"
                 );
-                self.problems.push((line, what));
+                self.problems.insert((line, what));
             }
         }
         for (line, nemesis) in std::mem::take(&mut self.nemeses) {
@@ -93,13 +94,13 @@ impl Waiting<'_> {
                     "`nemesis {kind}` never fires, because it waits at least {first} and {run} \
                      ends first: run longer, or use `every={sooner}`"
                 );
-                self.problems.push((line, what));
+                self.problems.insert((line, what));
             }
         }
     }
 
     /// The earliest moment at which a nemesis begins a fault. It is zero for a nemesis without
-    /// `every=`, which is thus never reported.
+    /// `every=`, which is thus too late only for `run 0s`.
     fn first_fault(&self, nemesis: &Named) -> Duration {
         let entry = self.vocabulary.nemeses.iter().find(|entry| entry.name == nemesis.kind);
         let settings = entry.map(|entry| nemesis.settings.with_defaults(entry.parameters));
@@ -109,32 +110,33 @@ impl Waiting<'_> {
 
     /// Reports the workloads that are stopped before they had time to run. `by` names the statement
     /// that stops them.
-    fn settle(&mut self, by: &str) {
+    fn report_idle_workloads(&mut self, by: &str) {
         for (line, workload) in std::mem::take(&mut self.workloads) {
             let what = format!(
                 "`workload {}` has no time to send requests before {by}: put `run 10s` between \
                  them",
                 workload.kind
             );
-            self.problems.push((line, what));
+            self.problems.insert((line, what));
         }
     }
 
     /// Reports faults that are still pending at the end of the script.
-    fn end(&mut self) {
+    fn report_pending_faults(&mut self) {
         if let Some((line, _)) = self.timed.first() {
             let what = "`at` is relative to the next `run`, and no `run` follows: put one below it";
-            self.problems.push((*line, what.to_owned()));
+            self.problems.insert((*line, what.to_owned()));
         }
         if let Some((line, _)) = self.nemeses.first() {
             let what = "a nemesis fires during the next `run`, and no `run` follows: put `run \
                         30s` below it (`wait` passes without faults)";
-            self.problems.push((*line, what.to_owned()));
+            self.problems.insert((*line, what.to_owned()));
         }
     }
 }
 
-/// Whether clients may get to send requests while the statement executes.
+/// Whether clients may get to send requests while the statement executes. In doubt the answer is
+/// yes, because only definite mistakes are rejected.
 fn takes_time(statement: &Statement) -> bool {
     match statement {
         Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => !time.is_zero(),

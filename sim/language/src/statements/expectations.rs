@@ -49,7 +49,7 @@ syntax! {
     Expect::Finding(what) = ["finding" {what: FINDING}];
 
     "expect checked \"tokens of locks\"": "a checker must list this item among those it checked"
-    Expect::Checked(what) = ["checked" {what: Word("what a checker has checked", TEXT.1, TEXT.2)}];
+    Expect::Checked(what) = ["checked" {what: free("what a checker has checked")}];
 
     "expect objects \"Pod default/web-*\"": "Kubernetes must end up with exactly these objects"
     Expect::Objects(objects) = ["objects" {objects: Or(Many(QUOTED), Vec::new())}];
@@ -184,5 +184,15 @@ pub fn check_prefix(_: &mut Parser, expect: &Expect) -> Valid {
             Err("only `registered` and `watching` accept `prefix=`".to_owned())
         }
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_checked_item_that_looks_like_a_setting_is_printed_in_quotes() {
+        assert_eq!(EXPECT.text(&Expect::Checked("a=b".to_owned())), "checked \"a=b\"");
     }
 }

@@ -88,6 +88,7 @@ fn app_hosts(script: &str) -> Vec<String> {
 }
 
 impl Reader {
+    /// Parses one line, and notes the names and loops that it declares.
     fn line(&mut self, number: u32, text: &str) -> Parsed<Line> {
         let mut line = Line { number, comment: self.parser.begin(text)?, ..Line::default() };
         line.repeat = self.repeat(number)?;
@@ -96,6 +97,7 @@ impl Reader {
             return Ok(line);
         }
         self.statements += 1;
+        // The comment is cut off, so that a `${round}` in it does not make the line a template.
         let text: String = text.chars().take(self.parser.end_column() as usize - 1).collect();
         if let Some(at) = text.find(ROUND) {
             let rounds = self.rounds(&text, at)?;
@@ -106,7 +108,7 @@ impl Reader {
         Ok(Line { statement: Some(self.statement()?), ..line })
     }
 
-    /// Parses the current line as a statement.
+    /// Parses the current line as a statement, and notes the snapshot or sidecar that it declares.
     fn statement(&mut self) -> Parsed<Statement> {
         let column = self.parser.column();
         if self.parser.takes("worlds") {
@@ -119,7 +121,9 @@ impl Reader {
         self.parser.keyword = keyword;
         let statement = STATEMENT.parse(&mut self.parser)?;
         self.parser.backups.extend(new_snapshot(&statement).cloned());
-        self.check_targets(&statement).or_else(|what| invalid(column, what))?;
+        if let Err(what) = self.check_targets(&statement) {
+            return invalid(column, what);
+        }
         if let Statement::App { name, settings } = &statement
             && let Some(host) = settings.text("on")
         {

@@ -96,7 +96,7 @@ syntax! {
 
     "processor n1 cores=4" or "cpu": "sets a host's number of cores, before its member starts"
     Action::Cores(targets, cores) = ["processor" {targets: TARGETS} {cores: Check(
-        Set("cores", POSITIVE), |cores| *cores <= 64, "`cores=` must be at most 64")}],
+        Set("cores", POSITIVE), |cores| *cores <= CORES_MAX, "`cores=` must be at most 64")}],
         needs [Cores], members targets;
 
     "stall n1 one-in=300 longest=5ms": "delays single threads of a real server at random"
@@ -129,6 +129,7 @@ syntax! {
         members targets.iter().filter(|_| !flags.is_empty());
 }
 
+/// The two sides of a link: `n1 | n2 n3` for both directions, or `n1 -> n2` for one.
 pub const SIDES: Check<Table<Sides>> = Check(
     ANY_SIDES,
     |sides| !(sides.from.contains(&Target::Rest) && sides.to.contains(&Target::Rest)),
@@ -159,6 +160,10 @@ const HOST_NAME: Word<String> = Word(
     |text| host_name(&format!("http://{text}:0")),
     String::clone,
 );
+
+/// The sandbox describes a program's cores by a mask of one word. The error for `cores=` repeats
+/// this number.
+pub const CORES_MAX: u32 = 64;
 
 /// The message classes by keyword.
 pub const CLASSES: [(&str, MessageClass); 6] = [
@@ -218,6 +223,7 @@ const CRASH_POINT: Check<Table<CrashPoint>> = Check(
     "`names-only` needs `power`, and an event that is a disk operation, such as `after=sync`",
 );
 
+// The name of the first setting gives the side, so each side needs an entry of its own.
 syntax! {
     const ANY_CRASH_POINT: CrashPoint;
     CrashPoint { side: Side::Before, occasion, count, power, names_only, back } =
@@ -240,6 +246,7 @@ syntax! {
     ClockFault::DriftWall { ppm } = [{ppm: Set("wall-drift", PPM)}];
 }
 
+/// The drift of a clock. At minus a million, the clock would stand still.
 const PPM: Word<i32> = Word(
     "parts per million like `+200ppm`, less than a million",
     |text| {
@@ -292,6 +299,7 @@ syntax! {
         "`places=` expects source lines like `mvcc/kvstore.go:212,wal/wal.go:840`")}];
 }
 
+/// Whether a text has the form `FILE:LINE`.
 fn is_place(text: &str) -> bool {
     text.rsplit_once(':')
         .is_some_and(|(file, line)| !file.is_empty() && line.parse::<u32>().is_ok())

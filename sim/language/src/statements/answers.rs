@@ -97,41 +97,48 @@ const SECONDS: Word<i64> = Word(
     |text| duration(text).filter(|time| time.subsec_nanos() == 0).map(|time| time.as_secs() as i64),
     |seconds| format!("{seconds}s"),
 );
-const KEYS: Word<Vec<String>> = Word(
-    "a list",
-    |list| Some(list.split(',').map(|key| key.trim().to_owned()).collect()),
-    |keys| TEXT.text(&keys.join(",")),
-);
-const EVENTS: Word<Vec<String>> = Word(KEYS.0, KEYS.1, |events| TEXT.text(&events.join(", ")));
+const KEYS: Word<Vec<String>> = list(|keys| TEXT.text(&keys.join(",")));
+const EVENTS: Word<Vec<String>> = list(|events| TEXT.text(&events.join(", ")));
 const CODE: Custom<String> = Custom {
     words: || CODES.to_vec(),
     ..name(|parser| parser.word_of("a gRPC status code", &CODES))
 };
 
+/// Items that are separated by commas. Spaces around an item are dropped.
+const fn list(print: fn(&Vec<String>) -> String) -> Word<Vec<String>> {
+    Word("a list", |text| Some(text.split(',').map(|item| item.trim().to_owned()).collect()), print)
+}
+
 const SELECTOR: Word<String> = Word(
     "a metric's name with optional labels, like \"etcd_server_has_leader\"",
     selector,
-    QUOTED.2,
+    |selector| quoted(selector),
 );
 const METRIC: Word<Comparison> = Word(
     "a comparison of a metric with a number or another metric, like \"etcd_server_has_leader = 1\"",
-    |text| {
-        let end = text.find(|letter| letter == ' ' || letter == '{' || SIGN.contains(&letter))?;
-        let labels = if text[end..].starts_with('{') { text[end..].find('}')? + 1 } else { 0 };
-        let subject = &text[..end + labels];
-        let rest = text[end + labels..].trim_start();
-        // Without an operator, the text is a line as Prometheus prints it: `name 1`.
-        let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
-        let operand = operand.trim_start();
-        let is_number = operand.parse().is_ok_and(f64::is_finite);
-        let operand = if is_number { operand.to_owned() } else { selector(operand)? };
-        Some(Comparison { subject: selector(subject)?, relation, operand })
-    },
+    metric_comparison,
     |comparison| {
         let sign = word_for(&Relation::SIGNS, &comparison.relation);
         quoted(&format!("{} {sign} {}", comparison.subject, comparison.operand))
     },
 );
+
+/// Reads a selector, an optional operator, and a number or another selector.
+fn metric_comparison(text: &str) -> Option<Comparison> {
+    // The first selector ends after its labels if it has any, and otherwise after its name.
+    let end = match text.find(|letter| letter == ' ' || letter == '{' || SIGN.contains(&letter))? {
+        name_end if text[name_end..].starts_with('{') => text.find('}')? + 1,
+        name_end => name_end,
+    };
+    let (subject, rest) = text.split_at(end);
+    let rest = rest.trim_start();
+    // Without an operator, the text is a line as Prometheus prints it: `name 1`.
+    let (relation, operand) = Relation::split(rest).unwrap_or((Relation::Equal, rest));
+    let operand = operand.trim_start();
+    let is_number = operand.parse().is_ok_and(f64::is_finite);
+    let operand = if is_number { operand.to_owned() } else { selector(operand)? };
+    Some(Comparison { subject: selector(subject)?, relation, operand })
+}
 
 /// Reads `name` or `name{label=value,...}`. Quotes around the values are dropped. Prometheus'
 /// other matchers are refused.
@@ -156,11 +163,12 @@ const FIELD: Custom<Comparison> = custom(field, |comparison| {
     format!(" {}{sign}{}", comparison.subject, operand.text(&comparison.operand))
 });
 
+/// Parses the comparison of a field, and checks that some response has that field.
 fn field(parser: &mut Parser) -> Parsed<Comparison> {
     let column = parser.column();
     let names = || FIELDS.split(' ');
     parser.note_expected("a field like `db-size<1MB`", []);
-    let (comparison, tokens) = read_comparison(parser.rest()).ok_or(Failure::Mismatch)?;
+    let (comparison, token_count) = read_comparison(parser.rest()).ok_or(Failure::Mismatch)?;
     let Comparison { subject, relation, operand } = &comparison;
     // Only the first part of a path may be shortened to its last words. A number is an index.
     let is_known = |(at, part): &(usize, &str)| match at {
@@ -177,13 +185,13 @@ fn field(parser: &mut Parser) -> Parsed<Comparison> {
         // The typo may also be in an answer that is no field, or in the short name `quota`.
         let others =
             ["code", "metric", "no-metric", "cluster-version", "nospace", "corrupt", "quota"];
-        let meant = did_you_mean(part, others.into_iter().chain(names()));
-        return invalid(column, format!("no response has a field `{part}`{meant}"));
+        let suggestion = did_you_mean(part, others.into_iter().chain(names()));
+        return invalid(column, format!("no response has a field `{part}`{suggestion}"));
     }
     if relation.is_order() && integer(operand).is_none() {
         return invalid(column, format!("`{subject}` needs a whole number, found `{operand}`"));
     }
-    for _ in 0..tokens {
+    for _ in 0..token_count {
         parser.advance();
     }
     Ok(comparison)
@@ -220,3 +228,20 @@ fn read_comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(C
 
 /// The characters with which a comparison operator can begin.
 const SIGN: [char; 4] = ['=', '!', '<', '>'];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_names_that_are_not_fields_have_entries_of_their_own() {
+        for name in NOT_FIELDS {
+            let mut parser = Parser::default();
+            parser.backups.push("1s".to_owned());
+            let value = if ["count", "revision"].contains(&name) { "1" } else { "1s" };
+            parser.begin(&format!("{name}={value}")).expect("the line has one token");
+            let answer = ANSWER.parse(&mut parser).expect("the answer is valid");
+            assert!(!matches!(answer, Answer::Field(_)), "{name}");
+        }
+    }
+}

@@ -45,6 +45,7 @@ syntax! {
     DiskFault::Recover = ["recover"];
 }
 
+/// The lower and the upper bound of a range of durations, in nanoseconds.
 const SPAN_NS: Word<(u64, u64)> = Word(
     "a duration or a range like `1ms..8ms`",
     |text| match ValueType::Span.read(text)? {
@@ -83,7 +84,7 @@ pub const USUAL_DISK: Custom<DiskModel> = Custom {
         let column = parser.column();
         parser.take_switch(USUAL)?;
         match MODEL.parse(parser)? {
-            model if model == DiskModel::default() => invalid(column, NOTHING),
+            model if model == DiskModel::default() => invalid(column, EMPTY_MODEL),
             model => Ok(model),
         }
     },
@@ -91,7 +92,8 @@ pub const USUAL_DISK: Custom<DiskModel> = Custom {
     words: || vec![USUAL],
 };
 
-const NOTHING: &str =
+/// The error for `usual` without any setting.
+const EMPTY_MODEL: &str =
     "`usual` needs `sync-latency=`, `sync-percentiles=`, `bandwidth=` or `iops=` in its line";
 
 syntax! {
@@ -112,6 +114,8 @@ syntax! {
 /// A percentile has up to four decimals, so it is stored in millionths.
 const DECIMALS: u32 = 4;
 
+/// Pairs of a percentile in millionths and a time in nanoseconds. The percentiles must rise, and
+/// the times must not fall.
 const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
     "ascending percentiles like `0:500us,50:1ms,99:8ms,100:40ms`",
     |text| {

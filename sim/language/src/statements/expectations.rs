@@ -158,8 +158,8 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
     // Choose the part of the name that can be checked, and the words that are legal for it.
     let word = match named.split_once('/') {
         Some((checker, rule)) if built_in.iter().any(|(owner, _)| *owner == checker) => {
-            let own = built_in.iter().filter(|(owner, _)| *owner == checker);
-            known = own.map(|(_, rule)| *rule).collect();
+            let of_checker = built_in.iter().filter(|(owner, _)| *owner == checker);
+            known = of_checker.map(|(_, rule)| *rule).collect();
             rule
         }
         Some((checker, _)) => checker,
@@ -177,7 +177,7 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
 }
 
 /// Rejects `prefix=` for an activity that has no keys.
-pub fn check_prefix(_: &mut Parser, expect: &Expect) -> Valid {
+pub fn check_prefix(_: &Parser, expect: &Expect) -> Valid {
     match expect {
         Expect::Resumes { activity: Activity::Registered | Activity::Watching, .. } => Ok(()),
         Expect::Resumes { prefix: Some(_), .. } => {

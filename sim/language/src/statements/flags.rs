@@ -12,8 +12,9 @@ use crate::lexer::TokenKind;
 use crate::syntax::*;
 use crate::value::{quoted, quoted_if_needed};
 
-/// Any number of flags, up to the end of the line.
-pub const FLAGS: Custom<Vec<Flag>> = custom(parse, |all| all.iter().map(Flag::to_string).collect());
+/// Any number of flags. They end before the first token that is not a flag.
+pub const FLAGS: Custom<Vec<Flag>> =
+    custom(parse_flags, |all| all.iter().map(Flag::to_string).collect());
 
 /// The names of statements' own settings, which are never taken as flags.
 const OWN_SETTINGS: [&str; 6] = ["size", "wipe", "via", "timeout", "within", "for"];
@@ -37,7 +38,7 @@ fn looks_misspelt(name: &str) -> bool {
     !flags::is_flag(name) && !flags::is_variable(name) && nearest(name, spellings()).is_some()
 }
 
-fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
+fn parse_flags(parser: &mut Parser) -> Parsed<Vec<Flag>> {
     let mut given: Vec<Flag> = Vec::new();
     while let Some(TokenKind::Setting { name, value, quoted }) = parser.peek() {
         let column = parser.column();
@@ -58,9 +59,9 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
             value.split('|').map(str::to_owned).collect()
         };
         // Quoted values are not validated, so that a script can test how a member rejects them.
-        let wrong = choices.iter().find(|choice| !flags::values(&long).accepts(choice));
-        if !*quoted && let Some(wrong) = wrong {
-            return Err(Failure::At(column, wrong_value(name, &long, wrong)));
+        let values = flags::values(&long);
+        if !*quoted && let Some(wrong) = choices.iter().find(|choice| !values.accepts(choice)) {
+            return Err(Failure::At(column, wrong_value(name, values, wrong)));
         }
         given.push(Flag { name: long, choices });
         parser.advance();
@@ -75,6 +76,7 @@ fn parse(parser: &mut Parser) -> Parsed<Vec<Flag>> {
 /// If the next token is a flag with leading dashes, suggests how to write it in a script.
 fn dashed(parser: &Parser) -> Option<Problem> {
     let word = parser.peek_word()?;
+    // The value follows `=` or a space. A Boolean flag may have none.
     let (found, value) = word.split_once('=').unwrap_or(match parser.rest().nth(1) {
         Some(TokenKind::Word(value)) => (word, value),
         _ => (word, "true"),
@@ -88,8 +90,7 @@ fn dashed(parser: &Parser) -> Option<Problem> {
 }
 
 /// The error for a flag's invalid value, with a suggested correction.
-fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
-    let values = flags::values(long);
+fn wrong_value(name: &str, values: flags::Values, found: &str) -> Problem {
     let words = if let flags::Values::Words(words) = values { words } else { &[] };
     Problem::Unexpected {
         expected: vec![format!("{} for `{name}=`", values.describe())],
@@ -98,6 +99,7 @@ fn wrong_value(name: &str, long: &str, found: &str) -> Problem {
     }
 }
 
+/// Prints the flag with a leading space, like every part of a statement.
 impl fmt::Display for Flag {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = flags::short(&self.name);

@@ -16,15 +16,16 @@ const EXPIRES: Parameter = parameter("expires", ValueType::Duration, "the certif
 /// The longest host name that Linux allows, in bytes.
 const HOST_NAME_MAX: usize = 64;
 
+/// The settings of `host`.
 pub const HOST: Then<&[Parameter]> = Then(
     &[
         parameter("address", ValueType::Text, "the host's IPv4 addresses, separated by commas"),
         parameter("hostname", ValueType::Text, "the host's name"),
     ],
     |_, settings| {
-        let is_own = |address: Ipv4Addr| !address.is_loopback() && !address.is_unspecified();
+        let is_assignable = |address: Ipv4Addr| !address.is_loopback() && !address.is_unspecified();
         let mut addresses = settings.text("address").into_iter().flat_map(|all| all.split(','));
-        if let Some(wrong) = addresses.find(|address| !address.parse().is_ok_and(is_own)) {
+        if let Some(wrong) = addresses.find(|address| !address.parse().is_ok_and(is_assignable)) {
             Err(format!("expected an IPv4 address like `10.1.0.1`, found `{wrong}`"))
         } else if settings.text("hostname").is_some_and(|name| name.len() > HOST_NAME_MAX) {
             Err(format!("`hostname=` must have at most {HOST_NAME_MAX} bytes"))
@@ -43,6 +44,7 @@ syntax! {
     Content::From(file) = [{file: Set("from", TEXT)}];
 }
 
+/// Reads the name in `authority`, and declares it.
 pub const NEW_AUTHORITY: Custom<String> = name(|parser| {
     let column = parser.column();
     let name = plain::<String>("a name like `ca`").parse(parser)?;
@@ -53,6 +55,7 @@ pub const NEW_AUTHORITY: Custom<String> = name(|parser| {
     Ok(name)
 });
 
+/// The settings of `certificate`. [`has_paths`] checks `file=` and `key=`.
 pub const CERTIFICATE: Then<&[Parameter]> = Then(
     &[
         FILE,
@@ -75,6 +78,7 @@ pub const CERTIFICATE: Then<&[Parameter]> = Then(
     },
 );
 
+/// The settings of `trust`. [`has_paths`] checks `file=`.
 pub const TRUST: Then<&[Parameter]> = Then(
     &[FILE, parameter("authorities", ValueType::Text, "authority names, separated by commas")],
     |parser, settings| {
@@ -85,6 +89,7 @@ pub const TRUST: Then<&[Parameter]> = Then(
     },
 );
 
+/// The settings of `supervise`.
 pub const SUPERVISOR: Then<&[Parameter]> = Then(
     &[
         parameter("by", ValueType::Words(&["systemd", "kubelet", "docker"]), "the supervisor"),
@@ -95,13 +100,16 @@ pub const SUPERVISOR: Then<&[Parameter]> = Then(
         switch("simple", "the unit's Type is not notify"),
         parameter("files", ValueType::Text, "the unit or manifest, and its environment files"),
     ],
-    |_, settings| match (settings.words("by").len(), settings.words("restart").len()) {
-        (1, ..=1) => Ok(()),
-        _ => Err("`supervise` needs one supervisor in `by=`, and at most one policy in `restart=`"
-            .to_owned()),
+    |_, settings| {
+        if settings.words("by").len() == 1 && settings.words("restart").len() <= 1 {
+            return Ok(());
+        }
+        Err("`supervise` needs one supervisor in `by=`, and at most one policy in `restart=`"
+            .to_owned())
     },
 );
 
+/// The settings of `http-probe`.
 pub const PROBE: Then<&[Parameter]> = Then(
     &[
         parameter("path", ValueType::Text, "the HTTP path that the probe requests"),
@@ -118,8 +126,10 @@ pub const PROBE: Then<&[Parameter]> = Then(
     },
 );
 
+/// The settings of `expire`.
 pub const EXPIRE: &[Parameter] = &[FILE];
 
+/// The settings of `renew`.
 pub const RENEW: Then<&[Parameter]> = Then(&[FILE, BY, EXPIRES], |parser, settings| {
     settings.text("by").map_or(Ok(()), |name| check_authority(parser, name))
 });

@@ -7,7 +7,8 @@ use crate::syntax::*;
 use crate::value::{meant, word_for, words};
 
 /// Words that a statement could confuse with a member's name. The keywords of statements, roles
-/// and disk faults are reserved too.
+/// and disk faults are reserved too. A word that is added here makes every scenario invalid that
+/// uses it as a name.
 const RESERVED: &str = "clients never freeze freeze-wall wipe in exits running ready finding \
     same-data different-data same-cluster different-cluster no-leader reads-succeed members term \
     learner prefix serializable keys nobody";
@@ -50,6 +51,7 @@ pub const WATCH: Custom<String> = name(|parser| match parser.watches.clone() {
     none if none.is_empty() => invalid(parser.column(), "open a watch first: `watch k as=w`"),
     names => parser.word_of("an open watch", &names),
 });
+/// The name that `as=` gives to a watch. A script may give it again.
 pub const NEW_WATCH: Custom<String> = name(|parser| {
     let name = plain::<String>("a name for the watch").parse(parser)?;
     if !parser.watches.contains(&name) {
@@ -61,7 +63,8 @@ pub const NEW_WATCH: Custom<String> = name(|parser| {
 pub const NEW_REVISION: Custom<String> = name(|parser| {
     // A `-` would read as an offset, and `compact physical` as a compaction at that revision.
     let is_name = |word: &String| is_identifier(word, "") && word != "physical";
-    let what = "a revision's name must have only letters and digits, as in `as=write1`";
+    let what = "a revision's name must have only letters and digits, as in `as=write1`, and \
+                must not be `physical`";
     Check(plain::<String>("a name for the revision"), is_name, what).parse(parser)
 });
 /// A number, or a name that `as=` has given, with an optional offset.
@@ -78,7 +81,8 @@ pub const BINDING: Custom<String> = name(|parser| {
     if is_bound { MEMBER.parse(parser) } else { declare(parser, |parser| &mut parser.bound) }
 });
 
-/// A word that is printed as it was read.
+/// A word that is printed as it was read, but never in quotes. A declared name that needs quotes
+/// therefore does not read back.
 pub const fn name(parse: Parse<String>) -> Custom<String> {
     custom(parse, |name| format!(" {name}"))
 }
@@ -98,6 +102,7 @@ fn revision(parser: &mut Parser) -> Parsed<Revision> {
     plain::<i64>(what).parse(parser).map(Revision::from)
 }
 
+/// Parses a declared name, or one of the roles that `is_allowed` accepts.
 fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target> {
     let word = parser.peek_word().unwrap_or_default();
     let host = parser.is_host(word).then(|| Target::Name(word.to_owned()));

@@ -31,7 +31,8 @@ syntax! {
     "get k rev=first": "reads a key at the revision that the request with `as=first` returned"
     Request::Get { key, extent, revision, how } = ["get" {key: KEY} {extent: EXTENT}
         {revision: Or(REV, NEWEST)}
-        {how: Check(HOW, |how| how.words("sort").len() < 2, "`sort=` accepts only one field")}],
+        {how: Check(RANGE_OPTIONS, |how| how.words("sort").len() < 2,
+            "`sort=` accepts only one field")}],
         needs how.has("streamed").then_some(RangeStream);
 
     "delete k" or "del" "remove": "deletes a key"
@@ -219,8 +220,14 @@ const PASSWORD: OrShown<Set<Word<String>>> = OrShown(Set("password", TEXT), Stri
 const URLS: Then<Set<Word<String>>> =
     Then(Set("urls", TEXT), |parser, urls| check_variables(parser, urls));
 /// It is read like a key, but printed like the value of a setting.
-const RANGE_END: Set<Word<Blob>> =
-    Set("to", Word(KEY.0, KEY_BYTES.1, |end| TEXT.text(&String::from_utf8_lossy(&end.0).into())));
+const RANGE_END: Set<Word<Blob>> = Set(
+    "to",
+    Word(
+        "a key",
+        |word| Some(Blob::text(word)),
+        |end| TEXT.text(&String::from_utf8_lossy(&end.0).into()),
+    ),
+);
 const PATH: Check<Word<String>> = Check(
     free("a path, such as /metrics"),
     |path| {
@@ -239,12 +246,13 @@ const PROGRESS: Check<Opt<Set<Word<Duration>>>> = Check(
 const FOR: Set<Word<Duration>> = Set("for", DURATION);
 /// The default of `for=`.
 const WATCHED_FOR: Duration = Duration::from_secs(1);
-const AS: Set<Custom<String>> = Set("as", NEW_WATCH);
+const WATCH_NAME: Set<Custom<String>> = Set("as", NEW_WATCH);
+/// How a watch ends: `for=` gives it a duration, and `as=` keeps it open.
 const WATCH_END: Custom<WatchEnd> = custom(
     |parser| {
         let column = parser.column();
         let lasts = Opt(FOR).parse(parser)?;
-        match Opt(AS).parse(parser)? {
+        match Opt(WATCH_NAME).parse(parser)? {
             Some(_) if lasts.is_some() => {
                 invalid(column, "a watch with `as=` stays open until `watch-cancel`: remove `for=`")
             }
@@ -254,10 +262,11 @@ const WATCH_END: Custom<WatchEnd> = custom(
     },
     |end| match end {
         WatchEnd::After(lasts) => FOR.print(lasts),
-        WatchEnd::Named(name) => AS.print(name),
+        WatchEnd::Named(name) => WATCH_NAME.print(name),
     },
 );
 
+/// Like `free`, for text that the request holds as bytes.
 const fn blob(what: &'static str) -> Word<Blob> {
     Word(
         what,
@@ -271,13 +280,13 @@ pub const OPERATION: Custom<Operation> = Custom {
     parse: operation,
     print: |operation| {
         let settings = Opt(VIA).print(&operation.via) + &Opt(TIMEOUT).print(&operation.timeout);
-        let name = Opt(NAMED).print(&operation.name);
+        let name = Opt(REVISION_NAME).print(&operation.name);
         REQUEST.print(&operation.request) + &settings + &name + &ANSWERS.print(&operation.expect)
     },
     words: ANSWERS.words,
 };
 const VIA: Set<Custom<Target>> = Set("via", ONE);
-const NAMED: Set<Custom<String>> = Set("as", NEW_REVISION);
+const REVISION_NAME: Set<Custom<String>> = Set("as", NEW_REVISION);
 const TIMEOUT: Set<Word<Duration>> = Set("timeout", DURATION);
 
 /// An operation that `at` schedules.
@@ -293,11 +302,11 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if !REQUEST.forms.iter().any(|form| form.keyword == parser.peek_word()) {
         return Err(Failure::Mismatch);
     }
-    let via = anywhere(parser, &VIA)?;
-    let timeout = anywhere(parser, &TIMEOUT)?;
+    let via = take_anywhere(parser, &VIA)?;
+    let timeout = take_anywhere(parser, &TIMEOUT)?;
     // On a watch, `as=` names the watch and not a revision, so `WATCH_END` parses it.
-    let is_watch = parser.peek_word().is_some_and(|keyword| keyword.starts_with("watch"));
-    let name = if is_watch { None } else { anywhere(parser, &NAMED)? };
+    let is_watch = matches!(parser.peek_word(), Some("watch" | "watch-events" | "watch-cancel"));
+    let name = if is_watch { None } else { take_anywhere(parser, &REVISION_NAME)? };
     let column = parser.column();
     let request = REQUEST.parse(parser)?;
     parser.revisions.extend(name.clone());
@@ -319,7 +328,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
 }
 
 /// Takes a setting from anywhere before the semicolon, even from inside a transaction.
-fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
+fn take_anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S::Value>> {
     let len = parser.rest().take_while(|token| **token != TokenKind::Semicolon).count();
     let is_wanted =
         |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == setting.0);
@@ -330,6 +339,7 @@ fn anywhere<S: Syntax>(parser: &mut Parser, setting: &Set<S>) -> Parsed<Option<S
     parser.value_of(token, &setting.1).map(Some)
 }
 
+/// Parses the request of an `at` line. In any other line, a request is no action.
 fn not_awaited(parser: &mut Parser) -> Parsed<Box<Operation>> {
     if parser.keyword != "at" {
         return Err(Failure::Mismatch);
@@ -368,7 +378,7 @@ const EXTENT: Custom<Extent> = Custom {
 };
 
 /// The options of `get`, which are put into the order of `RANGE`.
-const HOW: Custom<Settings> = Custom {
+const RANGE_OPTIONS: Custom<Settings> = Custom {
     parse: |parser| Ok(RANGE.parse(parser)?.with_defaults(RANGE)),
     print: Settings::to_string,
     words: || RANGE.words(),
@@ -435,7 +445,8 @@ const COMPARE: Custom<Compare> = Custom {
             "version" => Field::Version(INTEGER.parse(parser)?),
             "create" => Field::Create(INTEGER.parse(parser)?),
             "mod" => Field::Mod(INTEGER.parse(parser)?),
-            _ => Field::Lease(INTEGER.parse(parser)?),
+            "lease" => Field::Lease(INTEGER.parse(parser)?),
+            _ => unreachable!("the word is one of `FIELDS`"),
         };
         Ok(Compare { operator, ..Compare::equal(key, target) })
     },
@@ -465,10 +476,10 @@ fn in_txn(parser: &mut Parser) -> Parsed<Request> {
         parser.note_expected(&format!("a request ({})", keywords.join(", ")), keywords.to_vec());
         return Err(Failure::Mismatch);
     }
-    let is_whole =
+    let is_unstreamed =
         |request: &Request| !matches!(request, Request::Get { how, .. } if how.has("streamed"));
     let request =
-        Check(REQUEST, is_whole, "a transaction cannot stream a range: remove `streamed`")
+        Check(REQUEST, is_unstreamed, "a transaction cannot stream a range: remove `streamed`")
             .parse(parser)?;
     if is_nested {
         parser.must_take(")")?;

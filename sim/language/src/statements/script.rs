@@ -4,7 +4,7 @@
 use detsim_kernel::seed::RandomSource;
 use detsim_record::former_names;
 
-use super::actions::{ACTION, END};
+use super::actions::{ACTION, CORES_MAX, END};
 use super::answers::{OF_STATUS, OF_TOOL};
 use super::expectations::{EXPECT, FINDING, check_prefix};
 use super::flags::{FLAGS, needs_of};
@@ -216,8 +216,12 @@ syntax! {
     Origin::Generated { bytes, value_bytes } = [
         {bytes: Check(SIZE, |bytes| *bytes <= 2 << 30, "`preload` generates at most 2GB")}
         {value_bytes: Or(Check(Set("size", SIZE), |bytes| (1..=1 << 20).contains(bytes),
-            "`size=` is the size of one value, and must be from 1 to 1MB"), 4 << 10)}];
+            "`size=` is the size of one value, and must be from 1 to 1MB"),
+            PRELOADED_VALUE_BYTES)}];
 }
+
+/// The default of `size=` in `preload`.
+const PRELOADED_VALUE_BYTES: u64 = 4 << 10;
 
 syntax! {
     const DAMAGE: BackupDamage;
@@ -294,11 +298,12 @@ const SIZES: Then<Word<Vec<usize>>> = Then(
         |sizes| sizes.split('|').map(|size| size.parse().ok()).collect(),
         |sizes| sizes.iter().map(usize::to_string).collect::<Vec<_>>().join("|"),
     ),
-    |parser, sizes| match parser.members.len() {
-        most if sizes.iter().all(|size| (1..=most).contains(size)) => Ok(()),
-        most => {
-            Err(format!("`size=` must be from 1 to {most}, the number of members in this line"))
+    |parser, sizes| {
+        let most = parser.members.len();
+        if sizes.iter().all(|size| (1..=most).contains(size)) {
+            return Ok(());
         }
+        Err(format!("`size=` must be from 1 to {most}, the number of members in this line"))
     },
 );
 
@@ -327,10 +332,12 @@ fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
 
 /// The current or a former name of a checker.
 const CHECKER: Custom<String> = name(|parser| {
+    if let Ok(current) = parser.word_of("a checker", parser.vocabulary.checkers) {
+        return Ok(current);
+    }
+    // A name with a slash is that of a rule.
     let former = former_names().map(|(name, _)| name).filter(|name| !name.contains('/'));
-    parser.word_of("a checker", parser.vocabulary.checkers).or_else(|unknown| {
-        parser.word_of("a checker", &Vec::from_iter(former)).map_err(|_| unknown)
-    })
+    parser.word_of("a checker", &Vec::from_iter(former))
 });
 /// A list of checkers. The empty list stands for `all`.
 const CHECKERS: Custom<Vec<String>> = custom(
@@ -358,7 +365,8 @@ const RESTORE: &[Parameter] = &[
     switch("skip-hash-check", "skips the integrity check"),
 ];
 
-fn check_restore(parser: &mut Parser, settings: &Settings) -> Valid {
+/// Checks that `restore` names a saved snapshot, and that its URLs name declared hosts.
+fn check_restore(parser: &Parser, settings: &Settings) -> Valid {
     let from = settings.text("from").ok_or("`restore` needs `from=` with a saved snapshot")?;
     if !parser.backups.iter().any(|backup| backup == from) {
         let saved = parser.backups.join(", ");
@@ -369,15 +377,16 @@ fn check_restore(parser: &mut Parser, settings: &Settings) -> Valid {
     urls.into_iter().flatten().try_for_each(|urls| check_variables(parser, urls))
 }
 
-fn check_app(parser: &mut Parser, settings: &Settings) -> Valid {
+/// Checks the settings of `app` against each other and against the declared members.
+fn check_app(parser: &Parser, settings: &Settings) -> Valid {
     let missing = "an application needs its command: `cmd=\"./program ${endpoints}\"`";
     let command = settings.text("cmd").ok_or(missing)?;
     apps::split(command).ok_or("`cmd=` names no program, or has a quote that is not closed")?;
     if settings.duration("restart").is_some_and(|delay| delay.is_zero()) {
         return Err("`restart=` must be more than zero".to_owned());
     }
-    if settings.number("cpus").is_some_and(|cpus| !(1..=64).contains(&cpus)) {
-        return Err("`cpus=` must be from 1 to 64".to_owned());
+    if settings.number("cpus").is_some_and(|cpus| !(1..=CORES_MAX.into()).contains(&cpus)) {
+        return Err(format!("`cpus=` must be from 1 to {CORES_MAX}"));
     }
     match settings.text("on") {
         Some(host) if !parser.members.iter().any(|member| member == host) => {

@@ -68,7 +68,7 @@ wraps! { OrShown.0 -> S::Value;
     }
 }
 
-/// A list of at least one item.
+/// A list of at least one item. An item must read at least one token, or the list never ends.
 pub(crate) struct Many<S>(pub S);
 
 wraps! { Many.0 -> Vec<S::Value>;
@@ -91,9 +91,10 @@ pub(crate) struct Check<S: Syntax>(pub S, pub fn(&S::Value) -> bool, pub &'stati
 
 wraps! { Check.0 -> S::Value;
     fn parse(&self, parser: &mut Parser) -> Parsed<S::Value> {
+        let Check(part, is_valid, message) = self;
         let column = parser.column();
-        let value = self.0.parse(parser)?;
-        if self.1(&value) { Ok(value) } else { invalid(column, self.2) }
+        let value = part.parse(parser)?;
+        if is_valid(&value) { Ok(value) } else { invalid(column, *message) }
     }
 
     fn print(&self, value: &S::Value) -> String {
@@ -101,18 +102,21 @@ wraps! { Check.0 -> S::Value;
     }
 }
 
-/// A part, and a function that then checks its value against the declared names, or declares one.
-pub(crate) struct Then<S: Syntax>(pub S, pub fn(&mut Parser, &S::Value) -> Valid);
+/// Like [`Check`], for a condition that needs the declared names or builds its own message.
+pub(crate) struct Then<S: Syntax>(pub S, pub fn(&Parser, &S::Value) -> Valid);
 
 /// The result of a validation. The error is a message for the user.
 pub(crate) type Valid = Result<(), String>;
 
 wraps! { Then.0 -> S::Value;
     fn parse(&self, parser: &mut Parser) -> Parsed<S::Value> {
+        let Then(part, validate) = self;
         let column = parser.column();
-        let value = self.0.parse(parser)?;
-        self.1(parser, &value).or_else(|what| invalid(column, what))?;
-        Ok(value)
+        let value = part.parse(parser)?;
+        match validate(parser, &value) {
+            Ok(()) => Ok(value),
+            Err(message) => invalid(column, message),
+        }
     }
 
     fn print(&self, value: &S::Value) -> String {
@@ -121,6 +125,7 @@ wraps! { Then.0 -> S::Value;
 }
 
 /// A syntax with a hand-written parser and printer, for what the others cannot express.
+/// Each field implements the method of [`Syntax`] that has its name.
 pub(crate) struct Custom<T> {
     pub parse: Parse<T>,
     pub print: fn(&T) -> String,

@@ -107,9 +107,10 @@ impl Parser {
     fn expected(&self) -> (Vec<String>, Vec<&str>) {
         let mut expected = Vec::new();
         let mut valid = Vec::new();
-        for (_, hint) in
-            self.cursor.hints.iter().filter(|(columns, _)| columns.contains(&self.column()))
-        {
+        for (columns, hint) in &self.cursor.hints {
+            if !columns.contains(&self.column()) {
+                continue;
+            }
             let (what, words) = match hint {
                 Hint::Word(word) => (format!("`{word}`"), vec![*word]),
                 Hint::Setting(name) => (format!("`{name}=`"), vec![*name]),
@@ -193,6 +194,7 @@ impl Parser {
         for parse in alternatives {
             let own_hints = self.cursor.hints.len();
             let parsed = parse(self);
+            // `Greater` means that this alternative has read more tokens than the best so far.
             let progress = best_rest.len().cmp(&self.cursor.rest.len());
             // Only the hints of the alternatives that got furthest can explain a failure.
             match progress {
@@ -224,22 +226,24 @@ impl Parser {
         self.rest().take_while(continues_request).count()
     }
 
-    /// Takes the setting with this name from among the next `len` tokens.
+    /// Takes the setting with this name from among the next `len` tokens. Fails if it is missing
+    /// or given twice.
     pub fn take_setting(&mut self, wanted: &'static str, len: usize) -> Parsed<Token> {
         let is_wanted =
             |token: &TokenKind| matches!(token, TokenKind::Setting { name, .. } if name == wanted);
-        self.pull(wanted, len, Hint::Setting, &is_wanted)?.ok_or(Failure::Mismatch)
+        self.take_among(wanted, len, Hint::Setting, &is_wanted)?.ok_or(Failure::Mismatch)
     }
 
-    /// Takes this word from among the settings, if it is there.
+    /// Takes this word from among the settings, and returns whether it was there. Fails if it is
+    /// given twice.
     pub fn take_switch(&mut self, name: &'static str) -> Parsed<bool> {
         let is_wanted = |token: &TokenKind| matches!(token, TokenKind::Word(word) if word == name);
-        Ok(self.pull(name, self.settings_len(), Hint::Word, &is_wanted)?.is_some())
+        Ok(self.take_among(name, self.settings_len(), Hint::Word, &is_wanted)?.is_some())
     }
 
     /// Removes the wanted token from among the next `len`, or leaves a hint if there is none. Fails
     /// if there are two.
-    fn pull(
+    fn take_among(
         &mut self,
         name: &'static str,
         len: usize,

@@ -15,13 +15,14 @@ impl<T> Syntax for Word<T> {
     type Value = T;
 
     fn parse(&self, parser: &mut Parser) -> Parsed<T> {
+        let Word(description, read, _) = self;
         if let Some(TokenKind::Word(text) | TokenKind::Quoted(text)) = parser.peek()
-            && let Some(value) = self.1(text)
+            && let Some(value) = read(text)
         {
             parser.advance();
             return Ok(value);
         }
-        parser.note_expected(self.0, []);
+        parser.note_expected(description, []);
         Err(Failure::Mismatch)
     }
 
@@ -43,11 +44,12 @@ pub(crate) const POSITIVE: Word<u32> = Word(
     |text| text.parse().ok().filter(|number| *number > 0),
     u32::to_string,
 );
+/// Accepts every token, and keeps its text.
+const ANY_TEXT: fn(&str) -> Option<String> = |text| Some(text.to_owned());
 /// The text of a setting. The printer adds quotes only where they are needed.
-pub(crate) const TEXT: Word<String> =
-    Word("a value", |text| Some(text.to_owned()), |text| quoted_if_needed(text));
+pub(crate) const TEXT: Word<String> = Word("a value", ANY_TEXT, |text| quoted_if_needed(text));
 /// Text that is always printed in quotes.
-pub(crate) const QUOTED: Word<String> = Word(TEXT.0, TEXT.1, |text| quoted(text));
+pub(crate) const QUOTED: Word<String> = Word("a value", ANY_TEXT, |text| quoted(text));
 pub(crate) const WITHIN: Opt<Set<Word<Duration>>> = Opt(Set("within", DURATION));
 
 /// A value that is written as Rust parses and displays it.
@@ -62,7 +64,7 @@ pub(crate) const fn natural<T: TryFrom<u64> + Display>() -> Word<T> {
 
 /// Text outside a setting. The printer also quotes text that would look like a setting.
 pub(crate) const fn free(what: &'static str) -> Word<String> {
-    Word(what, TEXT.1, |text| show_free(text))
+    Word(what, ANY_TEXT, |text| show_free(text))
 }
 
 /// Prints the text of a [`free`] value.
@@ -77,7 +79,9 @@ impl<T: Clone + PartialEq> Syntax for OneOf<T> {
     type Value = T;
 
     fn parse(&self, parser: &mut Parser) -> Parsed<T> {
-        Ok(self.1[parser.one_of(self.0, &self.words())?].1.clone())
+        let OneOf(description, table) = self;
+        let (_, value) = &table[parser.one_of(description, &self.words())?];
+        Ok(value.clone())
     }
 
     fn print(&self, value: &T) -> String {
@@ -127,5 +131,19 @@ impl Syntax for &[Parameter] {
             _ => Vec::new(),
         });
         words.collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_and_parameters_describe_a_type_alike() {
+        assert_eq!(DURATION.0, ValueType::Duration.describe());
+        assert_eq!(SIZE.0, ValueType::Size.describe());
+        assert_eq!(PERCENT.0, ValueType::Percent.describe());
+        assert_eq!(NUMBER.0, ValueType::Count.describe());
+        assert_eq!(TEXT.0, ValueType::Text.describe());
     }
 }

@@ -98,6 +98,23 @@ fn latency(
     })
 }
 
+/// Measures the longest outage of the cluster in a period.
+fn longest_outage(history: &History, period: &Range<Time>, below: Duration) -> Option<Measured> {
+    let all = cluster_outages(history, period);
+    let is_open = all.iter().any(|(outage, _)| outage.is_open());
+    let (outage, what) = all.into_iter().max()?;
+    let Outage { lasts, from, first, .. } = outage;
+    let length = show_nanos(lasts.as_nanos() as u64);
+    let open = if outage.is_open() { ", and none has since" } else { "" };
+    let text = format!("no {what} succeeded for {length}, from {} on{open}", show_nanos(from.0));
+    let evidence = Some((first, from.after(below)));
+    Some(Measured {
+        evidence,
+        is_open,
+        ..Measured::new(Rule::ExpectOutage, lasts < below, lasts.as_nanos(), text)
+    })
+}
+
 /// Measures the quantity that a limit applies to. Returns `None` if no such request has ended.
 /// `unsent` lists the overdue requests that clients have not sent yet.
 fn measure(
@@ -132,22 +149,7 @@ fn measure(
             Measured::new(Rule::ExpectLatency, is_within, deviation, text)
                 .under_load(&load_of(of, requests)?)
         }
-        Limit::Outage { below } => {
-            let all = cluster_outages(history, &(period.start..now));
-            let is_open = all.iter().any(|(outage, _)| outage.is_open());
-            let (outage, what) = all.into_iter().max()?;
-            let Outage { lasts, from, first, .. } = outage;
-            let length = show_nanos(lasts.as_nanos() as u64);
-            let open = if outage.is_open() { ", and none has since" } else { "" };
-            let text =
-                format!("no {what} succeeded for {length}, from {} on{open}", show_nanos(from.0));
-            let evidence = Some((first, from.after(below)));
-            Measured {
-                evidence,
-                is_open,
-                ..Measured::new(Rule::ExpectOutage, lasts < below, lasts.as_nanos(), text)
-            }
-        }
+        Limit::Outage { below } => longest_outage(history, &(period.start..now), below)?,
         Limit::Errors { of, below } => {
             let requests = of_class(of)?;
             let share = requests.errors()?;

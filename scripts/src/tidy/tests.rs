@@ -71,3 +71,10 @@ fn a_carriage_return_is_a_trailing_blank() {
     tree.add("README.md", b"# Title\r\n".to_vec());
     assert_eq!(Vec::from_iter(check(&tree).iter().map(|finding| finding.rule)), ["blanks"]);
 }
+
+#[test]
+fn a_carriage_return_in_a_literal_does_not_make_a_line_too_wide() {
+    let mut tree = Tree::default();
+    tree.add("tests/a.rs", b"//! A.\r\nconst A: &str = \"a\r\nb\r\nc\";\r\n".to_vec());
+    assert!(check(&tree).iter().all(|finding| finding.rule != "width"));
+}

@@ -56,10 +56,11 @@ fn check_header(path: &str, source: &Source, findings: &mut Findings) {
 fn check_width(path: &str, source: &Source, findings: &mut Findings) {
     let code: Vec<&str> = source.code.lines().collect();
     for (at, line) in source.text.lines().enumerate() {
-        let wide = line.chars().count();
+        let columns = line.chars().count();
         let literals = code.get(at).map_or(0, |code| code.matches(LITERAL).count());
-        if wide - literals > WIDTH && !line.contains("://") {
-            let message = format!("{wide} columns, {WIDTH} are allowed: break the line");
+        // `literals` can exceed `columns`, because it includes a carriage return in a literal.
+        if columns > WIDTH + literals && !line.contains("://") {
+            let message = format!("{columns} columns, {WIDTH} are allowed: break the line");
             findings.add(path, at + 1, "width", message);
         }
     }

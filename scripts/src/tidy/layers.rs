@@ -6,9 +6,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::code::is_in_word;
 use super::graph::reachable;
+use super::mask::LITERAL;
 use super::{Findings, Tree};
 
-/// Each source directory with its modules, lowest layer first.
+/// Each source directory with its modules, lowest layer first. [`check`] reports a module that is
+/// missing here, and a test below fails for a listed module that does not exist.
 const LAYERS: &[(&str, &[&str])] = &[
     (
         "server/core/src/",
@@ -57,20 +59,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("sim/judge/src/", &["check", "defects", "refusals", "verdict"]),
-    (
-        "sim/harness/src/",
-        &[
-            "configuration",
-            "interner",
-            "workload",
-            "world",
-            "stop",
-            "omissions",
-            "cluster",
-            "faults",
-            "run",
-        ],
-    ),
+    ("sim/harness/src/", &["workload", "stop", "omissions", "cluster", "faults", "run"]),
     (
         "sim/campaign/src/",
         &[
@@ -224,7 +213,8 @@ fn files<'a>(tree: &'a Tree, directory: &str) -> impl Iterator<Item = File<'a>> 
     tree.ending(".rs").filter_map(move |(path, source)| {
         let file = path.strip_prefix(directory)?;
         let module = file.split(['/', '.']).next()?;
-        let is_exempt = matches!(module, "lib" | "main" | "mod") || file.contains("tests");
+        let is_exempt = matches!(module, "lib" | "main" | "mod")
+            || file.split(['/', '.']).any(|part| part == "tests");
         (!is_exempt).then_some(File { module, path, code: &source.code })
     })
 }
@@ -236,26 +226,31 @@ fn public_items(code: &str) -> impl Iterator<Item = &str> {
     items.filter_map(|item| names(item).find(|word| !KEYWORDS.contains(word)))
 }
 
-/// The names that follow one of these prefixes outside of tests, with the prefix's line.
+/// The names that follow one of these prefixes, each with the prefix's line. Top-level items with
+/// `#[cfg(test)]` are skipped. The code must be masked, and formatted by rustfmt.
 fn uses<'a>(code: &'a str, prefixes: &[String]) -> Vec<(usize, &'a str)> {
     let mut uses = Vec::new();
     let mut rest = code;
-    let mut is_test = false;
+    let mut is_in_test_item = false;
     for (number, line) in (1..).zip(code.split_inclusive('\n')) {
-        if !is_test {
+        if is_in_test_item || line == "#[cfg(test)]\n" {
+            is_in_test_item = !ends_top_level_item(line);
+        } else {
             for (at, prefix) in prefixes.iter().flat_map(|prefix| line.match_indices(prefix)) {
-                uses.extend(
-                    heads(&rest[at + prefix.len()..]).into_iter().map(|name| (number, name)),
-                );
+                // A group of paths may continue on the next lines.
+                for name in heads(&rest[at + prefix.len()..]) {
+                    uses.push((number, name));
+                }
             }
-        } else if line.ends_with("{\n") {
-            // A test module runs to the end of the file; other test items take one line.
-            break;
         }
-        is_test = line == "#[cfg(test)]\n";
         rest = &rest[line.len()..];
     }
     uses
+}
+
+/// Whether a line ends in `;` or `}`, and is neither indented nor the rest of a string literal.
+fn ends_top_level_item(line: &str) -> bool {
+    !line.starts_with([' ', '"', LITERAL]) && line.trim_end().ends_with([';', '}'])
 }
 
 /// The first name of the path that a text begins with, or of each path in a group: `{a, b::c}`.
@@ -285,21 +280,20 @@ fn names(text: &str) -> impl Iterator<Item = &str> {
 /// For each name that the root of a directory re-exports, the module that it comes from.
 fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str> {
     let roots = ["lib.rs", "mod.rs"].map(|root| tree.texts.get(&format!("{directory}{root}")));
-    let mut modules = BTreeMap::new();
-    for rest in roots.into_iter().flatten().flat_map(|root| root.code.split(" use ").skip(1)) {
-        let paths = rest.split(';').next().unwrap_or_default();
-        let mut names = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
-        if let Some(module) = names.next() {
-            modules.extend(names.map(|name| (name, module)));
-            // A glob re-exports all public items of its module.
-            for file in files(tree, directory) {
-                if paths.ends_with('*') && file.module == module {
-                    modules.extend(public_items(file.code).map(|name| (name, module)));
-                }
+    let mut owners = BTreeMap::new();
+    for statement in roots.into_iter().flatten().flat_map(|root| root.code.split(';')) {
+        // At the top level, a space precedes `use` only after a visibility such as `pub(crate)`.
+        let Some((_, paths)) = statement.split_once(" use ") else { continue };
+        let mut segments = names(paths).filter(|name| !matches!(*name, "self" | "crate"));
+        let Some(module) = segments.next() else { continue };
+        owners.extend(segments.map(|name| (name, module)));
+        if paths.ends_with('*') {
+            for file in files(tree, directory).filter(|file| file.module == module) {
+                owners.extend(public_items(file.code).map(|name| (name, module)));
             }
         }
     }
-    modules
+    owners
 }
 
 /// The absolute and the relative path by which `file` names the module of `directory`.
@@ -309,4 +303,39 @@ fn prefixes(directory: &str, file: &str) -> [String; 2] {
     let module = directory.rsplit("src/").next().unwrap_or_default().replace('/', "::");
     let depth = file.trim_end_matches("/mod.rs").split('/').count();
     [format!("crate::{module}"), "super::".repeat(depth)]
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use super::*;
+
+    #[test]
+    fn every_listed_module_exists() {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+        for (directory, modules) in LAYERS {
+            for module in *modules {
+                let path = root.join(directory).join(module);
+                let exists = path.is_dir() || path.with_extension("rs").is_file();
+                assert!(exists, "remove `{module}` from the layers of {directory}");
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_items_of_tests_are_skipped() {
+        let code = "#[cfg(test)]\nfn helper() {\n    crate::a::f();\n}\nuse crate::b;\n\
+                    #[cfg(test)]\n#[cfg(unix)]\nmod tests {\n    use crate::c;\n}\n";
+        assert_eq!(uses(code, &["crate::".to_owned()]), [(5, "b")]);
+    }
+
+    #[test]
+    fn only_a_module_named_tests_is_exempt() {
+        let mut tree = Tree::default();
+        for path in ["src/contests.rs", "src/a/tests.rs", "src/tests/b.rs"] {
+            tree.add(path, Vec::new());
+        }
+        assert_eq!(Vec::from_iter(files(&tree, "src/").map(|file| file.module)), ["contests"]);
+    }
 }

@@ -196,7 +196,8 @@ fn skipped_line(runs: &[RunSummary]) -> Option<String> {
     for run in runs.iter().filter(|run| run.verdict == Verdict::Skipped) {
         reasons.entry(&run.explanation).or_default().insert(&run.scenario);
     }
-    let all: usize = reasons.values().map(BTreeSet::len).sum();
+    // The seeds of one scenario may be skipped for different reasons.
+    let all = BTreeSet::from_iter(reasons.values().flatten()).len();
     let (reason, affected) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
     let some = if affected.len() < all {
         format!("for {} of them, ", affected.len())
@@ -258,5 +259,23 @@ fn print_compared(run: &RunSummary, compared: &Compared, format: &FormatArgs) {
             println!("{name}: trace hashes {one} and {other}\n{explanation}");
         }
         Compared::Broken => eprintln!("{name}: {explanation}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::RunRecord;
+
+    use super::*;
+
+    #[test]
+    fn a_scenario_that_is_skipped_for_two_reasons_counts_once() {
+        let runs = ["no clocks", "no disks"].map(|reason| RunSummary {
+            verdict: Verdict::Skipped,
+            explanation: reason.to_owned(),
+            ..RunSummary::of(&RunRecord::of("a/b", 1))
+        });
+        let line = skipped_line(&runs).unwrap();
+        assert!(line.starts_with("skipped 1 scenario: "), "{line}");
     }
 }

@@ -193,18 +193,19 @@ impl List {
 }
 
 /// Lists all scenarios, or those that a world can run.
-fn list_scenarios(mut all: Vec<Loaded>, command: &List) -> Result<(), Usage> {
-    let only = command.world.as_deref().map(WorldKind::named).transpose().about("--world")?;
-    let is_left_out = |scenario: &mut Loaded| {
-        let is_own_test = OWN_TESTS.iter().any(|group| scenario.name.starts_with(group));
-        is_own_test && !command.all && scenario.is_shipped()
-    };
-    let left_out = all.extract_if(.., is_left_out).count();
-    for scenario in all {
+fn list_scenarios(scenarios: Vec<Loaded>, command: &List) -> Result<(), Usage> {
+    let wanted = command.world.as_deref().map(WorldKind::named).transpose().about("--world")?;
+    let mut left_out = 0;
+    for scenario in scenarios {
         let needs = scenario.needs();
-        let able = WORLDS.iter().filter(|world| needs.iter().all(|need| world.has(*need)));
-        let worlds: Vec<&str> = able.map(|world| world.name).collect();
-        if only.is_some_and(|only| !worlds.contains(&only.name)) {
+        let capable = WORLDS.iter().filter(|world| needs.iter().all(|need| world.has(*need)));
+        let worlds: Vec<&str> = capable.map(|world| world.name).collect();
+        if wanted.is_some_and(|wanted| !worlds.contains(&wanted.name)) {
+            continue;
+        }
+        let is_own_test = OWN_TESTS.iter().any(|group| scenario.name.starts_with(group));
+        if is_own_test && !command.all && scenario.is_shipped() {
+            left_out += 1;
             continue;
         }
         let story = scenario.description();

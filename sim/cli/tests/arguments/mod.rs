@@ -152,3 +152,13 @@ fn the_scenarios_that_test_detsim_itself_are_listed_on_request() {
     assert!(!listed.contains("planted/"), "{listed}");
     workdir.check("list --all", 0, &["planted/", "exemptions/"]);
 }
+
+#[test]
+fn the_count_of_unlisted_scenarios_is_that_of_the_chosen_world() {
+    let workdir = Workdir::new("list-world");
+    let count = |line: &str| {
+        workdir.check(line, 0, &[]).lines().filter(|line| !line.starts_with("`--all`")).count()
+    };
+    let unlisted = count("list --world sandbox --all") - count("list --world sandbox");
+    workdir.check("list --world sandbox", 0, &[&format!("the {unlisted} scenarios")]);
+}

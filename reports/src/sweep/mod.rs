@@ -38,8 +38,8 @@ const CELLS_MAX: usize = 240;
 const LISTED_MAX: usize = 25;
 /// Maximum number of further runs per failure, which get only a link.
 const LINKED_MAX: usize = 200;
-/// The number of slowest runs listed.
-const SLOWEST: usize = 10;
+/// Maximum number of runs in the table of the slowest.
+const SLOWEST_MAX: usize = 10;
 
 /// Renders the HTML report of many runs, and appends the sections in `last`. Each run links to the
 /// path in its `html_report`.
@@ -80,6 +80,7 @@ fn app_goals(runs: &[RunSummary]) -> Markup {
     )
 }
 
+/// Renders the verdicts, the title and the totals, followed by the measurements in `more`.
 fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
     let totals = Totals::of(runs);
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
@@ -101,6 +102,7 @@ fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
     }
 }
 
+/// Renders a note on the runs with warnings, and an article for each kind of failure.
 fn failures(runs: &[RunSummary]) -> Markup {
     let groups = groups(runs);
     let warned = Vec::from_iter(runs.iter().filter(|run| !run.warnings.is_empty()));
@@ -118,7 +120,8 @@ fn failures(runs: &[RunSummary]) -> Markup {
 }
 
 fn failure(group: &Group<'_>) -> Markup {
-    let shortest = group.runs[0];
+    // A group is never empty, and its first run is the best example of the failure.
+    let example = group.runs[0];
     let verdict = group.verdict.name();
     let count = group.runs.len();
     let (listed, rest) = group.runs.split_at(count.min(LISTED_MAX));
@@ -126,9 +129,9 @@ fn failure(group: &Group<'_>) -> Markup {
         article.finding {
             h2 { (group.name) }
             p.what { (verdict) " in " (detsim_record::words::counted(count, "runs")) }
-            p.sentence { (prose(shortest.headline())) }
-            @if !shortest.last_output.is_empty() { pre { (shortest.last_output.join("\n")) } }
-            @if let Some(small) = &shortest.small {
+            p.sentence { (prose(example.headline())) }
+            @if !example.last_output.is_empty() { pre { (example.last_output.join("\n")) } }
+            @if let Some(small) = &example.small {
                 p.explanation {
                     (small.verb()) " " a href=(address(&small.html_report)) { (small.needs) } ": "
                     a href=(address(&small.scenario)) { "scenario" }
@@ -138,7 +141,7 @@ fn failure(group: &Group<'_>) -> Markup {
                     }
                 }
             }
-            (html::command(&shortest.command))
+            (html::command(&example.command))
             (failed_runs(listed))
             @if !rest.is_empty() {
                 p.rest {
@@ -168,6 +171,7 @@ fn scenario(run: &RunSummary) -> Cell {
     Cell::from(test_title(&run.scenario)).class("name").link(run.html_report.as_deref())
 }
 
+/// Renders the table that has a row for each scenario and world.
 fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
     let time = format!("{} s", clock(runs));
     let mut table = Table::new(["scenario", "world", "verdict", "seeds"]).numbers([
@@ -191,8 +195,10 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
             seconds(totals.cpu_ns, 2),
         ];
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
-        let quiet = runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
-        let reasons: BTreeSet<&str> = quiet.map(|run| run.explanation.as_str()).collect();
+        // These notes are for the runs without a finding, such as skipped ones.
+        let without_finding =
+            runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
+        let reasons: BTreeSet<&str> = without_finding.map(|run| run.explanation.as_str()).collect();
         for reason in reasons.into_iter().filter(|reason| !reason.is_empty()).take(REASONS_MAX) {
             table.note(reason);
         }
@@ -228,6 +234,7 @@ fn seeds(runs: &[&RunSummary], totals: &Totals) -> Markup {
     }
 }
 
+/// Renders the runs that took the most CPU time, or nothing if no run has a measured time.
 fn slowest(runs: &[RunSummary]) -> Markup {
     let mut costly: Vec<&RunSummary> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
     costly.sort_by_key(|run| std::cmp::Reverse(run.cpu_ns));
@@ -236,7 +243,7 @@ fn slowest(runs: &[RunSummary]) -> Markup {
         .texts(["verdict"])
         .numbers(["cpu s", &format!("{} s", clock(runs)), "operations"])
         .texts(["replay"]);
-    for run in costly.into_iter().take(SLOWEST) {
+    for run in costly.into_iter().take(SLOWEST_MAX) {
         table.row(cells![
             scenario(run),
             &run.world,

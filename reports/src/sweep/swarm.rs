@@ -41,13 +41,13 @@ pub struct CoverageGoals<'a> {
 }
 
 /// Pairs each coverage goal with the number of seeds that reached it.
-pub fn reached<'a>(
+pub fn seeds_per_goal<'a>(
     results: &Results,
-    coverage: &[CoverageGoal<'a>],
+    goals: &[CoverageGoal<'a>],
 ) -> Vec<(CoverageGoal<'a>, u64)> {
     let counts = results.goals.counts();
     let count = |goal: &CoverageGoal<'_>| counts.get(goal.name).copied().unwrap_or(0);
-    coverage.iter().map(|goal| (*goal, count(goal))).collect()
+    goals.iter().map(|goal| (*goal, count(goal))).collect()
 }
 
 /// Summarizes the sweep's speed, determinism checks and coverage for a terminal. The individual
@@ -62,9 +62,9 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
         text += &format!("{} of {runs} repeated to check determinism\n", results.repeated);
     }
     text.push_str(&overlaps::summary(&results.goals, &coverage.states));
-    let reached = reached(results, &coverage.goals);
-    let met = reached.iter().filter(|(_, count)| *count > 0).count();
-    text += &format!("{met} of {} coverage goals reached\n", coverage.goals.len());
+    let counts = seeds_per_goal(results, &coverage.goals);
+    let reached = counts.iter().filter(|(_, count)| *count > 0).count();
+    text += &format!("{reached} of {} coverage goals reached\n", coverage.goals.len());
     text.push_str(&results.requests.summary(&coverage.requested));
     text.push_str(&results.obligations.with_rules(&coverage.rules).summary());
     let last_new = results.last_new_coverage();
@@ -85,14 +85,15 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = coverage.caveats.clone();
     lines.extend(coverage.left_out.iter().map(|feature| format!("not generated: {feature}")));
+    // The generator in `sim/search` gives this name to the feature that sets `go-variables`.
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));
     }
     if let Some(code) = results.code.as_ref().filter(|code| code.runs < results.runs.len() as u64) {
-        let some = code.runs;
+        let measured = code.runs;
         let all = results.runs.len();
-        lines.push(format!("line coverage was measured in only {some} of the {all} runs"));
+        lines.push(format!("line coverage was measured in only {measured} of the {all} runs"));
     }
     lines
 }
@@ -102,22 +103,21 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
     /// A profile with fewer seeds than this gets no warning, because the sample is too small.
     const SEEDS_MIN: u64 = 5;
-    let weak = results
-        .subjects
-        .iter()
-        .filter(|(_, (reached, seeds))| *seeds >= SEEDS_MIN && reached * 2 < *seeds);
-    let lines = weak.map(|(profile, (reached, seeds))| {
-        let line = format!(
-            "the profile {profile} reached the situation that it tests in only {reached} of \
-             {seeds} seeds"
-        );
-        (profile.as_str(), line)
-    });
-    lines.collect()
+    let mut warnings = BTreeMap::new();
+    for (profile, &(reached, seeds)) in &results.subjects {
+        if seeds >= SEEDS_MIN && reached * 2 < seeds {
+            let warning = format!(
+                "the profile {profile} reached the situation that it tests in only {reached} of \
+                 {seeds} seeds"
+            );
+            warnings.insert(profile.as_str(), warning);
+        }
+    }
+    warnings
 }
 
 /// Renders the caveats and the line coverage for a terminal.
-pub fn reach(results: &Results, coverage: &CoverageGoals<'_>) -> String {
+pub fn caveats_and_line_coverage(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let caveats = caveats(results, coverage).into_iter().map(|line| line + "\n");
     caveats.chain(results.code.as_ref().map(code::summary)).collect()
 }
@@ -129,10 +129,10 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     for run in results.runs.iter().filter(|run| run.has_failed()) {
         *signatures.entry(run.failure()).or_default() += 1;
     }
-    let reached = reached(results, &coverage.goals);
+    let counts = seeds_per_goal(results, &coverage.goals);
     let goals: BTreeMap<&str, u64> =
-        reached.iter().map(|(goal, count)| (goal.name, *count)).collect();
-    let never = reached.iter().filter(|(_, count)| *count == 0).map(|(goal, _)| goal.name);
+        counts.iter().map(|(goal, count)| (goal.name, *count)).collect();
+    let never = counts.iter().filter(|(_, count)| *count == 0).map(|(goal, _)| goal.name);
     let obligations = results.obligations.with_rules(&coverage.rules);
     let mut object = serde_json::json!({
         "seeds": results.runs.iter().map(|run| run.seed).collect::<BTreeSet<_>>().len(),
@@ -165,10 +165,10 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
 
 /// Renders the HTML report of a sweep.
 pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> String {
-    let mut more = Vec::new();
-    more.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
+    let mut measurements = Vec::new();
+    measurements.extend(results.per_core_hour().map(|rate| ("seeds per core-hour", grouped(rate))));
     if results.repeated > 0 {
-        more.push(("repeated", grouped(results.repeated)));
+        measurements.push(("repeated", grouped(results.repeated)));
     }
     let after_failures = html! {
         @if !results.warned.is_empty() {
@@ -190,7 +190,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
             @if let Some(lines) = &results.code { (code::section(lines)) }
             (overlaps::section(&results.goals, &coverage.states))
             div.pair {
-                (goals(&reached(results, &coverage.goals), results.runs.len()))
+                (goals(results, &coverage.goals))
                 (features(results))
             }
             (results.requests.section(&coverage.requested))
@@ -200,18 +200,26 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
     document(
         title,
         super::STYLE,
-        &body(title, &results.runs, &super::Catalog::default(), &more, &after_failures, &last),
+        &body(
+            title,
+            &results.runs,
+            &super::Catalog::default(),
+            &measurements,
+            &after_failures,
+            &last,
+        ),
     )
 }
 
-fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
+/// Tabulates how many seeds reached each coverage goal.
+fn goals(results: &Results, goals: &[CoverageGoal<'_>]) -> Markup {
     let mut table = Table::new(["coverage goal", "meaning"]).numbers(["seeds", "per 1000"]);
-    for (goal, count) in reached {
-        let shown = if *count == 0 { Cell::from("never") } else { Cell::from(*count) };
-        let share = count * 1_000 / (seeds.max(1) as u64);
+    for (goal, count) in seeds_per_goal(results, goals) {
+        let shown = if count == 0 { Cell::from("never") } else { Cell::from(count) };
+        let share = count * 1_000 / (results.runs.len().max(1) as u64);
         let name = Cell::from(goal.name).class("name");
         table.row_with_class(
-            (*count == 0).then_some("never"),
+            (count == 0).then_some("never"),
             cells![name, goal.meaning, shown, share],
         );
     }
@@ -224,10 +232,10 @@ fn goals(reached: &[(CoverageGoal<'_>, u64)], seeds: usize) -> Markup {
 
 /// A feature's sort key: the text before its trailing number, then the number, and then the whole
 /// name. The number may have a unit, so `delay 20ms` sorts before `delay 100ms`.
-fn by_number(feature: &str) -> (&str, u64, &str) {
-    let end = feature.trim_end_matches(|character: char| character.is_ascii_alphabetic());
-    let words = end.trim_end_matches(|character: char| character.is_ascii_digit());
-    match end[words.len()..].parse() {
+fn sort_key(feature: &str) -> (&str, u64, &str) {
+    let without_unit = feature.trim_end_matches(|character: char| character.is_ascii_alphabetic());
+    let words = without_unit.trim_end_matches(|character: char| character.is_ascii_digit());
+    match without_unit[words.len()..].parse() {
         Ok(number) => (words, number, feature),
         Err(_) => (feature, 0, feature),
     }
@@ -235,10 +243,11 @@ fn by_number(feature: &str) -> (&str, u64, &str) {
 
 /// Tabulates, for each feature, its number of seeds, its failures and its CPU time.
 fn features(results: &Results) -> Markup {
-    let rows = results.features.iter().map(|(feature, tally)| (by_number(feature), *tally));
+    let rows = results.features.iter().map(|(feature, tally)| (sort_key(feature), *tally));
     let mut table =
         Table::new(["feature"]).numbers(["seeds", "failed", "per 1000", "cpu s per seed"]);
     for ((.., feature), FeatureTally { seeds, failed, cpu_ns }) in BTreeMap::from_iter(rows) {
+        // A feature has a tally only if some seed had it, so `seeds` is not 0.
         let cost = seconds(cpu_ns / seeds, 2);
         table.row(cells![feature, seeds, failed, failed * 1_000 / seeds, cost]);
     }

@@ -322,7 +322,9 @@ pub fn merge(context: &Context, command: Merge) -> Result<u8, Usage> {
 fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u8 {
     let Swept { results, goals, incomplete, json, conclusion } = swept;
     let runs = &results.runs;
-    incomplete.iter().for_each(|case| eprintln!("{}", case.explanation));
+    if let Some(case) = incomplete {
+        eprintln!("{}", case.explanation);
+    }
     let code = format.finish(conclusion, || output::junit(runs, incomplete.as_slice()));
     if format.json {
         eprint!("{}", output::overruled(runs));
@@ -344,7 +346,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u
     if runs.iter().any(|run| run.scenario == sweep::NAME) {
         print!("{}", swarm::summary(results, goals));
     }
-    print!("{}{}", situations::text(runs), swarm::reach(results, goals));
+    print!("{}{}", situations::text(runs), swarm::caveats_and_line_coverage(results, goals));
     println!("\n{}", output::main_report(conclusion).unwrap_or_default());
     if let Some(worst) = summary::groups(runs).first().and_then(|group| group.runs.first()) {
         println!("{}", worst.command);

@@ -7,7 +7,7 @@ use detsim_campaign::{Context, Loaded, shown};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};
-use detsim_reports::sweep::swarm::{limits, reached, weak_profiles};
+use detsim_reports::sweep::swarm::{limits, seeds_per_goal, weak_profiles};
 use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
@@ -51,7 +51,7 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         list.sort();
         list.dedup();
     }
-    let goals = reached(&recorder.results, &all.goals).into_iter();
+    let goals = seeds_per_goal(&recorder.results, &all.goals).into_iter();
     night.coverage = Coverage {
         goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
         outcomes: (

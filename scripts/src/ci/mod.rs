@@ -59,6 +59,7 @@ pub fn run(root: &Path, arguments: &[&str]) -> Result<bool, String> {
         println!("{}", serde_json::Value::from_iter(jobs.iter().map(|job| job.name.as_str())));
         return Ok(true);
     }
+    // A job that runs in real time keeps its priority, because it can fail for lack of CPU time.
     let (background, foreground) = jobs.into_iter().partition(|job| is_parallel && !job.realtime);
     run_jobs(root, &table.prelude, foreground, background)
 }
@@ -96,11 +97,11 @@ fn list(root: &Path, table: &Table) -> Result<String, String> {
         if !is_current {
             stale += 1;
         }
-        let last = last
+        let result = last
             .map_or("never run".to_owned(), |last| format!("{} {}", last.columns(), last.commit));
         let mark = if job.quick { '*' } else { ' ' };
         let age = if is_current { "" } else { "stale" };
-        text += &format!("{mark} {:<17} {last:<23} {age:<6} {}\n", job.name, job.about);
+        text += &format!("{mark} {:<17} {result:<23} {age:<6} {}\n", job.name, job.about);
     }
     Ok(format!(
         "{text}\n{stale} of {} jobs are stale: they have not passed on the files as they are now.\n\
@@ -118,16 +119,17 @@ fn run_jobs(
     background: Vec<&Job>,
 ) -> Result<bool, String> {
     let program = std::env::current_exe().expect("a process may know its own file");
+    // Cargo puts the programs that the jobs need beside this one.
     let built = program.parent().expect("a file is in a directory");
     let runner = |priority| Runner { root, prelude, built, priority, test_results: Vec::new() };
     let mut normal = runner(Priority::Normal);
     let mut lowest = runner(Priority::Lowest);
-    let [first, second] = std::thread::scope(|scope| {
+    let [of_foreground, of_background] = std::thread::scope(|scope| {
         let thread = scope.spawn(|| lowest.run_all(background));
         [normal.run_all(foreground), thread.join().expect("a runner does not panic")]
     });
     let tests = Tally::of(&[normal.test_results, lowest.test_results].concat());
-    Ok(summarize(&[first?, second?].concat(), tests))
+    Ok(summarize(&[of_foreground?, of_background?].concat(), tests))
 }
 
 /// Prints each job's result and the count of tests. Returns whether all jobs passed.
@@ -142,7 +144,7 @@ fn summarize(ended: &[JobResult], tests: Tally) -> bool {
     if tests != Tally::default() {
         println!("\n{} passed, {} failed, {} skipped", tests.passed, tests.failed, tests.ignored);
     }
-    ended.iter().all(|ended| ended.result == Outcome::Passed)
+    ended.iter().all(|job| job.result == Outcome::Passed)
 }
 
 #[cfg(test)]

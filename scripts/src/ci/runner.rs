@@ -22,7 +22,8 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// Adds up the closing lines of test programs.
+    /// Adds up the closing lines of test programs, such as
+    /// `test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured`.
     pub fn of(lines: &[String]) -> Tally {
         let count = |label: &str| {
             let parts = lines.iter().flat_map(|line| line.split(['.', ';']));
@@ -69,10 +70,11 @@ impl Runner<'_> {
         Ok(ended)
     }
 
-    /// Runs a job. A step that fails does not stop the later ones.
+    /// Runs a job. If one of its needs is not met, no step runs. A step that fails does not stop
+    /// the later ones.
     fn run(&mut self, job: &Job) -> io::Result<JobResult> {
         let commit = results::commit(self.root);
-        let ended = |result, seconds, causes| JobResult {
+        let job_result = |result, seconds, causes| JobResult {
             job: job.name.clone(),
             result,
             commit,
@@ -81,31 +83,32 @@ impl Runner<'_> {
         };
         for need in &job.needs {
             println!("\n== {} needs {need}", job.name);
-            let status = self.follow(self.command().arg(".ci/need.sh").args(need.split(' ')))?;
+            let status = self.execute(self.bash().arg(".ci/need.sh").args(need.split(' ')))?;
             let outcome = match status.code() {
                 Some(0) => continue,
                 Some(UNAVAILABLE) => Outcome::NotRun,
                 _ => Outcome::Failed,
             };
-            return Ok(ended(outcome, 0, vec![format!("needs {need}")]));
+            return Ok(job_result(outcome, 0, vec![format!("needs {need}")]));
         }
         let began = Instant::now();
         let mut failed = Vec::new();
         for step in &job.steps {
             println!("\n== {}: {step}", job.name);
-            if !self.passes(step)? {
+            let has_passed = self.run_step(step)?;
+            if !has_passed {
                 failed.push(step.clone());
             }
         }
         let outcome = if failed.is_empty() { Outcome::Passed } else { Outcome::Failed };
-        Ok(ended(outcome, began.elapsed().as_secs(), failed))
+        Ok(job_result(outcome, began.elapsed().as_secs(), failed))
     }
 
     /// Runs a step, and returns whether it succeeded.
-    fn passes(&mut self, step: &str) -> io::Result<bool> {
+    fn run_step(&mut self, step: &str) -> io::Result<bool> {
         let earlier = self.test_results.len();
         let script = format!("{}\n{step}", self.prelude);
-        let status = self.follow(self.command().args(["-euo", "pipefail", "-c", &script]))?;
+        let status = self.execute(self.bash().args(["-euo", "pipefail", "-c", &script]))?;
         // Cargo succeeds if a filter matches nothing, as after a test was renamed.
         let closing = &self.test_results[earlier..];
         if status.success() && !closing.is_empty() && Tally::of(closing).passed == 0 {
@@ -116,7 +119,7 @@ impl Runner<'_> {
     }
 
     /// Bash, in the environment of a job.
-    fn command(&self) -> Command {
+    fn bash(&self) -> Command {
         let tools = self.built.with_file_name("tools");
         let inherited = std::env::var("PATH").unwrap_or_default();
         let mut command = Command::new("nice");
@@ -129,7 +132,7 @@ impl Runner<'_> {
     }
 
     /// Runs a command, prints its output, and keeps the closing lines of its test programs.
-    fn follow(&mut self, command: &mut Command) -> io::Result<ExitStatus> {
+    fn execute(&mut self, command: &mut Command) -> io::Result<ExitStatus> {
         let mut child = command.spawn()?;
         for line in BufReader::new(child.stdout.take().expect("the output is piped")).split(b'\n') {
             let line = String::from_utf8_lossy(&line?).into_owned();

@@ -19,17 +19,19 @@ const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
 pub fn check(tree: &Tree, findings: &mut Findings) {
     let bugs = tree.text(BUGS);
     for (path, source) in tree.texts.iter().filter(|(path, _)| !path.starts_with(SELF)) {
-        let (lines, words): (Vec<usize>, Vec<&str>) = words(&source.text).unzip();
+        let (lines, words): (Vec<usize>, Vec<&str>) = numbered_words(&source.text).unzip();
         for (at, word) in words.iter().enumerate() {
-            let mut push = |message| findings.add(path, lines[at], "citation", message);
-            if let Some(bug) = bug(word).filter(|bug| !bugs.contains(&format!("| {bug} |"))) {
-                push(format!("`{bug}` is not in {BUGS}: add its name and source"));
+            let mut report = |message| findings.add(path, lines[at], "citation", message);
+            if let Some(bug) = bug_number(word)
+                && !bugs.contains(&format!("| {bug} |"))
+            {
+                report(format!("`{bug}` is not in {BUGS}: add its name and source"));
             }
             // Links have a rule of their own.
-            let is_link = word.contains("://") || path.ends_with(".md") && word.contains("](");
-            if !is_link && let Some((name, heading)) = document(word) {
-                for message in missing(tree, name, heading, &words[at + 1..]) {
-                    push(message);
+            let is_link = word.contains("://") || (path.ends_with(".md") && word.contains("]("));
+            if !is_link && let Some((name, fragment)) = cited_document(word) {
+                for message in missing(tree, name, fragment, &words[at + 1..]) {
+                    report(message);
                 }
             }
         }
@@ -37,53 +39,56 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 }
 
 /// The words of a text with their line numbers, without the marks that begin comments.
-fn words(text: &str) -> impl Iterator<Item = (usize, &str)> {
+fn numbered_words(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let lines = (1..).zip(text.lines());
     let words = lines.flat_map(|(at, line)| line.split_whitespace().map(move |word| (at, word)));
     words.filter(|(_, word)| !COMMENT_MARKS.contains(word))
 }
 
 /// The bug number that a word is, such as `B01`.
-fn bug(word: &str) -> Option<&str> {
+fn bug_number(word: &str) -> Option<&str> {
     let word = word.trim_matches(|c: char| c.is_ascii_punctuation());
     let digits = word.strip_prefix('B')?;
     ((2..=3).contains(&digits.len()) && digits.bytes().all(|c| c.is_ascii_digit())).then_some(word)
 }
 
-/// The file name of the document that a word names, and the anchor after it, if any.
-fn document(word: &str) -> Option<(&str, Option<&str>)> {
+/// The file name of the document that a word names, and the fragment after its `#`, if any.
+/// `None` for a document that our programs write.
+fn cited_document(word: &str) -> Option<(&str, Option<&str>)> {
     let ends_name = |c: char| !c.is_alphanumeric() && !"-_".contains(c);
     let (before, after) = word.split_once(".md")?;
     let stem = before.rsplit(ends_name).next().filter(|stem| !stem.is_empty())?;
     let name = &word[before.len() - stem.len()..word.len() - after.len()];
-    let heading = after.strip_prefix('#').and_then(|rest| rest.split(ends_name).next());
-    (after.chars().next().is_none_or(ends_name) && !GENERATED.contains(&name))
-        .then_some((name, heading))
+    let fragment = after.strip_prefix('#').and_then(|rest| rest.split(ends_name).next());
+    let is_whole_name = after.chars().next().is_none_or(ends_name);
+    (is_whole_name && !GENERATED.contains(&name)).then_some((name, fragment))
 }
 
 /// Returns a message for each cited document or section that does not exist. `next` are the words
-/// after the name.
-fn missing(tree: &Tree, name: &str, heading: Option<&str>, next: &[&str]) -> Vec<String> {
+/// after the name. If several documents have that name, a section may be in any of them.
+fn missing(tree: &Tree, name: &str, fragment: Option<&str>, next: &[&str]) -> Vec<String> {
     let named = tree.ending(name).filter(|(path, _)| path.rsplit('/').next() == Some(name));
     let texts: Vec<&str> = named.map(|(_, source)| source.text.as_str()).collect();
     if texts.is_empty() {
         return vec![format!("`{name}` is not in the repository: add it, or cite a public source")];
     }
-    let headings = || texts.iter().flat_map(|text| headings(text));
+    let all_headings = || texts.iter().flat_map(|text| headings(text));
     let has_section = |number: &str| {
-        let mut numbers = headings().filter_map(|heading| heading.split(' ').nth(1));
+        // In a heading such as `## 2.4. Title`, the number is the second word.
+        let mut numbers = all_headings().filter_map(|heading| heading.split(' ').nth(1));
         numbers.any(|found| found.trim_end_matches('.') == number)
     };
-    let sections = sections(next).into_iter().filter(|number| !has_section(number));
-    let heading = heading.filter(|heading| !headings().any(|line| anchor(line) == *heading));
-    let lacking = sections.chain(heading);
-    lacking
+    let missing_numbers = section_numbers(next).into_iter().filter(|number| !has_section(number));
+    let missing_fragment =
+        fragment.filter(|cited| !all_headings().any(|line| anchor(line) == *cited));
+    missing_numbers
+        .chain(missing_fragment)
         .map(|section| format!("`{name}` has no section `{section}`: correct the citation"))
         .collect()
 }
 
 /// The numbers in words such as `sections 1, 2.4 to 2.6 and 7).`
-fn sections<'a>(words: &[&'a str]) -> Vec<&'a str> {
+fn section_numbers<'a>(words: &[&'a str]) -> Vec<&'a str> {
     let ["section" | "sections", rest @ ..] = words else { return Vec::new() };
     let mut numbers = Vec::new();
     for word in rest.iter().filter(|word| !["and", "to"].contains(word)) {
@@ -92,6 +97,7 @@ fn sections<'a>(words: &[&'a str]) -> Vec<&'a str> {
         }
         let number = word.trim_end_matches(|c: char| c.is_ascii_punctuation());
         numbers.push(number);
+        // This punctuation ends the citation, but a comma does not.
         if word[number.len()..].contains(['.', ')', ':']) {
             break;
         }

@@ -20,7 +20,7 @@ const EVERYWHERE: &[&str] = &[""];
 /// Code that may use real time: the production shell, the process world, the command line's
 /// progress output, the scripts, and their tests. Other simulators put their clocks behind the same
 /// types; in their crates, clippy requires a reason for each use.
-const REAL: &[&str] = &[
+const REAL_TIME: &[&str] = &[
     "server/shell/",
     "server/os/",
     "sim/worlds/process/",
@@ -40,14 +40,14 @@ const BANS: &[Ban] = &[
         rule: "clock",
         words: &["Instant", "SystemTime"],
         within: EVERYWHERE,
-        except: REAL,
+        except: REAL_TIME,
         instead: "time is a parameter: take `Now`, or the world's `now()`",
     },
     Ban {
         rule: "thread",
         words: &["std::thread", "thread::spawn", "thread::sleep", "thread::scope"],
         within: EVERYWHERE,
-        except: REAL,
+        except: REAL_TIME,
         instead: "the member and the loop world are single-threaded: schedule an event, or ask for \
                   `Output::Work`",
     },
@@ -167,6 +167,7 @@ const BANS: &[Ban] = &[
 /// Looks for banned names.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, source) in tree.ending(".rs") {
+        // Most files contain no banned string at all, so their lines need no search.
         let is_suspect = |ban: &&Ban| ban.words.iter().any(|word| source.code.contains(word));
         let bans = Vec::from_iter(BANS.iter().filter(|ban| ban.applies(path)).filter(is_suspect));
         for (at, line) in source.code.lines().enumerate() {
@@ -181,11 +182,8 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
 
 impl Ban {
     fn applies(&self, path: &str) -> bool {
-        let begins =
-            |directories: &[&str]| directories.iter().any(|directory| path.starts_with(directory));
-        begins(self.within)
-            && !begins(self.except)
-            && !self.except.iter().any(|name| path.ends_with(name))
+        self.within.iter().any(|prefix| path.starts_with(prefix))
+            && !self.except.iter().any(|part| path.starts_with(part) || path.ends_with(part))
     }
 }
 

@@ -6,6 +6,7 @@
 //! rule name, so its directory must be at the repository's root.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use super::documents::prose;
 use super::text::SELF;
@@ -35,7 +36,7 @@ const FOREIGN: &[&str] = &[
 
 /// Checks every document and comment.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    let scenarios: Vec<String> = tree.sizes.keys().filter_map(|path| scenario(path)).collect();
+    let scenarios: Vec<String> = tree.sizes.keys().filter_map(|path| scenario_name(path)).collect();
     let mut known: BTreeSet<&str> = tree.sizes.keys().flat_map(|path| names(path)).collect();
     known.extend(scenarios.iter().map(String::as_str));
     let directories: BTreeSet<&str> =
@@ -47,16 +48,13 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         let is_source = [".rs", ".sh"].iter().any(|end| word.ends_with(end) && word != *end);
         is_source || word.split_once('/').is_some_and(|(first, _)| first_parts.contains(first))
     };
-    let is_foreign = |word: &str| {
-        FOREIGN.iter().any(|foreign| format!("{word}/").starts_with(&format!("{foreign}/")))
-    };
     for (path, source) in &tree.texts {
         if path.starts_with(SELF) || path.starts_with(FINDINGS) {
             continue;
         }
         for (line, text) in commentary(path, source) {
-            for word in quoted(text).filter(|word| is_path(word) && !is_foreign(word)) {
-                if !known.contains(word) {
+            for word in quoted(text) {
+                if is_path(word) && !is_foreign(word) && !known.contains(word) {
                     let message = format!("`{word}` is not there: correct the path");
                     findings.add(path, line, "path", message);
                 }
@@ -65,7 +63,13 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
     }
 }
 
-/// Every way to name a file or one of its directories.
+/// Whether a word is one of [`FOREIGN`], or a path below one of them.
+fn is_foreign(word: &str) -> bool {
+    FOREIGN.iter().any(|foreign| Path::new(word).starts_with(foreign))
+}
+
+/// Every way to name a file or one of its directories. For `a/b.rs`, those are `a`, `a/b`, `b`,
+/// `a/b.rs` and `b.rs`.
 fn names(path: &str) -> impl Iterator<Item = &str> {
     let directories = path.match_indices('/').map(|(at, _)| &path[..at]);
     let stems = [".rs", ".scenario"].into_iter().filter_map(|end| path.strip_suffix(end));
@@ -77,7 +81,7 @@ fn names(path: &str) -> impl Iterator<Item = &str> {
 
 /// The name by which users refer to a scenario in a subdirectory of its group: `group/name`,
 /// without the subdirectory.
-fn scenario(path: &str) -> Option<String> {
+fn scenario_name(path: &str) -> Option<String> {
     let (group, rest) = path.strip_prefix("scenarios/")?.split_once('/')?;
     Some(format!("{group}/{}", rest.strip_suffix(".scenario")?.rsplit_once('/')?.1))
 }

@@ -52,8 +52,8 @@ impl Demands {
         names: impl IntoIterator<Item = &'a String>,
     ) -> Result<Demands, Usage> {
         let names: BTreeSet<_> = names.into_iter().map(|name| tidy_path(name)).collect();
-        if let Some(name) = criteria.given(UNTESTED).find(|name| !names.contains(&tidy_path(name)))
-        {
+        let mut must_exist = criteria.accepted_on_command_line(UNTESTED);
+        if let Some(name) = must_exist.find(|name| !names.contains(&tidy_path(name))) {
             let meant = did_you_mean(name, names.iter().map(String::as_str));
             return Err(Usage(format!(
                 "--accept untested=: `{name}` is not among the selected scenarios{meant}"
@@ -121,13 +121,13 @@ impl Demands {
     /// allow that, or `None` if the user has already allowed it.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let tested_nothing =
-            |run: &RunSummary| run.was_skipped() || run.is_vacuous && !run.has_failed();
+            |run: &RunSummary| run.was_skipped() || (run.is_vacuous && !run.has_failed());
         let tested: BTreeSet<_> = runs
             .iter()
             .filter(|run| !tested_nothing(run))
             .map(|run| run.scenario.clone())
             .collect();
-        let has_any_run = runs.iter().any(|run| !run.was_skipped());
+        let were_all_skipped = runs.iter().all(RunSummary::was_skipped);
         for run in runs.iter_mut().filter(|run| !run.has_failed()) {
             let Some(what) = shortfall(run) else { continue };
             if self.fails_on_caveats {
@@ -137,7 +137,8 @@ impl Demands {
                 let remarks = run.remarks.join("; ");
                 overrule(run, REMARK, format!("Nothing failed, but {remarks}."));
                 add_to_command(run, " --fail-on remarks");
-            } else if !has_any_run {
+            } else if were_all_skipped {
+                // No excuse applies here, because the command as a whole has tested nothing.
                 overrule(run, UNTESTED, format!("{what}. No other run tested anything either."));
             } else if !tested.contains(&run.scenario)
                 && !self.excused.contains(&tidy_path(&run.scenario))
@@ -151,11 +152,12 @@ impl Demands {
 
 /// Says why a run that has not failed is still not a plain pass. `None` if it is one.
 fn shortfall(run: &RunSummary) -> Option<String> {
-    let defects =
-        || Vec::from_iter(run.defects.iter().map(|defect| defect.name.as_str())).join(", ");
     Some(match run.verdict {
         Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
-        Verdict::Accepted => format!("The run hit an accepted known bug of etcd: {}", defects()),
+        Verdict::Accepted => {
+            let names = Vec::from_iter(run.defects.iter().map(|defect| defect.name.as_str()));
+            format!("The run hit an accepted known bug of etcd: {}", names.join(", "))
+        }
         _ if !run.remarks.is_empty() => format!("Nothing failed, but {}", run.remarks.join("; ")),
         _ if run.is_vacuous => "The run checked nothing".to_owned(),
         _ => return None,
@@ -200,13 +202,14 @@ impl Gate {
     }
 
     /// Returns the run with the verdict that `--fail-on` gives it. Unlike the other demands, that
-    /// option can be applied before the other runs have ended.
+    /// option can be applied before the other runs have ended. A run that passed without a remark
+    /// is returned as it is, even if it checked nothing; [`Gate::judge`] catches that later.
     pub fn as_demanded<'a>(&self, record: &'a RunRecord, choice: &Choice) -> Cow<'a, RunRecord> {
         let has_remarks = !record.remarks.is_empty();
         let is_plain_pass = record.verdict == Verdict::Passed && !has_remarks;
         let mut record = Cow::Borrowed(record);
-        if self.demands.fails_on_caveats && !is_plain_pass
-            || self.demands.fails_on_remarks && has_remarks
+        if (self.demands.fails_on_caveats && !is_plain_pass)
+            || (self.demands.fails_on_remarks && has_remarks)
         {
             self.judge_one(record.to_mut(), choice);
         }

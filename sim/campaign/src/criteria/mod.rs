@@ -19,7 +19,7 @@ use detsim::run::{Options, WARNABLE};
 use detsim_record::{Policy, Unknown};
 
 use self::muted::Mutes;
-use crate::Usage;
+use crate::{About, Usage};
 
 /// `--accept none` stops generated scenarios from accepting unfixed bugs of etcd, which they do by
 /// default.
@@ -54,7 +54,7 @@ pub struct Criteria {
     /// The accepted words of the form `KIND=NAME`, from the command line and from the file.
     named: Vec<String>,
     /// All words of `--accept` on the command line.
-    given: Vec<String>,
+    on_command_line: Vec<String>,
     /// The words of `--fail-on`.
     failing: BTreeSet<String>,
     /// The file of muted failures.
@@ -74,28 +74,17 @@ impl Criteria {
         file: Option<&Path>,
     ) -> Result<Criteria, Usage> {
         let mutes = Mutes::read(file)?;
+        // Each word comes with the option or the line that an error message should name.
         let words = |keyword: &str, given: &[String]| {
             let given = given.iter().map(|word| (format!("--{keyword}"), word.clone()));
             Vec::from_iter(given.chain(mutes.words(keyword)))
         };
-        let mut criteria = Criteria { given: accept.to_vec(), ..Criteria::default() };
+        let mut criteria = Criteria { on_command_line: accept.to_vec(), ..Criteria::default() };
         for (location, word) in words(muted::ACCEPT, accept) {
-            match word.split_once('=') {
-                Some((UNTESTED | STEP | FIELD, _)) => criteria.named.push(word),
-                Some(_) => {
-                    let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
-                    return Err(Usage(format!("{location}: expected {forms}, found `{word}`")));
-                }
-                None => {
-                    if word != NONE {
-                        require_known(&location, &word)?;
-                    }
-                    criteria.accepted.insert(word);
-                }
-            }
+            criteria.add_accepted(word).about(location)?;
         }
+        let legal = [&[CAVEATS, REMARKS, WARNINGS, FINDINGS], WARNABLE].concat();
         for (location, word) in words(muted::FAIL_ON, fail_on) {
-            let legal = [&[CAVEATS, REMARKS, WARNINGS, FINDINGS], WARNABLE].concat();
             if !legal.contains(&word.as_str()) {
                 let legal = legal.join(", ");
                 return Err(Usage(format!("{location}: expected one of {legal}; found `{word}`")));
@@ -103,6 +92,24 @@ impl Criteria {
             criteria.failing.insert(word);
         }
         Ok(Criteria { mutes, ..criteria })
+    }
+
+    /// Adds one word of `--accept`, or fails if it is unknown.
+    fn add_accepted(&mut self, word: String) -> Result<(), Usage> {
+        match word.split_once('=') {
+            Some((UNTESTED | STEP | FIELD, _)) => self.named.push(word),
+            Some(_) => {
+                let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
+                return Err(Usage(format!("expected {forms}, found `{word}`")));
+            }
+            None => {
+                if word != NONE {
+                    require_known(&word)?;
+                }
+                self.accepted.insert(word);
+            }
+        }
+        Ok(())
     }
 
     /// Whether `--fail-on` has this word, such as [`REMARKS`].
@@ -117,8 +124,8 @@ impl Criteria {
 
     /// The accepted names of one kind that were given on the command line. Only these must exist in
     /// the job: the file of muted failures serves all jobs, so it may name what this job lacks.
-    pub fn given<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
-        self.given.iter().filter_map(move |word| name_in(word, kind))
+    pub fn accepted_on_command_line<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
+        self.on_command_line.iter().filter_map(move |word| name_in(word, kind))
     }
 
     /// Removes the accepted bugs of etcd, for a world in which no known bug is recognized. The
@@ -128,8 +135,8 @@ impl Criteria {
         self
     }
 
-    /// The words of `accepted` that name something, which `none` does not.
-    fn defects(&self) -> impl Iterator<Item = &str> {
+    /// The accepted bugs of etcd and causes of unknown responses, without the word `none`.
+    fn bugs_and_causes(&self) -> impl Iterator<Item = &str> {
         self.accepted.iter().map(String::as_str).filter(|word| *word != NONE)
     }
 
@@ -152,16 +159,18 @@ impl Criteria {
 
     /// The command-line options with which a replay applies the same criteria.
     pub fn arguments(&self) -> Vec<String> {
-        let option = |flag: &str| {
-            let words = self.of_one_run().filter(|(own, _)| *own == flag).map(|(_, word)| word);
+        let flag_and_words = |flag: &str| {
+            let words =
+                self.of_one_run().filter(|(option, _)| *option == flag).map(|(_, word)| word);
             Some([flag.to_owned(), joined(words)?])
         };
-        ["--accept", "--fail-on"].into_iter().filter_map(option).flatten().collect()
+        ["--accept", "--fail-on"].into_iter().filter_map(flag_and_words).flatten().collect()
     }
 
     /// The value of `option accept=` in generated scenarios.
-    pub(crate) fn of_generated(&self) -> Option<String> {
-        joined(self.defects().chain((!self.accepted.contains(NONE)).then_some(Options::UNFIXED)))
+    pub(crate) fn accepted_in_generated(&self) -> Option<String> {
+        let by_default = (!self.accepted.contains(NONE)).then_some(Options::UNFIXED);
+        joined(self.bugs_and_causes().chain(by_default))
     }
 
     /// Writes these criteria into a script, by adding options and removing the lines that excuse
@@ -170,8 +179,10 @@ impl Criteria {
         // The options that are read here do not depend on the seed.
         let options = Options::of(script, 0);
         let mut script = Cow::Borrowed(script);
-        if self.defects().any(|name| options.accepted().all(|own| own != name)) {
-            let all = joined(self.defects().chain(options.accepted())).expect("one name is new");
+        if self.bugs_and_causes().any(|name| options.accepted().all(|in_script| in_script != name))
+        {
+            let all =
+                joined(self.bugs_and_causes().chain(options.accepted())).expect("one name is new");
             set_option(script.to_mut(), "accept", Value::Text(all));
         }
         let mut warned = options.warned();
@@ -197,7 +208,7 @@ impl Criteria {
 
     /// Does to the policy of a recorded run what [`Criteria::apply`] does to a script.
     pub fn amend(&self, policy: &mut Policy) {
-        policy.accepted.extend(self.defects().map(str::to_owned));
+        policy.accepted.extend(self.bugs_and_causes().map(str::to_owned));
         policy.warned.retain(|rule| !self.fails_on_warning(rule));
         if self.fails_on(FINDINGS) {
             policy.expected.clear();
@@ -235,13 +246,12 @@ fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
 
 /// Fails unless `name` is a known bug of etcd or a cause of unknown responses. Bugs of any release
 /// are valid, so that the user can keep one list for all releases.
-pub(crate) fn require_known(location: &str, name: &str) -> Result<(), Usage> {
-    let causes = || Unknown::ALL.iter().map(|cause| cause.name());
-    let defects = || DEFECTS.iter().map(|defect| defect.name);
-    let known = || defects().chain([Options::UNFIXED]).chain(causes());
-    if known().any(|known| known == name) {
+pub(crate) fn require_known(name: &str) -> Result<(), Usage> {
+    let causes = Unknown::ALL.iter().map(|cause| cause.name());
+    let known = DEFECTS.iter().map(|defect| defect.name).chain([Options::UNFIXED]).chain(causes);
+    if known.clone().any(|known| known == name) {
         return Ok(());
     }
-    let meant = did_you_mean(name, known());
-    Err(Usage(format!("{location}: no known bug of etcd is named `{name}`{meant}")))
+    let meant = did_you_mean(name, known);
+    Err(Usage(format!("no known bug of etcd is named `{name}`{meant}")))
 }

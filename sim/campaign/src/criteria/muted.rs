@@ -41,6 +41,7 @@ struct Line {
 }
 
 impl Line {
+    /// The text up to the first space or `=`, which may be a keyword.
     fn first_word(&self) -> &str {
         self.text.split([' ', '=']).next().unwrap_or_default()
     }
@@ -75,6 +76,7 @@ impl Mutes {
         Ok(mutes)
     }
 
+    /// Adds the lines of a file, which becomes the file that the user is told to edit.
     fn add(&mut self, file: &Path, text: &str) {
         file.clone_into(&mut self.file);
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
@@ -120,14 +122,13 @@ impl Mutes {
     /// The reason for each muted failure, by the failure's name. If several lines name one failure,
     /// their reasons are joined, so that adding a line always changes the result.
     pub fn reasons(&self) -> BTreeMap<String, String> {
-        let mut reasons = BTreeMap::<String, String>::new();
+        let mut reasons = BTreeMap::<String, Vec<&str>>::new();
         for Line { text, reason, .. } in self.failures() {
             for name in names_of(text) {
-                let entry = reasons.entry(name).and_modify(|earlier| *earlier += "; ");
-                *entry.or_default() += reason;
+                reasons.entry(name).or_default().push(reason);
             }
         }
-        reasons
+        reasons.into_iter().map(|(name, reasons)| (name, reasons.join("; "))).collect()
     }
 
     /// Returns a warning for each line that mutes nothing, because its failure is unknown, is
@@ -137,7 +138,9 @@ impl Mutes {
         let mut warnings = Vec::new();
         for Line { place, text: name, .. } in self.failures() {
             let names = names_of(name);
-            let found = failures.iter().find(|failure| names.iter().any(|own| own == failure.name));
+            // The histories are sorted by status, so a failure that still occurs is found first.
+            let found =
+                failures.iter().find(|failure| names.iter().any(|name| name == failure.name));
             let what = match found.map(|failure| failure.status) {
                 Some(FailureStatus::Resolved) => {
                     "is resolved, so this line no longer mutes anything. You can remove the line"

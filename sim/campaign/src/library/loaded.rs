@@ -164,8 +164,8 @@ pub(super) fn load_file(name: &str, path: &Path, registry: Registry) -> Result<L
     load(name, &shown(path), &extract_plan(path, text)?, registry)
 }
 
-/// Like [`parse`], but also refuses a script that could not test what it seems to test. `file` is
-/// the name for error messages.
+/// Like [`parse`], but also refuses a script that could not test what it seems to test: it has a
+/// line without effect, or a misplaced header line, or it accepts an unknown bug.
 pub(crate) fn load(
     name: &str,
     file: &str,
@@ -181,15 +181,19 @@ pub(crate) fn load(
         if let Some(stray) = header::find_misplaced(script) {
             return Err(Usage(format!("{file}:{stray}")));
         }
+        // The accepted bugs do not depend on the seed.
         for defect in Options::of(script, 0).accepted() {
-            criteria::require_known(&format!("{file}: `option accept=`"), defect)?;
+            criteria::require_known(defect).about(format!("{file}: `option accept=`"))?;
         }
     }
     Ok(loaded)
 }
 
 /// Parses a scenario, plan or profile. Also returns sample scripts that together contain every
-/// alternative of its random choices.
+/// alternative of its random choices. There is at least one sample, and the first becomes
+/// [`Loaded::script`].
+///
+/// `name` becomes the scenario's name, and `file` is what error messages call the text.
 ///
 /// # Errors
 ///
@@ -257,11 +261,11 @@ fn syntax_errors(name: &str, errors: &[SyntaxError]) -> Usage {
             "{name} is not a scenario. To test a configuration of etcd, use `detsim rehearse`"
         ));
     }
-    let mut shown: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
+    let mut lines: Vec<String> = errors.iter().take(ERRORS_MAX).map(ToString::to_string).collect();
     if errors.len() > ERRORS_MAX {
-        shown.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
+        lines.push(format!("{name}: and {}", counted(errors.len() - ERRORS_MAX, "more errors")));
     }
-    Usage(shown.join("\n"))
+    Usage(lines.join("\n"))
 }
 
 #[cfg(test)]

@@ -44,7 +44,7 @@ impl Choice {
         Ok(Swarm {
             takes: Arc::new(move |flag| accept_flag(&for_flags, flag)),
             has_code: Arc::new(move |name| can_stall && have_code(&for_code, name)),
-            accept: self.criteria.of_generated().filter(|_| has_etcd),
+            accept: self.criteria.accepted_in_generated().filter(|_| has_etcd),
             defects: world.known_defects(),
             limits: LIMITS.iter().map(|limit| limit.0).filter(can_lower).collect(),
             ..Swarm::new(self.kind.scale(), capabilities)

@@ -2,6 +2,7 @@
 //! repeats the run up to that moment, so it cannot disturb the run whose verdict is reported.
 
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Component, Path};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -15,6 +16,9 @@ use crate::job::{Job, in_steps, run_in, supervise};
 use crate::output_directory::OutputDirectory;
 use crate::worlds::Choice;
 use crate::{About, Usage, interrupt};
+
+/// The real time between two checks of whether gdb has attached.
+const ATTACH_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// A host at one moment.
 #[derive(Debug)]
@@ -40,12 +44,17 @@ impl Host {
     /// # Errors
     ///
     /// If a file cannot be written.
+    ///
+    /// # Panics
+    ///
+    /// If the path of one of `files` could lead out of the directory.
     pub fn save(&self, directory: &OutputDirectory) -> Result<(), Usage> {
         for DiskFile { path, bytes, length } in &self.files {
             let is_inside =
                 Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
             assert!(is_inside, "a simulated disk resolves `..` before it creates {path}");
             let file = directory.put(&format!("{}/{path}", self.stem), bytes)?;
+            // `length` can exceed the bytes that are given, and the rest is then zeros.
             let opened = std::fs::File::options().write(true).open(&file);
             opened.and_then(|opened| opened.set_len(*length)).in_file(&file)?;
         }
@@ -61,13 +70,13 @@ pub fn time_of_finding(record: &RunRecord) -> Option<Time> {
     Some(record.primary().or(record.expected.first())?.at.min(record.history.ended))
 }
 
-/// Repeats a run, and calls `look` when the run reaches the time `at`. The run continues only if
-/// `look` returns true.
+/// Repeats a run, and calls `look` when the run reaches the time `at`. `look` decides whether the
+/// run continues. The errors are those of [`hosts_at`].
 fn stop_at(
     job: &Job<'_>,
     choice: &Choice,
     at: Time,
-    look: impl FnOnce(&mut dyn World) -> bool,
+    look: impl FnOnce(&mut dyn World) -> ControlFlow<()>,
 ) -> Result<(), Usage> {
     choice.require_deterministic("--stop-at")?;
     let mut look = Some(look);
@@ -77,9 +86,9 @@ fn stop_at(
         let event = advance(world, next)?;
         if world.now() >= at
             && let Some(look) = look.take()
-            && !look(world)
         {
-            return None;
+            // A supervisor abandons the run by returning `None`.
+            look(world).continue_value()?;
         }
         // The runner asked to advance to `until`, and must not see the extra stop at `at`.
         if next < until && event == WorldEvent::Reached {
@@ -114,7 +123,7 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
             let dump = simulation.quit(index).unwrap_or_default();
             hosts.push(Host { name, stem, files, dump });
         }
-        false
+        ControlFlow::Break(())
     })?;
     Ok(hosts)
 }
@@ -156,7 +165,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
         if let Some(process) = index.and_then(|index| world.simulation()?.process(index)) {
             gdb = attach(&process);
         }
-        gdb.is_ok()
+        if gdb.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     })?;
     gdb.and_then(|mut gdb| gdb.wait()).map(drop).about("--gdb")
 }
@@ -187,7 +196,7 @@ fn attach(GuestProcess { id, program, load_bias }: &GuestProcess) -> io::Result<
         .map_err(|error| io::Error::other(format!("cannot start gdb: {error}")))?;
     let status = || std::fs::read_to_string(format!("/proc/{id}/status"));
     while gdb.try_wait()?.is_none() && status()?.contains("TracerPid:\t0") {
-        std::thread::sleep(Duration::from_millis(10));
+        std::thread::sleep(ATTACH_POLL_INTERVAL);
     }
     Ok(gdb)
 }

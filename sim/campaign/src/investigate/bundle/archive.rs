@@ -19,6 +19,8 @@ pub const FORMAT: u64 = 2;
 const MANIFEST: &str = "manifest.json";
 pub const PLAN: &str = "run.plan";
 pub const RECORD: &str = "run.json";
+/// The directory of the carried files.
+pub const FILES: &str = "files";
 /// A bundle is read into memory, and may expand to this size. A larger one counts as damaged.
 const BYTES_MAX: u64 = 4 << 30;
 
@@ -26,6 +28,7 @@ const BYTES_MAX: u64 = 4 << 30;
 /// its content, in hexadecimal.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
+    /// The [`FORMAT`] of the build that wrote the bundle.
     pub format: u64,
     /// Whether the bundle also contains those programs and files.
     pub carries_files: bool,
@@ -94,27 +97,31 @@ impl Archive {
         append(MANIFEST, &serde_json::to_vec_pretty(&self.manifest)?)?;
         append(PLAN, self.plan.as_bytes())?;
         append(RECORD, self.record.as_bytes())?;
-        self.files.iter().try_for_each(|(sum, bytes)| append(&format!("files/{sum}"), bytes))?;
+        for (sum, bytes) in &self.files {
+            append(&format!("{FILES}/{sum}"), bytes)?;
+        }
         tar.into_inner()?.finish()
     }
 
-    /// Reads and verifies a bundle. The error is a sentence for the user.
+    /// Reads and verifies a bundle. If it carries files, then `files` has every checksum that the
+    /// manifest lists. The error is a sentence for the user.
     pub fn read(path: &Path) -> Result<Archive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
-        let mut entries = entries(file).map_err(damaged)?;
-        let mut text = |name: &str| {
+        let mut entries = read_entries(file).map_err(damaged)?;
+        let mut take_text = |name: &str| {
             let bytes = entries
                 .remove(name)
                 .ok_or_else(|| damaged(format!("it does not contain {name}")))?;
             String::from_utf8(bytes).map_err(|error| damaged(format!("{name}: {error}")))
         };
-        let manifest = Manifest::parse(&text(MANIFEST)?)?;
-        let plan = text(PLAN)?;
-        let record = text(RECORD)?;
+        let manifest = Manifest::parse(&take_text(MANIFEST)?)?;
+        let plan = take_text(PLAN)?;
+        let record = take_text(RECORD)?;
+        // All remaining entries must be carried files.
         let mut files = BTreeMap::new();
         for (name, bytes) in entries {
             let sum = sha256(&bytes);
-            if name != format!("files/{sum}") {
+            if name != format!("{FILES}/{sum}") {
                 return Err(damaged(format!(
                     "the content of its entry {name:?} does not match the SHA-256 in that name"
                 )));
@@ -139,8 +146,9 @@ pub fn damaged(why: impl std::fmt::Display) -> String {
     format!("the bundle is damaged: {why}. Get another copy of it")
 }
 
-/// The plain files of a compressed tar archive, by name. Directories are skipped.
-fn entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
+/// The plain files of a compressed tar archive, by name. Directories are skipped, and any other
+/// kind of entry is an error.
+fn read_entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
     let mut entries = BTreeMap::new();
     for entry in tar.entries()? {

@@ -16,7 +16,7 @@ use detsim::run::Registry;
 use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
-use self::archive::{Archive, Entry, FORMAT, Manifest, PLAN, RECORD, damaged, sha256};
+use self::archive::{Archive, Entry, FILES, FORMAT, Manifest, PLAN, RECORD, damaged, sha256};
 use crate::files::write;
 use crate::job::run_in;
 use crate::library::{Loaded, load};
@@ -34,7 +34,7 @@ const DIFFERENCES_SHOWN_MAX: usize = 10;
 /// # Errors
 ///
 /// If the world is not deterministic, a signal interrupts the replay, the replay has another
-/// signature than the run, or a file cannot be read or written.
+/// signature than the run, or a file (such as an imported snapshot) cannot be read or written.
 pub fn save(
     file: &Path,
     run: &RunRecord,
@@ -83,7 +83,7 @@ pub fn save(
 /// record yet. It contains the files themselves only if `carries_files`.
 fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Archive, Usage> {
     let mut files = BTreeMap::new();
-    let mut add = |path: &Path| {
+    let mut pack = |path: &Path| {
         let bytes = std::fs::read(path).in_file(path)?;
         let sum = sha256(&bytes);
         if carries_files {
@@ -93,19 +93,19 @@ fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Arc
     };
     let mut manifest = Manifest { format: FORMAT, carries_files, ..Manifest::default() };
     for server in choice.servers() {
-        manifest.servers.push(add(&server.program)?);
+        manifest.servers.push(pack(&server.program)?);
     }
     if plan.needs().contains(&Capability::Backups)
         && let Some(path) = utility(choice)
     {
-        manifest.utility = Some(add(&path)?);
+        manifest.utility = Some(pack(&path)?);
     }
     for (name, mut input) in choice.inputs.used() {
         // Only the files that the run has read have a checksum. It is computed again, so that it
         // matches the bytes in the bundle.
         if input.sha256.is_some() {
             input.sha256 = match choice.inputs.open(&name) {
-                Some((path, _)) => Some(add(&path)?),
+                Some((path, _)) => Some(pack(&path)?),
                 None => None,
             };
         }
@@ -141,8 +141,9 @@ impl Bundle {
             load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
         // The user agrees to the statements that `programs` lists, so no seed may choose others.
         if plan.template().is_some() {
-            return Err("the bundle is damaged: its plan has random choices, which detsim never \
-                writes into a plan")
+            return Err(damaged(
+                "its plan has random choices, which detsim never writes into a plan",
+            ))
             .in_file(file);
         }
         let servers = header::read(&plan.story).in_file(file)?.unwrap_or_default().servers;
@@ -206,7 +207,7 @@ fn utility(choice: &Choice) -> Option<PathBuf> {
     Some(choice.servers().first()?.utility())
 }
 
-/// The paths of the snapshots that a plan imports.
+/// The paths of the snapshots that a plan imports, which the caller may replace.
 fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     plan.script.lines.iter_mut().filter_map(|line| match &mut line.statement {
         Some(Statement::Import { file, .. } | Statement::Preload(Origin::File(file))) => Some(file),
@@ -214,7 +215,8 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     })
 }
 
-/// Writes the carried files into `directory`, and chooses a world that reads no others.
+/// Writes the carried files into `directory`, and chooses a world that reads no others. It also
+/// points the imports of `plan` to the carried snapshots.
 fn with_carried_files(
     Archive { manifest, files, .. }: &Archive,
     servers: &[ServerBinary],
@@ -222,7 +224,8 @@ fn with_carried_files(
     plan: &mut Loaded,
     context: &Context,
 ) -> Result<Choice, Usage> {
-    let put = |name: &Path, sum: &String| {
+    // `Archive::read` has checked that `files` has each checksum of the manifest.
+    let unpack = |name: &Path, sum: &String| {
         let path = directory.path().join(name);
         write(&path, &files[sum])?;
         std::fs::set_permissions(&path, PermissionsExt::from_mode(0o700)).in_file(&path)?;
@@ -235,24 +238,26 @@ fn with_carried_files(
     }
     let mut context = context.clone();
     let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
-    if context.server.is_empty() && context.world.iter().all(|world| world == detsim_sandbox::NAME)
+    // The carried servers are used unless the options name another server or another world.
+    if context.server.is_empty()
+        && context.world.as_ref().is_none_or(|world| world == detsim_sandbox::NAME)
     {
         // The name is safe in a path, because a header can name only `etcd` or `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
-            let path = put(&home(index).join(name), &manifest.servers[index])?;
+            let path = unpack(&home(index).join(name), &manifest.servers[index])?;
             context.server.push(format!("{name}={}", path.display()));
         }
     }
     let mut choice = Choice::of_plan(plan, &context)?;
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
-        put(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
+        unpack(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
     }
     for sum in manifest.inputs.iter().flat_map(|entry| &entry.input.sha256) {
-        put(&Path::new("files").join(sum), sum)?;
+        unpack(&Path::new(FILES).join(sum), sum)?;
     }
     let inputs =
         manifest.inputs.iter().map(|entry| (entry.name.clone(), entry.input.clone())).collect();
-    choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join("files")));
+    choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join(FILES)));
     for name in imports(plan) {
         let path = choice.inputs.open(name).map(|(path, _)| path);
         *name = shown(&path.ok_or_else(|| {
@@ -273,25 +278,28 @@ fn with_local_files(
 ) -> Result<Choice, Usage> {
     let mut choice = Choice::of_plan(plan, context)?;
     let mut differences = Vec::new();
-    let mut compare = |name: &str, path: Option<PathBuf>, recorded: &str| {
-        match path.map(std::fs::read) {
-            Some(Ok(bytes)) if sha256(&bytes) == recorded => {}
-            Some(Ok(_)) => differences.push(format!("{name} has another SHA-256")),
-            // A file that cannot be read is missing for the run too.
-            _ => differences.push(format!("{name} is missing")),
-        }
-    };
     for Entry { name, input } in &manifest.inputs {
         if let Some(recorded) = &input.sha256 {
-            compare(name, choice.inputs.open(name).map(|(path, _)| path), recorded);
+            let path = choice.inputs.open(name).map(|(path, _)| path);
+            differences.extend(file_difference(name, path, recorded));
         }
     }
     if let Some(recorded) = &manifest.utility {
-        compare("the server's tool", utility(&choice), recorded);
+        differences.extend(file_difference("the server's tool", utility(&choice), recorded));
     }
     for difference in differences.iter().take(DIFFERENCES_SHOWN_MAX) {
         choice.warn_of_difference(plan, difference);
     }
     choice.difference = choice.difference.or(differences.into_iter().next());
     Ok(choice)
+}
+
+/// Says how the file at `path` differs from the one with the `recorded` checksum, if it does.
+fn file_difference(name: &str, path: Option<PathBuf>, recorded: &str) -> Option<String> {
+    match path.map(std::fs::read) {
+        Some(Ok(bytes)) if sha256(&bytes) == recorded => None,
+        Some(Ok(_)) => Some(format!("{name} has another SHA-256")),
+        // A file that cannot be read is missing for the run too.
+        _ => Some(format!("{name} is missing")),
+    }
 }

@@ -31,6 +31,8 @@ const LONG_HISTORY: usize = 20_000;
 /// The real time between two checks of a run's limits. Reading the CPU time of servers is too slow
 /// for every step.
 const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
+/// The real time between two checks of whether the checkers have finished or a signal has arrived.
+const JUDGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
 #[derive(Clone, Copy, Debug)]
@@ -206,7 +208,7 @@ fn execute<T: Default>(
     // The world is kept outside the closure, so that the members' logs and files survive a panic of
     // the harness.
     let mut created_world = None;
-    let ran = catch_unwind(AssertUnwindSafe(|| {
+    let caught = catch_unwind(AssertUnwindSafe(|| {
         let scenario = drawn.as_ref().map_err(|Usage(what)| WorldError::Harness(what.clone()))?;
         let world = created_world.insert(choice.make(scenario, job.seed)?);
         if keep == Keep::Trace
@@ -217,30 +219,23 @@ fn execute<T: Default>(
         let record =
             run_and_check(job.scenario.registry, &setup, choice, world.as_mut(), supervisor);
         let seen = world.simulation().map(|simulation| look(simulation, world.members().len()));
-        Ok::<_, WorldError>((record, seen.unwrap_or_default()))
+        Ok((record, seen.unwrap_or_default()))
     }));
-    let (mut record, seen) = match ran {
-        Ok(Ok(ran)) => ran,
-        Ok(Err(WorldError::Harness(what))) => (harness_failure(&setup, what), T::default()),
-        Ok(Err(lack)) => {
-            let reason = lack.to_string();
-            (RunRecord { verdict: Verdict::Skipped, reason, ..empty_record(&setup) }, T::default())
-        }
-        Err(panic) => {
-            let what = format!("the harness panicked: {}", panic_message(&*panic));
-            (harness_failure(&setup, what), T::default())
-        }
-    };
+    let outcome = caught.unwrap_or_else(|panic| {
+        Err(WorldError::Harness(format!("the harness panicked: {}", panic_message(&*panic))))
+    });
+    let (mut record, seen) =
+        outcome.unwrap_or_else(|error| (record_of_error(&setup, error), T::default()));
     interrupt::wait_if_signalled(&record);
-    let mut guests = Duration::ZERO;
+    let mut guest_cpu_time = Duration::ZERO;
     if let Some(mut world) = created_world {
         record.evidence = world.evidence();
         if record.history.members.is_empty() {
             record.history.members = world.members().to_vec();
         }
-        guests = world.simulation().map_or(guests, Simulation::guest_cpu_time);
+        guest_cpu_time = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
     }
-    record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guests).as_nanos() as u64;
+    record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guest_cpu_time).as_nanos() as u64;
     add_provenance(&mut record, job.scenario, choice);
     (record, seen)
 }
@@ -305,20 +300,23 @@ fn run_and_check(
     });
     // `add_provenance` sets this too, but only after the checkers have run.
     record.environment = choice.environment().cloned();
+    if is_abandoned {
+        if memory::shortage().is_some() {
+            // The history may be too large to be written.
+            record = RunRecord { plan: record.plan, ..empty_record(setup) };
+        }
+        return RunRecord { verdict: Verdict::Undecided, reason, ..record };
+    }
     let length = record.history.operations.len() + record.history.watched.len();
-    let unchecked = if is_abandoned && memory::shortage().is_some() {
-        // The history may be too large to be written.
-        RunRecord { plan: record.plan, ..empty_record(setup) }
-    } else if is_abandoned {
-        record
-    } else if length < LONG_HISTORY || choice.has_audience() {
+    // With an audience, a signal is the normal end of the run, and must not prevent its check.
+    if length < LONG_HISTORY || choice.has_audience() {
         return run::judge(&registry, record);
-    } else if let Some(checked) = judge_until_interrupted(registry, record) {
-        return checked;
-    } else {
-        empty_record(setup)
-    };
-    RunRecord { verdict: Verdict::Undecided, reason, ..unchecked }
+    }
+    judge_until_interrupted(registry, record).unwrap_or_else(|| RunRecord {
+        verdict: Verdict::Undecided,
+        reason,
+        ..empty_record(setup)
+    })
 }
 
 /// Runs the checkers, and returns `None` if a signal arrives first. They cannot be cancelled, so
@@ -333,13 +331,20 @@ fn judge_until_interrupted(registry: Registry, record: RunRecord) -> Option<RunR
         if interrupt::is_requested() {
             return None;
         }
-        thread::sleep(Duration::from_millis(5));
+        thread::sleep(JUDGE_POLL_INTERVAL);
     }
     Some(judge.join().unwrap_or_else(|panic| resume_unwind(panic)))
 }
 
-/// The record of a run in which the harness itself failed.
-fn harness_failure(setup: &Setup<'_>, what: String) -> RunRecord {
+/// The record of a run that its world does not support, or in which the harness itself failed.
+fn record_of_error(setup: &Setup<'_>, error: WorldError) -> RunRecord {
+    let WorldError::Harness(what) = error else {
+        return RunRecord {
+            verdict: Verdict::Skipped,
+            reason: error.to_string(),
+            ..empty_record(setup)
+        };
+    };
     let finding = Finding::of(Rule::HarnessBroken, what, Time::ZERO);
     RunRecord {
         verdict: Verdict::Harness,

@@ -51,7 +51,7 @@ pub fn shrink_run(
         cause: Cause::of(&record, loaded.registry.vocabulary()),
         choice: &choice,
         cpu_time_max: Duration::from_nanos(record.cpu_ns) * COST_FACTOR + COST_SLACK,
-        left: budget,
+        cpu_time_left: budget,
         pool: workers.begin(Goal::default()),
     };
     // A plan has its faults written out, and repeats its run exactly.
@@ -65,13 +65,13 @@ pub fn shrink_run(
 /// and what the failure needs.
 pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
     let Shrunk { script, record, ingredients, is_minimal, failing_seeds, is_unfinished } = shrunk;
-    let often = failing_seeds.map_or(String::new(), |count| {
+    let frequency = failing_seeds.map_or(String::new(), |count| {
         format!(" {count} of {SAMPLE} other seeds fail the same way.")
     });
-    let found = Diagnosis::of(record).map(|diagnosis| diagnosis.sentence).unwrap_or_default();
-    let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), found];
+    let diagnosis = Diagnosis::of(record).map(|diagnosis| diagnosis.sentence).unwrap_or_default();
+    let mut comments = vec![format!("{}, from {}.", record.signature, loaded.name), diagnosis];
     let verb = if *is_minimal { "Needs" } else { "Shrunk to" };
-    comments.push(format!("{verb} {ingredients}.{often}"));
+    comments.push(format!("{verb} {ingredients}.{frequency}"));
     if *is_unfinished {
         comments.push(UNFINISHED.to_owned());
     }
@@ -133,21 +133,29 @@ impl Failure {
     }
 
     /// Whether another run's violation of a different safety rule probably has the same cause. The
-    /// runs must share a rule or a checker, and the other run must show no further known bug.
+    /// runs must share a rule or a checker, and the other run must show no further known bug. An
+    /// assertion is never exchanged for another finding.
     ///
     /// A finding that cites operations is never exchanged for one that cites none, because a wrong
     /// response is better evidence than a broken invariant that no client sees.
     fn has_same_cause(&self, other: &Failure) -> bool {
-        let Some((own, others)) = self.primary.as_ref().zip(other.primary.as_ref()) else {
+        let Some((original, found)) = self.primary.as_ref().zip(other.primary.as_ref()) else {
             return false;
         };
-        own.severity == Severity::Safety
-            && own.signature() != others.signature()
-            && !own.is_assertion()
-            && (own.checker == others.checker || !self.rules.is_disjoint(&other.rules))
+        original.severity == Severity::Safety
+            && original.signature() != found.signature()
+            && !original.is_assertion()
+            && (original.checker == found.checker || !self.rules.is_disjoint(&other.rules))
             && other.defects.is_subset(&self.defects)
-            && (own.operations.is_empty() || !others.operations.is_empty())
+            && (original.operations.is_empty() || !found.operations.is_empty())
     }
+}
+
+/// An attempt that has run.
+struct Tried {
+    index: usize,
+    /// The record, if the attempt has repeated the failure.
+    failure: Option<RunRecord>,
 }
 
 /// Runs attempts until the budget is spent.
@@ -159,23 +167,23 @@ struct Runs<'a> {
     /// The CPU time after which one attempt is abandoned.
     cpu_time_max: Duration,
     /// The CPU time that is left for all attempts together.
-    left: Duration,
+    cpu_time_left: Duration,
     pool: Pool,
 }
 
 impl Judge for Runs<'_> {
     fn has_time(&self) -> bool {
-        !self.left.is_zero() && self.pool.has_time()
+        !self.cpu_time_left.is_zero() && self.pool.has_time()
     }
 
     fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)> {
         // The index of the first attempt that is known to fail.
-        let first = AtomicUsize::new(usize::MAX);
-        let left = Mutex::new(self.left);
+        let first_failing = AtomicUsize::new(usize::MAX);
+        let left = Mutex::new(self.cpu_time_left);
         // Runs one attempt, unless the time is spent or an earlier attempt has made it needless.
-        let work = |(at, attempt): (usize, &Attempt)| {
+        let work = |(index, attempt): (usize, &Attempt)| {
             let cpu_time = self.cpu_time_max.min(*lock(&left));
-            let is_needed = wanted == Wanted::All || at <= first.load(Ordering::Relaxed);
+            let is_needed = wanted == Wanted::All || index <= first_failing.load(Ordering::Relaxed);
             if cpu_time.is_zero() || !is_needed {
                 return None;
             }
@@ -191,24 +199,25 @@ impl Judge for Runs<'_> {
                 && attempt.signature.as_ref().is_none_or(|required| *required == record.signature)
                 && self.cause.is_kept_by(&record);
             if fails {
-                first.fetch_min(at, Ordering::Relaxed);
+                first_failing.fetch_min(index, Ordering::Relaxed);
             }
-            Some((at, fails.then_some(record)))
+            Some(Tried { index, failure: fails.then_some(record) })
         };
         let mut failed = Vec::new();
-        self.pool.run(attempts.iter().enumerate(), work, |done, progress| {
-            let Some((at, record)) = done else { return };
+        self.pool.run(attempts.iter().enumerate(), work, |tried, progress| {
+            let Some(Tried { index, failure }) = tried else { return };
             // The display shows the status of `now_has`, and no number of findings.
             progress.count(false);
-            failed.extend(record.map(|record| (at, record)));
+            failed.extend(failure.map(|record| (index, record)));
         });
-        self.left = *lock(&left);
-        failed.sort_by_key(|(at, _)| *at);
+        self.cpu_time_left = *lock(&left);
+        failed.sort_by_key(|(index, _)| *index);
         failed
     }
 
     fn now_has(&mut self, lines: usize) {
         let lines = counted(lines, "lines");
-        self.pool.progress.status = Some(format!("{lines}, {} CPU s left", self.left.as_secs()));
+        self.pool.progress.status =
+            Some(format!("{lines}, {} CPU s left", self.cpu_time_left.as_secs()));
     }
 }

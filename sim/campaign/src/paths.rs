@@ -4,6 +4,11 @@ use std::io::Read;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf, absolute};
 
+/// The default parent of all output directories, except inside detsim's own repository.
+pub(crate) const DEFAULT_OUTPUT: &str = "detsim-out";
+/// The file of results in the output directory of a sweep or a nightly run.
+pub const SWEEP_LOG: &str = "sweep.jsonl";
+
 /// The first bytes of a gzip file (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
@@ -61,4 +66,9 @@ pub fn is_bundle(path: &Path) -> bool {
     path.is_file()
         && std::fs::File::open(path).and_then(|mut file| file.read_exact(&mut head)).is_ok()
         && head == GZIP_MAGIC
+}
+
+/// Whether a path has the extension of a scenario or a plan.
+pub(crate) fn has_script_extension(path: &Path) -> bool {
+    path.extension().is_some_and(|extension| extension == "scenario" || extension == "plan")
 }

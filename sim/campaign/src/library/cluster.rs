@@ -9,7 +9,7 @@ use detsim::swarm::Cluster;
 use detsim_deployment::{Deployment, RUNNING, Request};
 
 use super::{Form, Loaded, has_deployment_extension};
-use crate::paths::{is_bundle, shown, tidy_path};
+use crate::paths::{has_script_extension, is_bundle, shown, tidy_path};
 use crate::{About, Usage};
 
 /// The prefix of the comments that say what detsim changed or assumed when it read the files.
@@ -22,17 +22,16 @@ const LOAD: &str = "option accept=unfixed\nworkload kv rate=200/s\nwarm-up 1s\nr
 /// that is not one of detsim's own: a scenario, plan, record, report or bundle.
 pub(crate) fn is_deployment(name: &str) -> bool {
     name.split(',').map(Path::new).all(|path| {
-        let extension = path.extension().unwrap_or_default();
-        if extension == "scenario" || extension == "plan" || !path.is_file() || is_bundle(path) {
+        if has_script_extension(path) || !path.is_file() || is_bundle(path) {
             return false;
         }
         // If the file cannot be read, the attempt to load it as a scenario reports why.
-        std::fs::read(path).is_ok_and(|bytes| !is_ours(&String::from_utf8_lossy(&bytes)))
+        std::fs::read(path).is_ok_and(|bytes| !is_detsim_file(&String::from_utf8_lossy(&bytes)))
     })
 }
 
 /// Whether a text looks like a scenario (it has a `cluster` line), an HTML report, or a record.
-fn is_ours(text: &str) -> bool {
+fn is_detsim_file(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim_start);
     lines.any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))
         || text.contains("\"plan\":")
@@ -77,6 +76,10 @@ pub fn read(request: Request) -> Result<Deployment, Usage> {
 /// Loads the cluster that comma-separated deployment files describe, as a scenario. Each seed
 /// generates its own load and faults for that cluster. The `script` of the result is a benchmark of
 /// the cluster.
+///
+/// # Errors
+///
+/// As [`read`], and if the files have a setting that a scenario cannot express.
 pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     let name = Vec::from_iter(files.split(',').map(tidy_path)).join(",");
     let files = files.split(',').map(PathBuf::from).collect();

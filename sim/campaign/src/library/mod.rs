@@ -18,6 +18,7 @@ pub(crate) use self::loaded::load;
 use self::loaded::load_file;
 pub use self::loaded::{Form, Loaded, canonical, parse};
 use crate::Usage;
+use crate::paths::{DEFAULT_OUTPUT, SWEEP_LOG, has_script_extension};
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -36,7 +37,7 @@ struct Entry {
     /// A name such as `disk/full`. If two scenarios would have the same name, each has its path
     /// instead.
     name: String,
-    /// The path below the library's directory, without the extension: `disk/space/full`.
+    /// The path below the library's directory: `disk/space/full`. Only a plan keeps its extension.
     path: String,
     text: Text,
 }
@@ -49,10 +50,9 @@ enum Text {
 }
 
 impl Entry {
-    /// Whether `selected` is this entry's name, its path, or a directory above it.
-    fn is_selected_by(&self, selected: &str) -> bool {
-        !selected.is_empty()
-            && (self.name == selected || Path::new(&self.path).starts_with(selected))
+    /// Whether `sought` is this entry's name, its path, or a directory above it.
+    fn is_selected_by(&self, sought: &str) -> bool {
+        !sought.is_empty() && (self.name == sought || Path::new(&self.path).starts_with(sought))
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -96,18 +96,18 @@ impl Library {
     pub fn embedded(registry: Registry) -> Library {
         let embedded =
             EMBEDDED.iter().map(|(path, text)| ((*path).to_owned(), Text::Embedded(text)));
-        Library::named(embedded.collect(), registry)
+        Library::from_texts(embedded.collect(), registry)
     }
 
     /// The scenarios and plans in and below `root`.
     pub fn in_directory(root: &Path, registry: Registry) -> Library {
         let mut entries = Vec::new();
         collect(root, root, &mut entries);
-        Library::named(entries, registry)
+        Library::from_texts(entries, registry)
     }
 
     /// Names the scenarios that were found at these paths.
-    fn named(by_path: Vec<(String, Text)>, registry: Registry) -> Library {
+    fn from_texts(by_path: Vec<(String, Text)>, registry: Registry) -> Library {
         let mut namesakes: BTreeMap<String, usize> = BTreeMap::new();
         for (path, _) in &by_path {
             *namesakes.entry(name_of(path)).or_default() += 1;
@@ -133,8 +133,11 @@ impl Library {
 
     /// The files of the scenarios that have this name or are in this group.
     pub fn files_named(&self, name: &str) -> Vec<PathBuf> {
-        let found = self.entries.iter().filter(|entry| entry.is_selected_by(name));
-        found.filter_map(Entry::file).collect()
+        self.entries_named(name).filter_map(Entry::file).collect()
+    }
+
+    fn entries_named(&self, name: &str) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.is_selected_by(name))
     }
 
     /// Loads scenarios by name, group (`planted`), subdirectory (`planted/raft`), file or
@@ -167,8 +170,7 @@ impl Library {
     ///
     /// If one of them has errors.
     pub fn group(&self, name: &str) -> Result<Vec<Loaded>, Usage> {
-        let found = self.entries.iter().filter(|entry| entry.is_selected_by(name));
-        found.map(|entry| entry.load(self.registry)).collect()
+        self.entries_named(name).map(|entry| entry.load(self.registry)).collect()
     }
 
     /// Loads exactly one scenario or plan.
@@ -176,56 +178,62 @@ impl Library {
     /// # Errors
     ///
     /// As `select`, and if the name matches several.
-    pub fn one(&self, selected: &str) -> Result<Loaded, Usage> {
-        match self.matching(selected)?.as_slice() {
+    pub fn one(&self, sought: &str) -> Result<Loaded, Usage> {
+        match self.matching(sought)?.as_slice() {
             [one] => Ok(one.clone()),
             several => {
-                Err(Usage(format!("`{selected}` matches {} scenarios: choose one", several.len())))
+                Err(Usage(format!("`{sought}` matches {} scenarios: choose one", several.len())))
             }
         }
     }
 
     /// Loads what one name selects. The order of the attempts decides what an ambiguous name means.
-    fn matching(&self, selected: &str) -> Result<Vec<Loaded>, Usage> {
+    fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         // A directory of the user's takes precedence over a group with the same name.
-        let files = Library::in_directory(Path::new(selected), self.registry).files();
+        let files = Library::in_directory(Path::new(sought), self.registry).files();
         if !files.is_empty() {
             let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
             return files.into_iter().map(load).collect();
         }
-        let found = self.group(selected)?;
+        let found = self.group(sought)?;
         if !found.is_empty() {
             return Ok(found);
         }
-        if cluster::is_deployment(selected) {
-            return Ok(vec![cluster::load(selected, self.registry)?]);
+        if cluster::is_deployment(sought) {
+            return Ok(vec![cluster::load(sought, self.registry)?]);
         }
-        let path = Path::new(selected);
+        let path = Path::new(sought);
         if path.is_file() {
-            return Ok(vec![load_file(selected, path, self.registry)?]);
+            return Ok(vec![load_file(sought, path, self.registry)?]);
         }
         // A directory of the user's own scenarios does not hide the shipped ones.
-        let shipped = Library::embedded(self.registry).group(selected)?;
+        let shipped = Library::embedded(self.registry).group(sought)?;
         if !shipped.is_empty() {
             return Ok(shipped);
         }
         if path.is_dir() {
-            return Err(Usage(format!("the directory {selected} has no file named *.scenario")));
+            return Err(Usage(format!("the directory {sought} has no file named *.scenario")));
         }
+        self.renamed_profile_or_advice(sought)
+    }
+
+    /// Handles a name that matches nothing: loads the profile that once had this name, or else
+    /// fails with advice.
+    fn renamed_profile_or_advice(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         // Earlier versions had profiles that have since been renamed or replaced.
-        if let Some(stem) = name_of(selected).strip_prefix("profiles/") {
+        if let Some(stem) = name_of(sought).strip_prefix("profiles/") {
             if current_name(stem) != stem {
                 return self.matching(&format!("profiles/{}", current_name(stem)));
             }
             if let Some(now) = successor(stem) {
-                let what = format!("`{selected}` no longer exists: use `{now}` in its place");
+                let what = format!("`{sought}` no longer exists: use `{now}` in its place");
                 return Err(Usage(what));
             }
         }
         let names = self.names();
         let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
-        let meant = detsim::language::did_you_mean(selected, names.chain(groups));
-        Err(Usage(format!("there is no scenario and no file `{selected}`{meant}")))
+        let meant = detsim::language::did_you_mean(sought, names.chain(groups));
+        Err(Usage(format!("there is no scenario and no file `{sought}`{meant}")))
     }
 }
 
@@ -235,15 +243,12 @@ fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         // Output directories contain the scenarios of failed runs, which are not the user's tests.
-        if path.ends_with("detsim-out") || path.join("sweep.jsonl").exists() {
+        if path.ends_with(DEFAULT_OUTPUT) || path.join(SWEEP_LOG).exists() {
             continue;
         }
         if path.is_dir() {
             collect(root, &path, entries);
-        } else if path
-            .extension()
-            .is_some_and(|extension| extension == "scenario" || extension == "plan")
-        {
+        } else if has_script_extension(&path) {
             let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
             entries.push((name, Text::File(path)));
@@ -264,7 +269,7 @@ mod tests {
     fn directories_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
         let paths = ["alone", "a/b", "a/x/c", "a/x/d", "a/y/d", "a/xx/e", "b/x/c"];
         let entries = paths.map(|path| (path.to_owned(), Text::Embedded("cluster n1\nstart n1\n")));
-        let library = Library::named(entries.into(), Registry::BUILT_IN);
+        let library = Library::from_texts(entries.into(), Registry::BUILT_IN);
         let selected = |sought: &str| {
             let found = library.entries.iter().filter(|entry| entry.is_selected_by(sought));
             found.map(|entry| entry.name.as_str()).collect::<Vec<_>>()

@@ -19,7 +19,7 @@ use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
 use super::files::write;
-use crate::paths::shown;
+use crate::paths::{DEFAULT_OUTPUT, shown};
 use crate::workers::lock;
 use crate::{About, Usage};
 
@@ -80,26 +80,20 @@ impl OutputDirectory {
     ///
     /// If the directory cannot be created, is not empty, or is locked by another command.
     pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
-        let location = named.map_or_else(|| default_parent(command), Path::to_owned);
-        let fail = |error: io::Error| {
-            let location = shown(&location);
-            Usage(format!(
-                "cannot write reports to {location}: {error}; use `--out` to name another directory"
-            ))
+        let Some(directory) = named else {
+            let parent = default_parent(command);
+            let directory = create_numbered(&parent).map_err(|error| unwritable(&parent, error))?;
+            return OutputDirectory::locked(directory, Origin::Numbered);
         };
-        if named.is_none() {
-            return OutputDirectory::locked(
-                create_numbered(&location).map_err(fail)?,
-                Origin::Numbered,
-            );
-        }
-        let origin = if location.exists() { Origin::Found } else { Origin::Named };
-        fs::create_dir_all(&location).map_err(fail)?;
-        let output = OutputDirectory::locked(location.clone(), origin)?;
-        if fs::read_dir(&location).map_err(fail)?.next().is_some() {
+        let origin = if directory.exists() { Origin::Found } else { Origin::Named };
+        let fail = |error| unwritable(directory, error);
+        fs::create_dir_all(directory).map_err(fail)?;
+        // The lock comes first, so that no other command fills the directory after the check.
+        let output = OutputDirectory::locked(directory.to_owned(), origin)?;
+        if fs::read_dir(directory).map_err(fail)?.next().is_some() {
             return Err(Usage(format!(
                 "--out: {} already contains files: remove them, or name another directory",
-                shown(&location)
+                shown(directory)
             )));
         }
         Ok(output)
@@ -111,14 +105,14 @@ impl OutputDirectory {
     ///
     /// If there is no such directory, or another command has locked it.
     pub fn resume(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
-        let location = default_parent(command);
-        let latest = || Some(location.join(newest_number(&location)?.to_string()));
+        let parent = default_parent(command);
+        let latest = || Some(parent.join(newest_number(&parent)?.to_string()));
         match named.map(Path::to_owned).or_else(latest) {
             Some(directory) => OutputDirectory::locked(directory, Origin::Found),
             None => Err(Usage(format!(
                 "--resume: nothing to resume in {}; use `--out` to name the directory of the \
                  sweep",
-                shown(&location)
+                shown(&parent)
             ))),
         }
     }
@@ -199,8 +193,8 @@ impl OutputDirectory {
         fs::read_to_string(self.directory.join(name)).ok()
     }
 
-    /// Points the symlink `latest` to this directory. Errors are ignored, because the link is only
-    /// a convenience, and the file system may have no symlinks.
+    /// Points the symlink `latest` to this directory, if it is a numbered one. Errors are ignored,
+    /// because the link is only a convenience, and the file system may have no symlinks.
     fn link_latest(&self) {
         let link = self.directory.with_file_name(LATEST);
         let name = self.directory.file_name().unwrap_or_default();
@@ -210,10 +204,11 @@ impl OutputDirectory {
         if self.origin != Origin::Numbered || is_users || is_current {
             return;
         }
-        let beside = link.with_file_name(format!(".{LATEST}-{}", std::process::id()));
-        let linked = symlink(name, &beside).and_then(|()| fs::rename(&beside, &link));
+        // A rename replaces the link atomically.
+        let temporary = link.with_file_name(format!(".{LATEST}-{}", std::process::id()));
+        let linked = symlink(name, &temporary).and_then(|()| fs::rename(&temporary, &link));
         if linked.is_err() {
-            let _ = fs::remove_file(&beside);
+            let _ = fs::remove_file(&temporary);
         }
     }
 
@@ -232,7 +227,8 @@ impl OutputDirectory {
         free
     }
 
-    /// Saves a failed run under `name`. If a report is written, its path is stored in `summary`.
+    /// Saves the plan of a failed run under `name`. It also saves the record and the report if
+    /// [`SavedRuns`] admits the run, and then stores the report's path in `summary`.
     ///
     /// # Errors
     ///
@@ -244,17 +240,16 @@ impl OutputDirectory {
         summary: &mut RunSummary,
     ) -> Result<(), Usage> {
         self.put(&format!("{name}.plan"), &record.plan)?;
-        if !lock(&self.kept).admit(summary, SIMILAR_RUNS_MAX) {
-            if record.evidence.directory.is_some() {
-                let html_report = self.directory.join(format!("{name}.html"));
-                evidence::write_logs(&evidence::beside(&html_report), record)?;
-            }
-            return Ok(());
+        let report = format!("{name}.html");
+        let is_admitted = lock(&self.kept).admit(summary, SIMILAR_RUNS_MAX);
+        if is_admitted {
+            self.put(&format!("{name}.json"), record.to_json())?;
+            self.put_run(&report, record, &summary.command)?;
+            summary.html_report = Some(report);
+        } else if record.evidence.directory.is_some() {
+            // The members were real servers, whose logs a replay may not reproduce.
+            evidence::write_logs(&evidence::beside(&self.directory.join(report)), record)?;
         }
-        self.put(&format!("{name}.json"), record.to_json())?;
-        let file = format!("{name}.html");
-        self.put_run(&file, record, &summary.command)?;
-        summary.html_report = Some(file);
         Ok(())
     }
 }
@@ -268,12 +263,20 @@ impl Drop for OutputDirectory {
     }
 }
 
+/// The error for a directory that cannot be created or listed.
+fn unwritable(directory: &Path, error: io::Error) -> Usage {
+    Usage(format!(
+        "cannot write reports to {}: {error}; use `--out` to name another directory",
+        shown(directory)
+    ))
+}
+
 /// The default parent of a command's directories: below `reports/out` inside detsim's repository,
 /// and otherwise below `detsim-out` in the current directory.
 fn default_parent(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
     let root = repository_root(&here)
-        .map_or_else(|| here.join("detsim-out"), |root| root.join("reports/out"));
+        .map_or_else(|| here.join(DEFAULT_OUTPUT), |root| root.join("reports/out"));
     root.join(command)
 }
 
@@ -313,13 +316,14 @@ fn file_name(record: &RunRecord) -> String {
         Some(stem) if is_file => &*stem.to_string_lossy(),
         _ => &record.scenario,
     };
+    // The name must not lead out of the output directory.
     let parts: Vec<&str> =
         name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
     let name = parts.join("/");
     let seed = format!("-{}", record.seed);
-    let is_output =
+    let has_seed =
         path.extension().is_some_and(|extension| extension != "scenario") && name.ends_with(&seed);
-    if is_output { name } else { name + &seed }
+    if has_seed { name } else { name + &seed }
 }
 
 #[cfg(test)]

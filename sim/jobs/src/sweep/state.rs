@@ -22,7 +22,7 @@ use serde::{Deserialize, Serialize};
 use super::Suite;
 
 /// The file's name in the sweep's directory.
-pub const NAME: &str = "sweep.jsonl";
+pub const NAME: &str = detsim_campaign::paths::SWEEP_LOG;
 /// The file format version.
 const FORMAT: u32 = 2;
 /// The last line of a sweep that was neither interrupted nor killed.

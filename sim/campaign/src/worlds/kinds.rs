@@ -30,6 +30,7 @@ pub struct WorldKind {
     /// Checks that the world works on this machine. Returns the CPU features that it shows to
     /// servers, if it controls them.
     pub(super) probe: fn() -> Result<Option<String>, Usage>,
+    /// Creates the world for one run.
     pub(super) make: Make,
 }
 
@@ -113,6 +114,7 @@ pub(super) static EXTERNAL: WorldKind = WorldKind {
         if let Some(why) = external::refusal(&scenario.script) {
             return Err(WorldError::Harness(why));
         }
+        // Only the checkers need the watch of the run's keys.
         let is_checked = scenario
             .script
             .statements()
@@ -183,8 +185,9 @@ impl WorldKind {
         if self.simulates_servers() { &SHORT } else { &LONG }
     }
 
-    /// Fails if `option` is given, but this world does not satisfy `fits`.
-    pub(super) fn admit(
+    /// Fails if `option` is given, but this world does not satisfy `fits`. The message lists the
+    /// worlds that do.
+    pub(super) fn check_option(
         &self,
         option: &str,
         is_given: bool,
@@ -197,8 +200,8 @@ impl WorldKind {
     }
 }
 
-/// The names of some worlds: `loop, sandbox or process`.
-pub(super) fn names(is_meant: fn(&WorldKind) -> bool) -> String {
-    let names = WORLDS.iter().filter(|kind| is_meant(kind)).map(|kind| kind.name.to_owned());
+/// The names of the worlds that satisfy `fits`, as in `loop, sandbox or process`.
+pub(super) fn names(fits: fn(&WorldKind) -> bool) -> String {
+    let names = WORLDS.iter().filter(|kind| fits(kind)).map(|kind| kind.name.to_owned());
     detsim_record::words::and(names.collect()).replace(" and ", " or ")
 }

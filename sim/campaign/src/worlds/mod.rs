@@ -36,6 +36,43 @@ impl Context {
         let fits = usual.has_servers() || self.server.is_empty();
         self.world.as_deref().unwrap_or(if fits { usual.name } else { detsim_sandbox::NAME })
     }
+
+    /// The name of the world in which a plan with this `header` runs. Fails if the header and the
+    /// options together name no usable servers, or would run applications outside the sandbox
+    /// without `--world`.
+    fn world_for_plan(&self, plan: &Loaded, header: &Environment) -> Result<&str, Usage> {
+        if matches!(plan.form, Form::Cluster(_))
+            && header.servers.is_empty()
+            && self.server.is_empty()
+        {
+            return Err(Usage(
+                "name the release that you run, as with --server etcd=3.6".to_owned(),
+            ));
+        }
+        let of_header = WorldKind::named(&header.world);
+        if !header.servers.is_empty() && of_header.as_ref().is_ok_and(|kind| !kind.has_servers()) {
+            let worlds = names(WorldKind::has_servers);
+            return Err(Usage(format!(
+                "`# Server:` needs the world {worlds}, not {}",
+                header.world
+            )));
+        }
+        // With `--world`, the header may name a world that cannot be selected, such as `external`.
+        if let Some(world) = &self.world {
+            return Ok(world);
+        }
+        let world = self.world_or(of_header.about("World")?);
+        let is_confined = WorldKind::named(world)?.has(Capability::VirtualTime);
+        // A plan may come from a stranger, so its commands must not run outside the sandbox
+        // unasked.
+        if !is_confined && plan.needs().contains(&Capability::Apps) {
+            return Err(Usage(format!(
+                "its `app` lines would run as commands on this machine; to allow that, pass \
+                 --world {world}"
+            )));
+        }
+        Ok(world)
+    }
 }
 
 /// The world in which runs take place, and its server binaries. The default is the loop world.
@@ -60,7 +97,9 @@ pub struct Choice {
     checkpoints: Option<Arc<Checkpoints>>,
     coverage: Option<Arc<RunCoverage>>,
     external: Option<external::Cluster>,
-    /// The choices of the scenarios that name their own worlds, by scenario name.
+    /// The choices of the scenarios that name their own worlds, by scenario name. Methods such as
+    /// [`Choice::with_checkpoints`] and [`Choice::covering`] leave these unchanged, so they
+    /// affect such a scenario only if they are applied to the result of [`Choice::of`].
     own: BTreeMap<String, Choice>,
 }
 
@@ -107,7 +146,9 @@ impl Choice {
         };
         let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
         let checkpoints = scenarios.iter().any(has_shared_start).then(Arc::default);
-        own.values_mut().for_each(|choice| choice.checkpoints = checkpoints.clone());
+        for choice in own.values_mut() {
+            choice.checkpoints = checkpoints.clone();
+        }
         Ok(Choice { own, warnings, checkpoints, ..others })
     }
 
@@ -158,12 +199,13 @@ impl Choice {
     /// change.
     pub fn label(&self) -> String {
         let Some(environment) = self.environment() else { return LOOP.to_owned() };
-        let names: Vec<&str> =
-            environment.servers.iter().map(|server| server.name.as_str()).collect();
-        match self.is_deterministic() {
-            true if names.is_empty() => environment.world.clone(),
-            true => format!("{} in the {} world", names.join(" and "), environment.world),
-            false => names.join(" and "),
+        let names = Vec::from_iter(environment.servers.iter().map(|server| server.name.clone()));
+        if !self.is_deterministic() {
+            names.join(" and ")
+        } else if names.is_empty() {
+            environment.world.clone()
+        } else {
+            in_world(&names, &environment.world)
         }
     }
 
@@ -184,37 +226,7 @@ impl Choice {
         let Some(earlier) = header::read(&plan.story).about(&plan.name)? else {
             return Choice::new(context);
         };
-        if matches!(plan.form, Form::Cluster(_))
-            && earlier.servers.is_empty()
-            && context.server.is_empty()
-        {
-            return Err("name the release that you run, as with --server etcd=3.6")
-                .about(&plan.name);
-        }
-        let world = match &context.world {
-            Some(world) => world,
-            None => {
-                context.world_or(WorldKind::named(&earlier.world).about("World").about(&plan.name)?)
-            }
-        };
-        if !earlier.servers.is_empty()
-            && WorldKind::named(&earlier.world).is_ok_and(|kind| !kind.has_servers())
-        {
-            let worlds = names(WorldKind::has_servers);
-            return Err(format!("`# Server:` needs the world {worlds}, not {}", earlier.world))
-                .about(&plan.name);
-        }
-        let is_confined =
-            WorldKind::named(world).is_ok_and(|kind| kind.has(Capability::VirtualTime));
-        if context.world.is_none() && !is_confined && plan.needs().contains(&Capability::Apps) {
-            // A plan may come from a stranger, so its commands must not run outside the sandbox
-            // unasked.
-            return Err(format!(
-                "its `app` lines would run as commands on this machine; to allow that, pass \
-                 --world {world}"
-            ))
-            .about(&plan.name);
-        }
+        let world = context.world_for_plan(plan, &earlier).about(&plan.name)?;
         let context = Context { world: Some(world.to_owned()), ..context.clone() };
         let mut choice = Choice::with_defaults_from(&context, &earlier)?;
         choice.replacement = choice.replacement_of(&earlier);
@@ -230,6 +242,7 @@ impl Choice {
         Ok(choice)
     }
 
+    /// Adds a warning that a run of `plan` will not repeat the recorded one.
     pub(crate) fn warn_of_difference(&mut self, plan: &Loaded, why: &str) {
         let name = &plan.name;
         self.warnings.push(format!("this run will differ from the one recorded in {name}: {why}"));
@@ -237,34 +250,34 @@ impl Choice {
 
     /// Returns a remark if this is not the world or the release that a file names.
     fn replacement_of(&self, named: &Environment) -> Option<String> {
-        let meant: Vec<String> = named.servers.iter().map(ServerBinary::release).collect();
+        let asked = Vec::from_iter(named.servers.iter().map(ServerBinary::release));
         let used = Vec::from_iter(self.servers.iter().map(|server| server.version.clone()));
         // `etcd 3.6` stands for any of its patches.
-        let is_met = meant.iter().enumerate().all(|(index, meant)| {
-            used.get(index).is_some_and(|used| format!("{used}.").starts_with(&format!("{meant}.")))
+        let has_releases = asked.iter().enumerate().all(|(index, asked)| {
+            used.get(index).is_some_and(|used| format!("{used}.").starts_with(&format!("{asked}.")))
         });
-        let phrase = |world: &str, servers: &[String]| match servers {
-            [] => format!("the {world} world"),
-            _ => format!("{} in the {world} world", servers.join(" and ")),
-        };
-        let meant = phrase(&named.world, &meant);
-        let used = phrase(self.kind.name, &used);
-        (!is_met || named.world != self.kind.name)
-            .then(|| format!("the file asks for {meant}, but the command line selected {used}"))
+        if has_releases && named.world == self.kind.name {
+            return None;
+        }
+        Some(format!(
+            "the file asks for {}, but the command line selected {}",
+            in_world(&asked, &named.world),
+            in_world(&used, self.kind.name)
+        ))
     }
 
     /// Selects what the options ask for. Whatever they leave open is taken from `earlier`, the
     /// environment of an earlier run.
     fn with_defaults_from(context: &Context, earlier: &Environment) -> Result<Choice, Usage> {
         let kind = WorldKind::named(context.world_or(&WORLDS[0])).about("--world")?;
-        kind.admit("--server", !context.server.is_empty(), WorldKind::has_servers)?;
-        kind.admit("--tls", context.tls, WorldKind::has_servers)?;
-        kind.admit("--hash-memory", context.hash_memory, WorldKind::simulates_servers)?;
+        kind.check_option("--server", !context.server.is_empty(), WorldKind::has_servers)?;
+        kind.check_option("--tls", context.tls, WorldKind::has_servers)?;
+        kind.check_option("--hash-memory", context.hash_memory, WorldKind::simulates_servers)?;
         let criteria = context.criteria.clone();
         let cpu = (kind.probe)()?;
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
-            let environment = (kind.name != WORLDS[0].name).then_some(named);
+            let environment = (kind.name != LOOP).then_some(named);
             let hosted = kind.is_hosted().then(|| (context.hosted)(kind.name)).transpose()?;
             let criteria = criteria.without_defects();
             return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
@@ -284,7 +297,8 @@ impl Choice {
             servers: servers.iter().map(describe).collect::<Result<_, _>>().about("--server")?,
             cpu,
             has_tls,
-            hashes_memory: context.hash_memory || earlier.hashes_memory && kind.simulates_servers(),
+            hashes_memory: context.hash_memory
+                || (earlier.hashes_memory && kind.simulates_servers()),
         };
         Ok(Choice { kind, servers, environment: Some(environment), criteria, ..Choice::default() })
     }
@@ -299,6 +313,8 @@ impl Choice {
         &self.servers
     }
 
+    /// The certificates for a run, if the options or the scenario ask for TLS. The loop world has
+    /// none.
     fn tls(&self, scenario: &Loaded) -> Option<&'static Tls> {
         let is_asked = || detsim::run::Options::of(&scenario.script, 0).tls();
         self.environment()
@@ -344,6 +360,9 @@ impl Choice {
     }
 
     /// The same world with another first server: `etcd=PATH`. Errors name the `option`.
+    ///
+    /// The result serves all scenarios, even those that name their own world. Its
+    /// [`Choice::environment`] still describes the original server.
     ///
     /// # Errors
     ///
@@ -419,6 +438,14 @@ impl Choice {
 /// The name of a scenario together with a [`Choice::label`], such as `a/b on etcd`.
 pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
+}
+
+/// A phrase such as `the loop world`, or `etcd and detcd in the sandbox world`.
+fn in_world(servers: &[String], world: &str) -> String {
+    match servers {
+        [] => format!("the {world} world"),
+        _ => format!("{} in the {world} world", servers.join(" and ")),
+    }
 }
 
 /// Whether a scenario's comments name a world or a server. A malformed header counts too, so that

@@ -1,4 +1,5 @@
 //! The options that name a running cluster. They have the same names as in etcdctl.
+//! The passwords among them are hidden wherever a report shows the command line.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -54,6 +55,7 @@ struct Endpoint {
     has_tls: Option<bool>,
 }
 
+/// Parses `[SCHEME://]HOST[:PORT]`. An IPv6 address must be in brackets.
 fn parse(url: &str) -> Result<Endpoint, Usage> {
     let wrong = || {
         Usage(format!(
@@ -117,14 +119,17 @@ impl EndpointArgs {
     /// The name and the password of the user, if there is one.
     fn login(&self) -> Result<Option<(String, String)>, Usage> {
         let Some(user) = &self.user else { return Ok(None) };
-        match (&self.password, user.split_once(':'), std::env::var("ETCDCTL_PASSWORD")) {
-            (Some(password), ..) => Ok(Some((user.clone(), password.clone()))),
-            (None, Some((user, password)), _) => Ok(Some((user.to_owned(), password.to_owned()))),
-            (None, None, Ok(password)) => Ok(Some((user.clone(), password))),
-            (None, None, Err(_)) => {
-                Err(Usage("--user needs a password: use --password or ETCDCTL_PASSWORD".to_owned()))
-            }
+        // As in etcdctl, a colon is part of the name if `--password` is given.
+        if let Some(password) = &self.password {
+            return Ok(Some((user.clone(), password.clone())));
         }
+        if let Some((name, password)) = user.split_once(':') {
+            return Ok(Some((name.to_owned(), password.to_owned())));
+        }
+        let password = std::env::var("ETCDCTL_PASSWORD").map_err(|_| {
+            Usage("--user needs a password: use --password or ETCDCTL_PASSWORD".to_owned())
+        })?;
+        Ok(Some((user.clone(), password)))
     }
 }
 

@@ -97,14 +97,15 @@ pub struct WorkerArgs {
 
 impl Configure for WorkerArgs {
     fn configure(&self, context: &mut Context) -> Result<(), Usage> {
-        let most = context.workers().threads * THREADS_PER_CORE_MAX;
-        if self.jobs.is_some_and(|jobs| jobs > most) {
+        // `context.threads` is not set yet, so the workers have one thread for each core.
+        let limit = context.workers().threads * THREADS_PER_CORE_MAX;
+        if self.jobs.is_some_and(|jobs| jobs > limit) {
             eprintln!(
-                "--jobs: limited to {most}, because this machine can do at most that many runs \
+                "--jobs: limited to {limit}, because this machine can do at most that many runs \
                  at a time"
             );
         }
-        context.threads = self.jobs.map(|jobs| jobs.min(most));
+        context.threads = self.jobs.map(|jobs| jobs.min(limit));
         Ok(())
     }
 }

@@ -297,20 +297,7 @@ struct Servers {
 pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
     match command.subcommand {
         None => return measure_cluster(context, command),
-        Some(BenchCommand::Process(Servers {
-            server,
-            load,
-            tls,
-            members,
-            time,
-            seeds,
-            report,
-            csv,
-        })) => {
-            let context = &Context { server, tls, ..configured(context, &[&report])? };
-            let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
-            return Ok(print(measured, &report.format, csv.as_deref()));
-        }
+        Some(BenchCommand::Process(servers)) => return measure_servers(context, servers),
         Some(BenchCommand::Disk { file: None }) => {
             println!(
                 "# Run this in a directory on etcd's disk, while nothing else uses that disk.\n\
@@ -329,20 +316,23 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
     Ok(0)
 }
 
+/// Measures real servers, for `detsim bench process`.
+fn measure_servers(context: &Context, command: Servers) -> Result<u8, Usage> {
+    let Servers { server, load, tls, members, time, seeds, report, csv } = command;
+    let context = &Context { server, tls, ..configured(context, &[&report])? };
+    let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
+    Ok(print(measured, &report.format, csv.as_deref()))
+}
+
 /// Measures scenarios, a load, or outages.
 fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.job, &command.running])?;
     let Bench { scenarios, seeds, outages, comparison, .. } = command;
     let LoadArgs { mut load, time } = command.load;
     // The jobs have fields for these two settings, so they are taken out of the load's list.
-    // If one is repeated, the last value counts.
-    let mut remove_setting = |name: &str| {
-        load.extract_if(.., |word| word.starts_with(name))
-            .last()
-            .map(|word| word[name.len()..].to_owned())
-    };
-    let warm_up = remove_setting("warm-up=").map(|text| time_or_zero(&text)).transpose()?;
-    let client_zone = remove_setting("zone=");
+    let warm_up =
+        take_setting(&mut load, "warm-up=").map(|text| time_or_zero(&text)).transpose()?;
+    let client_zone = take_setting(&mut load, "zone=");
     if client_zone.is_some() && command.cluster.rtt.is_empty() {
         return Err(Usage(
             "--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
@@ -383,6 +373,12 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         may_become_baseline: format.json,
     };
     Ok(print(bench::bench(context, &options)?, format, csv))
+}
+
+/// Removes the settings that begin with `prefix`, and returns the value of the last one.
+fn take_setting(settings: &mut Vec<String>, prefix: &str) -> Option<String> {
+    let last = settings.extract_if(.., |word| word.starts_with(prefix)).last()?;
+    Some(last[prefix.len()..].to_owned())
 }
 
 /// Prints and writes the figures, and returns the exit code.

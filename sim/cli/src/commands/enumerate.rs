@@ -1,5 +1,6 @@
 //! `detsim enumerate`: crashes a member at each disk operation of a scenario in turn.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -85,11 +86,10 @@ pub fn enumerate(context: &Context, command: Enumerate) -> Result<u8, Usage> {
 
 /// Prints the failures by kind, a summary, and a command to replay.
 fn print(done: &Enumerated) {
-    let runs = &done.runs;
-    // Runs that only missed a demand of the command are listed separately.
-    let failed = || runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
+    // Runs that only missed a demand of the command are listed with the totals.
+    let failed = done.runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
     let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
-    for run in failed() {
+    for run in failed.clone() {
         by_kind.entry(run.failure()).or_default().push(run);
     }
     for (kind, runs) in by_kind {
@@ -98,6 +98,16 @@ fn print(done: &Enumerated) {
             println!("  {}: {}", run.scenario, run.explanation);
         }
     }
+    print_totals(done);
+    // The command to replay is that of the shortest run with the worst verdict.
+    if let Some(worst) = failed.min_by_key(|run| (Reverse(run.verdict), run.operations)) {
+        println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
+    }
+}
+
+/// Prints how many crash points passed, were skipped, were left untried or had no effect.
+fn print_totals(done: &Enumerated) {
+    let runs = &done.runs;
     let tally = Tally::of(runs);
     println!("{}{}", overruled(runs), tally.lines().join("\n"));
     if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
@@ -117,10 +127,5 @@ fn print(done: &Enumerated) {
     if done.healed > 0 {
         let why = "the scenario had already healed all faults, which disarms a crash point";
         println!("{} of the crash points had no effect: {why}", done.healed);
-    }
-    // The command to replay is that of the shortest run with the worst verdict.
-    if let Some(worst) = failed().min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations))
-    {
-        println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
     }
 }

@@ -84,9 +84,9 @@ pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
             list_scenarios(Library::embedded(registry).group("profiles")?, command)?
         }
         ListTopic::Statements => {
-            examples().for_each(|example| {
-                command.print_example(example.keyword(), example.text, example.meaning)
-            });
+            for example in examples() {
+                command.print_example(example.keyword(), example.text, example.meaning);
+            }
         }
         ListTopic::Grammar => println!("{:#}", textmate_grammar(vocabulary)),
         ListTopic::Workloads => command.print_entries(vocabulary.workloads),
@@ -117,9 +117,15 @@ pub fn list(context: &Context, command: &List) -> Result<u8, Usage> {
                 command.print_checker(name, "registered by this program", &[]);
             }
         }
-        ListTopic::Rules => Rule::all().for_each(|rule| command.print_rule(rule)),
+        ListTopic::Rules => {
+            for rule in Rule::all() {
+                command.print_rule(rule);
+            }
+        }
         ListTopic::Exemptions => {
-            Exemption::ALL.iter().for_each(|exemption| command.print_exemption(*exemption))
+            for exemption in Exemption::ALL {
+                command.print_exemption(*exemption);
+            }
         }
     }
     Ok(0)
@@ -143,6 +149,7 @@ impl List {
         let entry = rule.entry();
         let severity = Verdict::from(entry.severity).name();
         let exemptions: Vec<&str> = rule.exemptions().map(Exemption::name).collect();
+        // Every rule belongs to at least one checker, so `names` is not empty.
         let names = Vec::from_iter(
             entry.checkers.iter().map(|checker| format!("{checker}/{}", entry.name)),
         );

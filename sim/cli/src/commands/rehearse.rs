@@ -119,17 +119,18 @@ struct RunbookArgs {
 }
 
 /// Checks the command of a script. A file in the current directory gets `./`, because a shell would
-/// look for it only on the `PATH`.
+/// look for it only on the `PATH`. A name in quotes is left as it is.
 fn script(text: &str) -> Result<String, String> {
     let command =
         apps::split(text).ok_or("the command is empty, or has a quote that is not closed")?;
     let program = &command.words[0];
-    let is_here = Path::new(program).is_file();
-    match program.contains('/') {
-        true if !is_here => Err(format!("there is no file {program}")),
-        false if is_here && text.starts_with(program) => Ok(format!("./{text}")),
-        _ => Ok(text.to_owned()),
+    let has_directory = program.contains('/');
+    let is_file = Path::new(program).is_file();
+    if has_directory && !is_file {
+        return Err(format!("there is no file {program}"));
     }
+    let needs_prefix = !has_directory && is_file && text.starts_with(program);
+    Ok(if needs_prefix { format!("./{text}") } else { text.to_owned() })
 }
 
 fn absolute(text: &str) -> Result<String, &'static str> {
@@ -142,10 +143,10 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let RunbookArgs { restore_script, backup_script, backup_dir, backup_name, answer } =
         command.runbook;
     // A value of `--to` is a release only if no file has that name.
-    let is_server =
+    let names_release =
         |name: &String| !Path::new(name).exists() && (name.contains('=') || is_release(name));
     let (mut releases, to): (Vec<String>, Vec<String>) =
-        command.to.into_iter().partition(is_server);
+        command.to.into_iter().partition(names_release);
     if releases.len() > 1 {
         return Err(Usage(format!(
             "--to accepts only one release, but got {}",
@@ -172,7 +173,9 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let context = &Context { server, ..configured(context, &[&command.job])? };
     if command.dry_run {
         let (cluster, scenario) = rehearse::understand(context, &options)?;
-        cluster.text().lines().for_each(|line| println!("# {line}"));
+        for line in cluster.text().lines() {
+            println!("# {line}");
+        }
         print!("{scenario}");
         return Ok(0);
     }

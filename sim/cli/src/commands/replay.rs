@@ -155,7 +155,9 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
         if exported.is_sensitive {
             println!("{SECURITY_NOTICE}");
         }
-        exported.files.iter().for_each(|file| println!("{}", shown(file)));
+        for file in &exported.files {
+            println!("{}", shown(file));
+        }
     } else {
         return replay_and_print(context, source, command);
     }
@@ -177,11 +179,11 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
         format.write_junit(|| output::junit(&[], &[]))?;
     }
     let replayed = &replayed?;
-    let Replayed { record, trace, command: again, comparison, .. } = replayed;
+    let Replayed { record, trace, command: replay_command, comparison, .. } = replayed;
     if let Some(file) = &command.trace {
         write(file, trace.join("\n") + "\n")?;
     }
-    let summary = || RunSummary { command: again.clone(), ..RunSummary::of(record) };
+    let summary = || RunSummary { command: replay_command.clone(), ..RunSummary::of(record) };
     format.write_junit(|| output::junit(&[summary()], &[]))?;
     if !format.json {
         let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
@@ -192,8 +194,8 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
     }
     match command.stop_at {
         Some(moment) => inspect(command, moment, replayed)?,
-        None if format.json => println!("{}", json_line(record, again)),
-        None if record.verdict > Verdict::Accepted => println!("{again}"),
+        None if format.json => println!("{}", json_line(record, replay_command)),
+        None if record.verdict > Verdict::Accepted => println!("{replay_command}"),
         None if !record.expected.is_empty() => {
             println!("With `--fail-on findings`, the expected violation fails the run.");
         }
@@ -217,22 +219,11 @@ fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), 
     }
     let hosts = inside::hosts_at(job, choice, at)?;
     let directory = OutputDirectory::open(None, "replay")?;
+    let stacks_max = if command.verbose { usize::MAX } else { STACKS_MAX };
     for host in &hosts {
-        let path = shown(&directory.path().join(&host.stem));
         host.save(&directory)?;
         println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
-        println!("  disk: {}", if host.files.is_empty() { "empty" } else { &path });
-        let stacks = host.goroutines();
-        if !stacks.is_empty() {
-            println!("  goroutines: {path}.goroutines");
-        }
-        let listed = if command.verbose { stacks.len() } else { STACKS_MAX.min(stacks.len()) };
-        for stack in &stacks[..listed] {
-            println!("  {:>4}  {:<20} {}", stack.count, stack.state, stack.place);
-        }
-        if listed < stacks.len() {
-            println!("        and {}", counted(stacks.len() - listed, "more stacks"));
-        }
+        print_host(host, &shown(&directory.path().join(&host.stem)), stacks_max);
     }
     if !choice.servers().is_empty()
         && let Some(host) = hosts.first()
@@ -240,6 +231,21 @@ fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), 
         println!("\nTo debug a member from this moment on, add `--gdb {}`.", host.name.0);
     }
     Ok(())
+}
+
+/// Prints where a host's state was saved, and the first of its goroutines' stacks.
+fn print_host(host: &inside::Host, path: &str, stacks_max: usize) {
+    println!("  disk: {}", if host.files.is_empty() { "empty" } else { path });
+    let stacks = host.goroutines();
+    if !stacks.is_empty() {
+        println!("  goroutines: {path}.goroutines");
+    }
+    for stack in stacks.iter().take(stacks_max) {
+        println!("  {:>4}  {:<20} {}", stack.count, stack.state, stack.place);
+    }
+    if stacks.len() > stacks_max {
+        println!("        and {}", counted(stacks.len() - stacks_max, "more stacks"));
+    }
 }
 
 fn print_difference(Difference { names, records: [one, other], first_event }: &Difference) {

@@ -86,7 +86,7 @@ pub fn run(context: &Context, command: Run) -> Result<u8, Usage> {
 }
 
 /// Implements `detsim` without a command. This runs the four introductory scenarios of [`tour`], or
-/// all scenarios if the user gives seeds or a budget.
+/// all scenarios if the user gives seeds or a budget, or has a library without those four.
 pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usage> {
     let mut options = run_args.options(Vec::new());
     if options.seeds.is_none() && options.budget.is_none() {
@@ -150,22 +150,16 @@ fn print(done: &Runs, run_args: &RunArgs) {
             planted::COMMAND
         );
     }
-    let mut counts = Vec::from_iter(done.counts().into_values());
-    counts.sort_unstable();
     if interrupt::is_requested() {
         println!("{INTERRUPTED}");
-    } else if done.had_budget
-        && let [least, .., most] = counts[..]
-    {
-        let each =
-            if least < most { format!("{least} to {most} seeds") } else { counted(least, "seeds") };
-        println!("each scenario ran with {each}; `--budget 10m` runs more");
+    } else if done.had_budget {
+        print_seed_counts(done);
     }
     let directory = shown(&done.conclusion.directory);
     print_demonstrations(done, &directory);
     let report = output::main_report(&done.conclusion).unwrap_or_default();
     match summary::groups(runs).first().and_then(|group| group.runs.first()) {
-        // The command for the worst failure's shortest run comes last, for easy copying.
+        // The command that replays the worst failure comes last, for easy copying.
         Some(worst) => {
             println!("\n{}\n{report}\n{}", summary::failures(runs, &directory), worst.command);
         }
@@ -173,6 +167,18 @@ fn print(done: &Runs, run_args: &RunArgs) {
     }
 }
 
+/// Prints how many seeds each scenario got within the budget, if there are several scenarios.
+fn print_seed_counts(done: &Runs) {
+    let mut counts = Vec::from_iter(done.counts().into_values());
+    counts.sort_unstable();
+    let [least, .., most] = counts[..] else { return };
+    let each =
+        if least < most { format!("{least} to {most} seeds") } else { counted(least, "seeds") };
+    println!("each scenario ran with {each}; `--budget 10m` runs more");
+}
+
+/// Prints the scenarios that passed by causing a violation, or only their number if there are too
+/// many scenarios for a row each.
 fn print_demonstrations(done: &Runs, directory: &str) {
     if done.is_long() && !done.demonstrations.is_empty() {
         let scenarios = counted(done.demonstrations.len(), "scenarios");
@@ -231,6 +237,7 @@ fn check_determinism(
     Ok(format.finish(&Conclusion { exit_code, ..Conclusion::default() }, || junit(&runs, &[])))
 }
 
+/// Prints the result of repeating one run. As text, an ordinary run that repeats prints nothing.
 fn print_compared(run: &RunSummary, compared: &Compared, format: &FormatArgs) {
     let RunSummary { scenario, seed, explanation, .. } = run;
     let name = format!("{scenario} with seed {seed}");

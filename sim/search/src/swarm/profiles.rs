@@ -516,7 +516,7 @@ fn validate(
     let start = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
     let is_act = |line: &Line| Some(line.number) == first_act;
     let run = Statement::Run(Duration::from_secs(3_600));
-    let whole = sample.before_cluster(start).with(run, is_act);
+    let whole = sample.before_cluster(start).with_above(run, is_act);
     refuse_idle(file, &whole, vocabulary).map(|()| given)
 }
 

@@ -399,7 +399,6 @@ fn fault_phases(
 /// A script of these statements, with `story` as its header comment.
 fn script(story: String, statements: Vec<Statement>) -> Script {
     let comment = Line { comment: Some(format!(" {story}")), ..Line::default() };
-    let given =
-        statements.into_iter().map(|next| Line { statement: Some(next), ..Line::default() });
+    let given = statements.into_iter().map(Line::from);
     Script { lines: std::iter::once(comment).chain(given).collect() }
 }

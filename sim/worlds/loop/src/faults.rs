@@ -32,7 +32,7 @@ impl Shared {
     /// Returns whether the link from a member to a peer drops this kind of message. If it does,
     /// this counts the loss as an effect of the fault.
     #[inline]
-    pub(super) fn drops_class(
+    pub(super) fn apply_class_cuts(
         &mut self,
         index: MemberIndex,
         to: MemberId,

@@ -57,10 +57,8 @@ const CHUNK_BYTES: usize = 8 << 10;
 pub struct Options {
     /// The seed.
     pub seed: u64,
-    /// Links between members.
-    pub peers: LinkQuality,
-    /// Links between clients and members.
-    pub clients: LinkQuality,
+    /// The quality of all links, between members and to clients, while no fault degrades them.
+    pub links: LinkQuality,
     /// The flow control window of a client stream.
     pub client_window_bytes: u64,
     /// A fixed TCP window, in place of Linux's growing ones.
@@ -103,8 +101,7 @@ impl Options {
     pub fn new(seed: u64) -> Options {
         Options {
             seed,
-            peers: LinkQuality::LAN,
-            clients: LinkQuality::LAN,
+            links: LinkQuality::LAN,
             client_window_bytes: 64 * 1024,
             tcp_window_bytes: None,
             connections: 1,
@@ -116,6 +113,7 @@ impl Options {
             dialects: false,
             work: (Duration::from_micros(10), Duration::from_micros(200)),
             disk: DiskTimes::SSD,
+            // Segments are smaller than etcd's 64 MB. In `build`, a script's options set the size.
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
             engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(CHUNK_BYTES),
             page_cache: PageCache::default(),
@@ -214,7 +212,8 @@ pub fn carried(script: &Script, seed: u64) -> LoopWorld {
     world
 }
 
-/// Builds a world from a script's options. `forced_wire` overrides `option wire=`.
+/// Builds a world from a script's options. `forced_wire` overrides `option wire=`. If the script
+/// names an unknown defect, the first call of `add_member` reports that.
 fn build(script: &Script, seed: u64, forced_wire: Option<Wire>) -> LoopWorld {
     let seed = script.initial_seed(seed);
     let given = detsim_world::options::Options::of(script, seed);
@@ -230,8 +229,7 @@ fn build(script: &Script, seed: u64, forced_wire: Option<Wire>) -> LoopWorld {
         dialects: given.dialects(),
         ..Options::new(seed)
     };
-    options.peers.latency = given.latency();
-    options.clients.latency = given.latency();
+    options.links.latency = given.latency();
     // `64MB` in a scenario is binary, and so slightly more than etcd's segment size, which is
     // decimal.
     options.wal.segment_bytes = given.wal_segment().min(WalSettings::ETCD.segment_bytes);
@@ -268,6 +266,7 @@ pub const CAPABILITIES: &[Capability] =
 /// `ExactLatency`.
 pub const CARRIED_CAPABILITIES: &[Capability] = CAPABILITIES.split_at(2).1;
 
+/// The capabilities that this build has.
 fn capabilities() -> Capabilities {
     let mut capabilities = Capabilities::of(CAPABILITIES);
     if !planted::IS_BUILT_IN {
@@ -275,6 +274,11 @@ fn capabilities() -> Capabilities {
             .deny(Capability::PlantedDefects, "that needs a build with `--features planted`");
     }
     capabilities
+}
+
+/// The name of a member in [`LoopWorld::cluster`].
+fn founder_name(member: MemberIndex) -> String {
+    format!("n{}", member.number())
 }
 
 impl LoopWorld {
@@ -286,7 +290,7 @@ impl LoopWorld {
         };
         let seed = options.seed;
         let disk = options.disk;
-        let link = options.peers.clone();
+        let link = options.links.clone();
         let settings =
             detsim_kernel::Settings { seed, disk, window_bytes: options.tcp_window_bytes };
         let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);
@@ -294,11 +298,12 @@ impl LoopWorld {
         let Testbed { kernel, clients, .. } = &mut testbed;
         clients.use_gateway = options.gateway;
         clients.use_connections(options.connections);
-        let mut dialects = kernel.streams().stream("dialects");
-        // With dialects, half of the runs treat client connections as secure.
-        let is_secure = options.dialects && dialects.below(2) == 0;
+        let mut draws = kernel.streams().stream("dialects");
+        let mut is_secure = false;
         if options.dialects {
-            clients.use_dialects(Dialect::new(dialects, is_secure));
+            // Half of the runs with dialects treat client connections as secure.
+            is_secure = draws.below(2) == 0;
+            clients.use_dialects(Dialect::new(draws, is_secure));
         }
         let shared = Shared {
             work: kernel.streams().stream("scheduler/work"),
@@ -323,7 +328,7 @@ impl LoopWorld {
     pub fn cluster(options: Options, size: usize) -> LoopWorld {
         let mut world = LoopWorld::new(options);
         for member in MemberIndex::below(size) {
-            world.add_member(&MemberName(format!("n{}", member.number()))).expect("a new name");
+            world.add_member(&MemberName(founder_name(member))).expect("the names differ");
         }
         for member in MemberIndex::below(size) {
             let launch = world.founder(member, size);
@@ -335,9 +340,9 @@ impl LoopWorld {
     /// The flags of a founding member in a cluster of `size` members.
     pub fn founder(&self, member: MemberIndex, size: usize) -> Launch {
         let listed: Vec<String> = MemberIndex::below(size)
-            .map(|member| format!("n{}={}", member.number(), self.peer_url(member)))
+            .map(|member| format!("{}={}", founder_name(member), self.peer_url(member)))
             .collect();
-        let name = format!("n{}", member.number());
+        let name = founder_name(member);
         let flags = [
             ("data-dir", format!("{name}.etcd")),
             ("name", name),

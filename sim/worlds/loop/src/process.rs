@@ -8,7 +8,7 @@ use detsim_record::MemberIndex;
 use detsim_world::{Exit, Launch, WorldError, WorldEvent, host_address};
 
 use super::LoopWorld;
-use super::guest::{CLIENT_PORT, Detcd, End, PEER_PORT, TERMINATED, panic};
+use super::guest::{CLIENT_LISTENER, Detcd, End, PEER_LISTENER, TERMINATED, panic};
 
 /// The exit code of a Rust panic.
 const PANICKED: i32 = 101;
@@ -45,7 +45,8 @@ fn peer_addresses(index: MemberIndex, config: &Config) -> Vec<String> {
     let own = format!("//{}:", host_address(index));
     let bound = |url: &String| url.replace("//0.0.0.0:", &own).replace("//[::]:", &own);
     let mut urls: Vec<String> = config.listen_peer_urls.iter().map(bound).collect();
-    if urls != config.listen_peer_urls {
+    let has_wildcard = urls != config.listen_peer_urls;
+    if has_wildcard {
         let advertised = config.initial_advertise_peer_urls.iter();
         urls.extend(advertised.filter(|url| host_name(url).is_none()).cloned());
     }
@@ -56,7 +57,12 @@ fn peer_addresses(index: MemberIndex, config: &Config) -> Vec<String> {
 }
 
 impl LoopWorld {
-    /// Starts a member's process.
+    /// Starts a member's process. Bad flags or a port in use make the process exit, as they would a
+    /// real one.
+    ///
+    /// # Errors
+    ///
+    /// If a process already runs on the host.
     pub(super) fn start_process(
         &mut self,
         index: MemberIndex,
@@ -94,14 +100,15 @@ impl LoopWorld {
         Ok(())
     }
 
-    /// Binds a starting member's ports. Clients find it at its host's address, whatever its flags.
+    /// Binds a starting member's ports, and logs the lines that etcd logs before and after that.
+    /// Clients find the member at its host's address, whatever its flags.
     fn listen(&mut self, index: MemberIndex, config: Config) -> Result<Config, FailedStart> {
         for line in flags::warnings(&config) {
             self.shared.log(index, line);
         }
-        let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_PORT));
-        for (address, port) in peers.chain([(client_address(index), CLIENT_PORT)]) {
-            if self.shared.testbed.kernel.listen(host_of(index), &address, port).is_err() {
+        let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_LISTENER));
+        for (address, token) in peers.chain([(client_address(index), CLIENT_LISTENER)]) {
+            if self.shared.testbed.kernel.listen(host_of(index), &address, token).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");
                 // etcd logs every error of its start with this message.
                 let line = LogLine::fatal("discovery failed").with("error", &*reason);
@@ -122,7 +129,7 @@ impl LoopWorld {
     #[inline]
     pub(super) fn handle(&mut self, index: MemberIndex, event: Event) {
         let process = self.processes[index].as_mut().expect("only processes have events");
-        let ended = match (process, event) {
+        let turn = match (process, event) {
             (_, Event::Crashed) => return self.crashed(index),
             (Process::Tool(result), Event::DiskDone(_)) => {
                 let result = std::mem::replace(result, Ok(()));
@@ -134,20 +141,27 @@ impl LoopWorld {
             (Process::Tool(_), _) => return,
             (Process::Detcd(detcd), event) => panic::guard(|| detcd.turn(&mut self.shared, event)),
         };
-        if self.shared.observer.take_divergence() {
+        let has_diverged = self.shared.observer.take_divergence();
+        if has_diverged {
             self.sample_all();
         }
-        // The outer error is a caught panic, and the inner one an end that the process has
-        // reported.
-        match ended {
-            Ok(Ok(())) => {}
-            Ok(Err(End::Exit(exit))) => self.exit(index, exit),
-            Ok(Err(End::Panic(reason))) | Err(reason) => self.panicked(index, reason),
-            Ok(Err(End::Crash)) => {
-                if self.shared.testbed.hosts[index].crash_point.is_some_and(|it| it.power) {
-                    self.shared.testbed.kernel.power_off(host_of(index));
+        // A caught panic ends the process like one that the process has reported itself.
+        if let Err(end) = turn.map_err(End::Panic).flatten() {
+            self.end_process(index, end);
+        }
+    }
+
+    /// Ends a member's process in the way that its last turn has asked for.
+    fn end_process(&mut self, index: MemberIndex, end: End) {
+        match end {
+            End::Exit(exit) => self.exit(index, exit),
+            End::Panic(reason) => self.panicked(index, reason),
+            End::Crash => {
+                let testbed = &mut self.shared.testbed;
+                if testbed.hosts[index].crash_point.is_some_and(|point| point.power) {
+                    testbed.kernel.power_off(host_of(index));
                 } else {
-                    self.shared.testbed.kernel.kill(host_of(index));
+                    testbed.kernel.kill(host_of(index));
                 }
                 self.crashed(index);
             }

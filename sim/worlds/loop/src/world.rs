@@ -59,7 +59,7 @@ impl OnKernel for LoopWorld {
     }
 
     fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
-        self.shared.observer.enter(member, generation);
+        self.shared.observer.enter_generation(member, generation);
     }
 
     fn take_internals(&mut self) -> Internals {
@@ -80,8 +80,7 @@ impl Hosts for LoopWorld {
             return Err(WorldError::Harness(unknown.to_string()));
         }
         let Shared { testbed, options, hosts, .. } = &mut self.shared;
-        let links = |to| if to == CLIENTS { &options.clients } else { &options.peers }.clone();
-        let member = testbed.add_host(name, links)?;
+        let member = testbed.add_host(name, |_| options.links.clone())?;
         hosts.push(Host::default());
         self.processes.push(None);
         Ok(member)

@@ -15,7 +15,7 @@ use send_wrapper::SendWrapper;
 /// What the software of a host or a client returns. An error fails the run.
 pub type Result<T = ()> = HostResult<T>;
 
-/// The application's hosts get the addresses that follow this one.
+/// An application's host gets this address, plus the number of nodes that were added before it.
 const FIRST_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 0, 128, 0);
 
 /// A madsim runtime, with the application's hosts. They share `10.0.0.0/16` with the cluster.

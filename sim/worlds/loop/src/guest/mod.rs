@@ -26,7 +26,7 @@ use detsim_record::MemberIndex;
 use detsim_world::Exit;
 
 use self::sockets::Sockets;
-pub use self::sockets::{CLIENT_PORT, PEER_PORT};
+pub use self::sockets::{CLIENT_LISTENER, PEER_LISTENER};
 use self::tap::Tap;
 use self::typed::TypedClients;
 use self::workers::{Job, Workers};
@@ -37,10 +37,10 @@ use super::observer::Probe;
 pub const TERMINATED: i32 = 143;
 
 /// How long a name server takes to answer.
-const LOOKUP: Duration = Duration::from_millis(1);
+const LOOKUP_TIME: Duration = Duration::from_millis(1);
 
 /// How often the node is stepped before the kernel has its turn again, as in the shell.
-const TURN_STEPS: usize = 8;
+const STEPS_PER_TURN_MAX: usize = 8;
 
 /// The reason for ending a member's process.
 #[derive(Debug)]
@@ -69,8 +69,8 @@ pub struct Detcd {
     pub is_ready: bool,
     /// The process has been sent SIGTERM.
     pub is_stopping: bool,
-    /// Empty between steps; kept for its capacity.
-    actions: Vec<NodeAction>,
+    /// An empty buffer that replaces the node's queue of actions, so that no step allocates one.
+    spare_actions: Vec<NodeAction>,
 }
 
 /// Reads a host's clocks, and converts the reading to the member's type.
@@ -97,7 +97,7 @@ impl Detcd {
             node: Node::new(config),
             is_ready: false,
             is_stopping: false,
-            actions: Vec::new(),
+            spare_actions: Vec::new(),
             hung_work: Vec::new(),
         }
     }
@@ -113,6 +113,7 @@ impl Detcd {
     }
 
     /// Handles an event, and those that are ready with it, as one iteration of the shell's loop.
+    /// An error means that the process has ended, and the caller must remove it from its host.
     pub(crate) fn turn(&mut self, world: &mut Shared, first: Event) -> Result<(), End> {
         let host = host_of(self.index);
         let now = now(&world.testbed.kernel, host);
@@ -120,7 +121,7 @@ impl Detcd {
         while let Some(event) = world.testbed.kernel.next_in_batch(host) {
             self.handle(world, event, now);
         }
-        for _ in 0..TURN_STEPS {
+        for _ in 0..STEPS_PER_TURN_MAX {
             self.step(world, now)?;
             if !self.has_work() {
                 world.testbed.kernel.set_deadline(host, deadline(self.node.next_deadline()));
@@ -132,11 +133,13 @@ impl Detcd {
         Ok(())
     }
 
+    /// Whether another step would make progress without a new event.
     fn has_work(&self) -> bool {
         let clients = self.node.clients() + self.typed.count();
         self.node.has_touched() || self.node.core.has_work(clients)
     }
 
+    /// Passes an event to the part of the process that it concerns, without stepping the node.
     fn handle(&mut self, world: &mut Shared, event: Event, now: Now) {
         match event {
             Event::Message(socket, Frame::Raft(message)) => {
@@ -158,7 +161,7 @@ impl Detcd {
             Event::Task(Task::Boot) => self.workers.run(world, Job::Open, &mut self.node),
             Event::Task(Task::Deliver(input)) => self.node.core.submit(*input),
             Event::Task(Task::Terminate) => {
-                world.testbed.kernel.stop_listening(host_of(self.index), CLIENT_PORT);
+                world.testbed.kernel.stop_listening(host_of(self.index), CLIENT_LISTENER);
                 self.node.shut_down(now);
                 self.typed.shut_down(&mut world.testbed.kernel);
             }
@@ -196,20 +199,22 @@ impl Detcd {
         }
         // A job may fail at once, and the node then has a line to log.
         while !self.node.core.queues.actions.is_empty() {
-            let mut actions = std::mem::take(&mut self.actions);
-            std::mem::swap(&mut actions, &mut self.node.core.queues.actions);
+            let spare = std::mem::take(&mut self.spare_actions);
+            let mut actions = std::mem::replace(&mut self.node.core.queues.actions, spare);
             for action in actions.drain(..) {
                 self.perform(world, action, now)?;
             }
-            self.actions = actions;
+            self.spare_actions = actions;
         }
         self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
         let Some(stop) = self.node.core.exit() else { return Ok(()) };
+        // After a clean shutdown, etcd ends itself with the signal that it has received.
         let is_terminated = self.is_stopping && stop.exit_code == 0;
         let code = if is_terminated { TERMINATED } else { stop.exit_code.into() };
         Err(End::Exit(Exit { code, reason: stop.reason.clone() }))
     }
 
+    /// Performs an action that the node has asked for.
     fn perform(&mut self, world: &mut Shared, action: NodeAction, now: Now) -> Result<(), End> {
         let host = host_of(self.index);
         match action {
@@ -225,22 +230,25 @@ impl Detcd {
             }
             NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
             NodeAction::Work(work) => {
+                // The work runs at once. Only its result waits for the simulated time to pass.
                 let (shortest, longest) = world.options.work;
                 let work_time = world.work.duration(shortest, longest);
                 let disk = world.testbed.kernel.disk(host);
                 let (done, disk_time) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
                 let task = Task::Deliver(Box::new(done));
+                let delay = work_time + disk_time;
                 if !disk_time.is_zero() && disk.is_hung() {
-                    self.hung_work.push((work_time + disk_time, task));
+                    self.hung_work.push((delay, task));
                 } else {
-                    world.testbed.kernel.schedule(host, work_time + disk_time, task);
+                    world.testbed.kernel.schedule(host, delay, task);
                 }
             }
             NodeAction::Resolve(name) => {
                 let answer = Input::Resolved(Box::new(world.testbed.kernel.names().resolve(&name)));
-                world.testbed.kernel.schedule(host, LOOKUP, Task::Deliver(Box::new(answer)));
+                world.testbed.kernel.schedule(host, LOOKUP_TIME, Task::Deliver(Box::new(answer)));
             }
-            // Only members write to peer connections, so unreadable data is a bug.
+            // Only members write to peer connections, so unreadable data is a bug. The node
+            // reports it only in this log line.
             NodeAction::LogLine(line)
                 if line.level == Level::Warn && line.message == UNREADABLE =>
             {
@@ -265,7 +273,7 @@ impl Detcd {
         world.testbed.kernel.schedule(host_of(self.index), Duration::ZERO, Task::Terminate);
     }
 
-    /// Counts the jobs that a hung disk has kept from starting.
+    /// Adds the jobs that a hung disk has kept from starting to the effects of that fault.
     pub fn count_hung_jobs(&self, kernel: &mut Kernel) {
         let waiting = [Lane::Log, Lane::Database].into_iter().filter(|it| self.workers.waits(*it));
         let jobs = waiting.count() + self.node.core.queues.disk.awaited();

@@ -17,12 +17,18 @@ use super::typed::TypedClients;
 
 /// The token of the listener for peers. A connection's token is its number in the node, which is
 /// smaller than either listener's.
-pub const PEER_PORT: u32 = u32::MAX;
+pub const PEER_LISTENER: u32 = u32::MAX;
 /// The token of the listener for clients. A connection keeps this token while it is in the backlog.
-pub const CLIENT_PORT: u32 = u32::MAX - 1;
+pub const CLIENT_LISTENER: u32 = u32::MAX - 1;
 
 /// The client address that appears in traces and in the member's log.
 const CLIENTS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), 40_000);
+
+/// No simulated port performs a TLS handshake.
+const HAS_TLS: bool = false;
+
+/// The reason for closing a connection that the node itself has finished with.
+const CLOSED_BY_NODE: &str = "closed";
 
 #[derive(Debug)]
 struct Socket {
@@ -41,7 +47,8 @@ pub(super) struct Sockets {
     open: BTreeMap<u32, Socket>,
     /// Client connections that wait for the member to be ready.
     backlog: BTreeMap<SocketId, BytesMut>,
-    /// The client's end of each connection that the node has been given.
+    /// The client's end of each connection that the node has been given. An entry outlives its
+    /// connection, so that a request which is proposed later can still be traced to its operation.
     clients: BTreeMap<u32, SocketId>,
 }
 
@@ -82,7 +89,12 @@ impl Sockets {
         }
     }
 
-    /// Handles an event of a socket.
+    /// Handles an event of a socket. The socket's token tells whether it is new, waits in the
+    /// backlog, or is open.
+    ///
+    /// # Panics
+    ///
+    /// If the event is not `Accepted`, `Writable`, `Bytes` or `Closed`.
     pub fn handle(
         &mut self,
         world: &mut Shared,
@@ -100,45 +112,61 @@ impl Sockets {
             unreachable!("{event:?} concerns no socket")
         };
         match (event, *kernel.token(id)) {
-            (Event::Accepted(_), PEER_PORT) => {
-                self.add(kernel, node.accept(Port::Peers, false), id, BytesMut::new());
+            (Event::Accepted(_), PEER_LISTENER) => {
+                let number = node.accept(Port::Peers, HAS_TLS);
+                self.add(kernel, number, id, BytesMut::new());
             }
             (Event::Accepted(_), _) => {
                 self.backlog.insert(id, BytesMut::new());
                 self.serve_backlog(world, node, typed, now);
             }
-            (Event::Bytes(_, bytes), CLIENT_PORT) => {
-                self.backlog.get_mut(&id).expect("it waits").extend_from_slice(&bytes);
+            (Event::Bytes(_, bytes), CLIENT_LISTENER) => {
+                self.backlog
+                    .get_mut(&id)
+                    .expect("the socket is in the backlog")
+                    .extend_from_slice(&bytes);
             }
-            (Event::Closed(..), CLIENT_PORT) => {
+            (Event::Closed(..), CLIENT_LISTENER) => {
                 self.backlog.remove(&id);
                 kernel.close(id);
             }
-            (event, number) => {
-                let socket = self.open.get_mut(&number).expect("the kernel drops late events");
-                match event {
-                    Event::Bytes(_, bytes) => {
-                        socket.input.extend_from_slice(&bytes);
-                        socket.is_starved = false;
-                    }
-                    // The node still gets the input that came before an orderly close.
-                    Event::Closed(_, CloseReason::Eof) => socket.is_ended = true,
-                    Event::Closed(_, reason) => {
-                        let why = match reason {
-                            CloseReason::Refused => "connect: connection refused",
-                            CloseReason::TimedOut => "connection timed out",
-                            _ => "connection reset by peer",
-                        };
-                        return self.close_with_reason(kernel, node, number, why, now);
-                    }
-                    _ => {}
-                }
-                self.serve(kernel, node, number, now);
-            }
+            (event, number) => self.handle_open(kernel, node, number, event, now),
         }
     }
 
-    /// Accepts the clients that wait, if the member serves.
+    /// Handles an event of the connection that the node knows as `number`.
+    fn handle_open(
+        &mut self,
+        kernel: &mut Kernel,
+        node: &mut Node,
+        number: u32,
+        event: Event,
+        now: Now,
+    ) {
+        let socket = self.open.get_mut(&number).expect("the kernel drops late events");
+        match event {
+            Event::Bytes(_, bytes) => {
+                socket.input.extend_from_slice(&bytes);
+                socket.is_starved = false;
+            }
+            // The node still gets the input that came before an orderly close.
+            Event::Closed(_, CloseReason::Eof) => socket.is_ended = true,
+            Event::Closed(_, reason) => {
+                let why = match reason {
+                    CloseReason::Refused => "connect: connection refused",
+                    CloseReason::TimedOut => "connection timed out",
+                    _ => "connection reset by peer",
+                };
+                return self.close_with_reason(kernel, node, number, why, now);
+            }
+            // The socket has become writable, which only `serve` cares about.
+            _ => {}
+        }
+        self.serve(kernel, node, number, now);
+    }
+
+    /// Accepts the clients that wait, if the member serves. Unless clients send bytes, their
+    /// connections go to `typed` instead of the node.
     pub fn serve_backlog(
         &mut self,
         world: &mut Shared,
@@ -154,7 +182,7 @@ impl Sockets {
                 typed.accept(&mut world.testbed.kernel, id);
                 continue;
             }
-            let number = node.accept(port, false);
+            let number = node.accept(port, HAS_TLS);
             node.set_address(number, CLIENTS_ADDRESS);
             if world.is_secure {
                 node.secured(number);
@@ -208,10 +236,10 @@ impl Sockets {
             if *is_ended && node.wants_read(number) {
                 break EOF;
             }
-            let Some(output) = node.output(number, now) else { break "closed" };
+            let Some(output) = node.output(number, now) else { break CLOSED_BY_NODE };
             if output.is_empty() {
                 if node.is_over(number) {
-                    break "closed";
+                    break CLOSED_BY_NODE;
                 }
                 return;
             }

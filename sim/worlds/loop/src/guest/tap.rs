@@ -45,7 +45,11 @@ impl Tap<'_> {
         if crash.is_some() {
             self.end = Some(End::Crash);
         }
-        if crash == Some(Side::Before) || self.world.drops_class(index, to, kind) {
+        if crash == Some(Side::Before) {
+            return;
+        }
+        let is_dropped = self.world.apply_class_cuts(index, to, kind);
+        if is_dropped {
             return;
         }
         let stream = match self.world.options.wire {
@@ -69,10 +73,11 @@ impl Tap<'_> {
         }
     }
 
-    /// The operation behind a request.
+    /// The operation behind a request, if one of the run's own clients has sent it.
     fn operation(&self, request: u64) -> Option<OpId> {
         let (connection, stream_id) = ids::split(request);
         match self.world.options.wire {
+            // `TypedClients` uses the operation's ID as the request's.
             Wire::Messages => Some(OpId(stream_id)),
             Wire::Bytes => {
                 let socket = self.sockets.client(connection)?;
@@ -112,12 +117,15 @@ impl Transport for Tap<'_> {
                     self.end = Some(End::Crash);
                     return;
                 }
+                // A transfer takes many steps, so the crash waits for its end in `on_input`.
                 Some(Side::Within | Side::After) => {
                     self.world.hosts[index].crashes_after = Some(*to)
                 }
                 None => {}
             }
-            if self.world.drops_class(index, *to, kind) {
+            let is_dropped = self.world.apply_class_cuts(index, *to, kind);
+            if is_dropped {
+                // The sender learns of the loss only when the transfer times out.
                 let status = Input::SnapshotStatus { peer: *to, delivered: false };
                 let task = Task::Deliver(Box::new(status));
                 return self.world.testbed.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
@@ -148,7 +156,7 @@ impl Transport for Tap<'_> {
     fn shut_down(&mut self) {
         self.wire.shut_down();
         self.typed.shut_down(&mut self.world.testbed.kernel);
-        self.world.testbed.kernel.stop_listening(host_of(self.probe.index), super::CLIENT_PORT);
+        self.world.testbed.kernel.stop_listening(host_of(self.probe.index), super::CLIENT_LISTENER);
     }
 
     fn clients(&self) -> usize {
@@ -195,9 +203,11 @@ impl Transport for Tap<'_> {
     #[inline]
     fn on_step(&mut self, spent: u64, node: &mut Context<'_>) {
         if self.end.is_none() {
-            let overrun =
+            let observed =
                 self.probe.stepped(self.world, node, spent, |world| self.workers.counts(world));
-            self.end = overrun.err().map(|error| End::Panic(error.to_string()));
+            if let Err(overrun) = observed {
+                self.end = Some(End::Panic(overrun.to_string()));
+            }
         }
     }
 }

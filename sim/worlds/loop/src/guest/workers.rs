@@ -93,7 +93,8 @@ impl Workers {
         }
     }
 
-    /// Starts a job. If it fails, the node is told at once, and no other job follows.
+    /// Starts a job. On a hung disk, the job waits for `resume`. If it fails, the node is told at
+    /// once and decides to exit. From then on, all jobs are dropped.
     pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
         let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
         let host = host_of(self.index);
@@ -113,11 +114,11 @@ impl Workers {
                     return;
                 }
             },
-            Job::Log(job) => match self.write_log(world, job) {
+            Job::Log(job) => match self.run_log_job(world, job) {
                 Ok(state) => state,
                 Err(error) => return node.core.log_done(Err(error)),
             },
-            Job::Database(job) => match self.write_database(world, job) {
+            Job::Database(job) => match self.run_database_job(world, job) {
                 Ok(state) => state,
                 Err(error) => return node.core.database_done(Err(error)),
             },
@@ -146,6 +147,7 @@ impl Workers {
         }
     }
 
+    /// Opens the data directory, and keeps its log and its database for later jobs.
     fn open(&mut self, world: &mut Shared, node: &Node) -> Result<WorkerState, OpenError> {
         let config = node.core.config();
         let disk = world.disk(self.index);
@@ -174,6 +176,7 @@ impl Workers {
         let mut opened = opened?;
         self.log = Some(opened.log);
         self.database = Some(opened.database);
+        // Members have mostly the same entries, so they share the memory of the payloads.
         for entry in opened.image.log.iter_mut().flat_map(|log| &mut log.entries) {
             world.payloads.intern(&mut entry.data);
         }
@@ -194,41 +197,42 @@ impl Workers {
             && node.core.config().force_new_cluster
         {
             let kept = log.hard_state.commit.max(index);
-            world.observer.forced(world.now(), self.index, kept);
+            world.observer.forced_new_cluster(world.now(), self.index, kept);
         }
         world.observer.ledger.started(self.index, image.log.as_ref(), index, damage);
     }
 
-    fn write_log(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
+    fn run_log_job(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
         let name = job.name();
-        let changes = self.changes(world);
+        let changes_before = self.disk_changes(world);
         let log = self.log.as_mut().expect("a process opens its log before it writes");
         let done = log.perform(job)?;
         let lines = log.take_lines();
-        self.observe_job(world, Lane::Log, name, changes, lines);
+        self.observe_job(world, Lane::Log, name, changes_before, lines);
         if matches!(done, LogDone::Purged) {
             self.count_files_left(world);
         }
         Ok(WorkerState::Log(done))
     }
 
-    fn write_database(
+    fn run_database_job(
         &mut self,
         world: &mut Shared,
         job: DatabaseJob,
     ) -> Result<WorkerState, Failure> {
         let name = job.name();
-        let changes = self.changes(world);
+        let changes_before = self.disk_changes(world);
         self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
         let worker = self.database.as_mut().expect("a process opens its database before it writes");
         let done = worker.perform(job)?;
         let lines = worker.take_lines();
-        self.observe_job(world, Lane::Database, name, changes, lines);
+        self.observe_job(world, Lane::Database, name, changes_before, lines);
         if matches!(done, DatabaseDone::Purged) {
             let names = self.snap_files(world);
-            let received =
-                indexes(&names, ".snap.db").filter(|index| *index < self.newest_snapshot);
-            self.files.received = received.count() as u64;
+            // A received database is obsolete once the member has a newer snapshot.
+            let obsolete =
+                raft_indices(&names, ".snap.db").filter(|index| *index < self.newest_snapshot);
+            self.files.received = obsolete.count() as u64;
             self.files.done += 1;
         }
         Ok(WorkerState::Database(done))
@@ -240,17 +244,17 @@ impl Workers {
     }
 
     /// The number of writes, syncs and metadata operations on the member's disk so far.
-    fn changes(&self, world: &Shared) -> u64 {
+    fn disk_changes(&self, world: &Shared) -> u64 {
         world.testbed.kernel.disk(host_of(self.index)).changes()
     }
 
-    /// Records a job that has run. `changes` is the disk's count of changes before the job.
+    /// Records a job that has run. `changes_before` is the value of `disk_changes` before the job.
     fn observe_job(
         &mut self,
         world: &mut Shared,
         lane: Lane,
         name: &'static str,
-        changes: u64,
+        changes_before: u64,
         lines: Vec<LogLine>,
     ) {
         for line in lines {
@@ -260,9 +264,12 @@ impl Workers {
         if name != "log" {
             world.testbed.fact((name, self.index));
         }
-        if self.changes(world) > changes
-            && let Some(name) = self.transitions.note(lane, name)
-        {
+        // A crash cannot leave a job half done that has not changed the disk.
+        if self.disk_changes(world) == changes_before {
+            return;
+        }
+        let transition = self.transitions.note(lane, name);
+        if let Some(name) = transition {
             let at = world.now();
             world.observer.transition(DiskTransition { at, member: self.index, name });
         }
@@ -271,8 +278,8 @@ impl Workers {
     /// Counts the segments and snapshots that a purge has left, without a disk operation.
     fn count_files_left(&mut self, world: &Shared) {
         let wal_files = world.disk(self.index).names(&world.testbed.hosts[self.index].wal_dir);
-        let snapshots: Vec<u64> = indexes(&self.snap_files(world), ".snap").collect();
-        let segments: Vec<u64> = indexes(&wal_files, ".wal").collect();
+        let snapshots: Vec<u64> = raft_indices(&self.snap_files(world), ".snap").collect();
+        let segments: Vec<u64> = raft_indices(&wal_files, ".wal").collect();
         self.newest_snapshot = snapshots.last().copied().unwrap_or(0);
         self.files.snapshots = snapshots.len() as u64;
         self.files.segments = segments.len() as u64;
@@ -285,8 +292,9 @@ fn is_permanent(name: &str) -> bool {
     name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
 }
 
-/// The raft index in each of the names that have this suffix.
-fn indexes(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
+/// The raft index in each of the names that have this suffix, in the order of `names`. The index is
+/// the last hexadecimal number before the suffix.
+fn raft_indices(names: &[String], suffix: &str) -> impl Iterator<Item = u64> {
     let digits = names.iter().filter_map(move |name| name.strip_suffix(suffix)?.rsplit('-').next());
     digits.filter_map(|digits| u64::from_str_radix(digits, 16).ok())
 }

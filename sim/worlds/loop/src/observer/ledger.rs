@@ -15,11 +15,11 @@ use detcd::storage::log::{LogImage, LogNumber, LogWrite, Staged};
 use detsim_record::{MemberIndex, PerMember, RaftEvent, RaftFact};
 
 use super::log_summary::{LogSummary, WatchedLog, Written};
-use super::{Log, Seen};
+use super::{LogId, Seen};
 
 /// The number of read index requests remembered per member. A member accepts the response to any
 /// request of the current round, and sends fewer than this per round.
-const REQUESTS_MAX: usize = 32;
+const READ_REQUESTS_MAX: usize = 32;
 
 /// A pending request for a read index.
 #[derive(Debug)]
@@ -31,10 +31,10 @@ struct ReadRequest {
 
 /// The tracked state of one host's process.
 #[derive(Debug, Default)]
-struct Watched {
+struct HostState {
     log: WatchedLog,
-    /// The member's current or last cluster, once it is known.
-    cluster: Option<Log>,
+    /// The log of the member's current or last cluster, once it is known.
+    log_id: Option<LogId>,
     /// The WAL metadata, which is unique to the member.
     metadata: Bytes,
     /// The highest consistent index that the disk has reported durable.
@@ -42,23 +42,22 @@ struct Watched {
     /// A fault made the disk lose data since the log was created, which voids its guarantees.
     is_damaged: bool,
     /// Events that describe the state found at startup, until they are recorded.
-    found: Vec<RaftEvent>,
-    requested: Vec<ReadRequest>,
+    startup_events: Vec<RaftEvent>,
+    read_requests: Vec<ReadRequest>,
     /// The last recorded read index, and the cluster's commit index when it was requested.
     last_read: (u64, u64),
     /// The previous state, kept when a process finds no log, as with a `--wal-dir` that is not
     /// mounted. It is restored if that process creates no log either.
-    before_missing_log: Option<Box<Watched>>,
+    before_missing_log: Option<Box<HostState>>,
 }
 
-impl Watched {
+impl HostState {
     /// If the last process found no log and created none, returns to the state before that process,
     /// so that the next log is compared with the one that was last seen.
     fn skip_process_without_log(&mut self) {
-        if let Some(before) = self.before_missing_log.take()
-            && self.metadata.is_empty()
-        {
-            *self = Watched { is_damaged: self.is_damaged || before.is_damaged, ..*before };
+        let Some(before) = self.before_missing_log.take() else { return };
+        if self.metadata.is_empty() {
+            *self = HostState { is_damaged: self.is_damaged || before.is_damaged, ..*before };
         }
     }
 }
@@ -67,9 +66,9 @@ impl Watched {
 #[derive(Debug, Default)]
 pub struct Ledger {
     facts: Vec<RaftFact>,
-    members: Vec<Watched>,
+    hosts: Vec<HostState>,
     /// The highest commit index of any member, by cluster.
-    commits: BTreeMap<Log, u64>,
+    commits: BTreeMap<LogId, u64>,
 }
 
 impl Ledger {
@@ -89,124 +88,129 @@ impl Ledger {
         });
     }
 
-    fn at(&mut self, member: MemberIndex) -> &mut Watched {
-        member.entry_in(&mut self.members)
+    fn host(&mut self, member: MemberIndex) -> &mut HostState {
+        member.entry_in(&mut self.hosts)
     }
 
     /// Forgets a host's state, because its disk now holds a different log.
     pub fn forget(&mut self, member: MemberIndex) {
-        *self.at(member) = Watched::default();
+        *self.host(member) = HostState::default();
     }
 
     /// Notes what a starting process found on disk: its log, and its database's consistent index
-    /// and corruption.
+    /// and corruption. `record_step` records these facts at the process's first step.
     pub fn started(
         &mut self,
         member: MemberIndex,
         image: Option<&LogImage>,
-        consistent: u64,
+        consistent_index: u64,
         mut damage: Vec<String>,
     ) {
-        self.at(member).skip_process_without_log();
-        let before = image.and_then(|image| self.up_to(member, &image.snapshot));
-        let log = WatchedLog::found(image, before);
-        let watched = self.at(member);
-        let old = std::mem::take(watched);
-        watched.log = log;
-        watched.cluster = old.cluster;
+        self.host(member).skip_process_without_log();
+        let prefix = image.and_then(|image| self.prefix_at_snapshot(member, &image.snapshot));
+        let log = WatchedLog::found(image, prefix);
+        let host = self.host(member);
+        let old = std::mem::take(host);
+        host.log = log;
+        host.log_id = old.log_id;
         let Some(image) = image else {
-            watched.before_missing_log = Some(Box::new(old));
+            host.before_missing_log = Some(Box::new(old));
             return;
         };
-        watched.metadata.clone_from(&image.metadata);
+        host.metadata.clone_from(&image.metadata);
         let snapshot = image.snapshot.index;
         // Different WAL metadata means a new member, which has promised nothing.
         if image.metadata == old.metadata {
             if old.is_damaged {
-                watched.is_damaged = true;
+                host.is_damaged = true;
                 // Corruption that a fault has caused is not the member's.
                 damage.clear();
             } else {
-                watched.durable_consistent_index = old.durable_consistent_index;
-                watched.found.push(resumed(&old.log, &watched.log, snapshot));
+                host.durable_consistent_index = old.durable_consistent_index;
+                host.startup_events.push(resumed(&old.log, &host.log, snapshot));
             }
         }
-        watched.found.push(RaftEvent::Found {
+        host.startup_events.push(RaftEvent::Found {
             snapshot,
-            last: watched.log.staged().last(),
-            consistent,
-            promised: watched.durable_consistent_index,
+            last: host.log.staged().last(),
+            consistent: consistent_index,
+            promised: host.durable_consistent_index,
             damage,
         });
     }
 
     /// Notes that a host's database is durable up to a consistent index.
-    pub fn database_durable(&mut self, member: MemberIndex, consistent: u64) {
-        let watched = self.at(member);
-        watched.durable_consistent_index = watched.durable_consistent_index.max(consistent);
+    pub fn database_durable(&mut self, member: MemberIndex, consistent_index: u64) {
+        let host = self.host(member);
+        host.durable_consistent_index = host.durable_consistent_index.max(consistent_index);
     }
 
     /// Notes that a host's disk loses durable data, now or later.
     pub fn damaged(&mut self, member: MemberIndex) {
-        self.at(member).is_damaged = true;
+        self.host(member).is_damaged = true;
     }
 
     /// Notes a staged log write.
     pub fn staged(&mut self, member: MemberIndex, staged: &Staged) {
-        let before = match staged.write() {
-            LogWrite::Snapshot(mark) => self.up_to(member, mark),
+        let prefix = match staged.write() {
+            LogWrite::Snapshot(mark) => self.prefix_at_snapshot(member, mark),
             LogWrite::Create { metadata, .. } => {
-                self.at(member).metadata.clone_from(metadata);
+                self.host(member).metadata.clone_from(metadata);
                 None
             }
             LogWrite::Save { .. } => None,
         };
-        self.at(member).log.stage(staged, before);
+        self.host(member).log.stage(staged, prefix);
     }
 
     /// The log summary up to a snapshot, taken from this member or another in its cluster. By
     /// raft's log matching property, logs that share an entry share all earlier entries.
-    fn up_to(&mut self, member: MemberIndex, mark: &SnapshotMark) -> Option<LogSummary> {
-        let cluster = self.at(member).cluster;
-        let own = std::iter::once(&self.members[member]);
-        let others = self.members.iter().filter(|watched| watched.cluster == cluster);
-        let mut logs = own.chain(others).map(|watched| watched.log.staged());
+    fn prefix_at_snapshot(
+        &mut self,
+        member: MemberIndex,
+        mark: &SnapshotMark,
+    ) -> Option<LogSummary> {
+        let log_id = self.host(member).log_id;
+        let own = std::iter::once(&self.hosts[member]);
+        let others = self.hosts.iter().filter(|host| host.log_id == log_id);
+        let mut logs = own.chain(others).map(|host| host.log.staged());
         logs.find(|log| log.holds(mark)).map(|log| log.up_to(mark))
     }
 
     /// Notes that a host's log writes up to `number` are durable.
     pub fn durable(&mut self, member: MemberIndex, number: LogNumber) {
-        self.at(member).log.durable_up_to(number);
+        self.host(member).log.durable_up_to(number);
     }
 
     /// A host's durable term and vote.
     pub fn durable_vote(&self, member: MemberIndex) -> Option<(u64, u64)> {
-        Some(self.members.at(member)?.log.durable_vote())
+        Some(self.hosts.at(member)?.log.durable_vote)
     }
 
     /// Notes that a member has applied the entry at this index.
     pub fn applied(&mut self, seen: Seen, index: u64) {
-        self.at(seen.member).log.applied = index;
+        self.host(seen.member).log.applied = index;
     }
 
-    /// Records that a member acknowledged its log up to `index` to a leader.
+    /// Records that a member acknowledged its log up to `index` to a leader. An acknowledgement
+    /// that goes no further than an earlier one is not recorded.
     pub fn acknowledged(&mut self, seen: Seen, to: MemberId, term: u64, index: u64) {
-        let log = &mut self.at(seen.member).log;
+        let log = &mut self.host(seen.member).log;
         if (term, index) <= log.acknowledged || index == 0 {
             return;
         }
         log.acknowledged = (term, index);
         // An acknowledgement from an earlier term says nothing about the log as it is now.
-        let is_past = term < log.staged_term();
+        let is_past = term < log.staged_term;
         let durable = (!is_past).then(|| log.durable_index());
         self.record(seen, RaftEvent::Acknowledged { to: to.0, term, index, durable });
     }
 
     /// Notes that a member asks for a read index.
     pub fn read_requested(&mut self, seen: Seen, context: u64) {
-        let commit_floor = self.commits.get(&seen.log()).copied().unwrap_or(0);
-        let requested = &mut self.at(seen.member).requested;
-        if requested.len() == REQUESTS_MAX {
+        let commit_floor = self.commits.get(&seen.log_id()).copied().unwrap_or(0);
+        let requested = &mut self.host(seen.member).read_requests;
+        if requested.len() == READ_REQUESTS_MAX {
             requested.remove(0);
         }
         requested.push(ReadRequest { context, commit_floor });
@@ -215,14 +219,14 @@ impl Ledger {
     /// Records that a member is given a read index. It is not recorded if its request is unknown,
     /// or if the fact would repeat the previous one.
     pub fn read_confirmed(&mut self, seen: Seen, context: u64, index: u64) {
-        let watched = self.at(seen.member);
-        let Some(at) = watched.requested.iter().rposition(|asked| asked.context == context) else {
-            return;
-        };
-        let commit_floor = watched.requested[at].commit_floor;
-        watched.requested.drain(..=at);
-        if watched.last_read != (index, commit_floor) {
-            watched.last_read = (index, commit_floor);
+        let host = self.host(seen.member);
+        let asked = host.read_requests.iter().rposition(|request| request.context == context);
+        let Some(position) = asked else { return };
+        let commit_floor = host.read_requests[position].commit_floor;
+        // The answer also settles all earlier requests.
+        host.read_requests.drain(..=position);
+        if host.last_read != (index, commit_floor) {
+            host.last_read = (index, commit_floor);
             self.record(seen, RaftEvent::ReadIndex { index, floor: commit_floor });
         }
     }
@@ -231,24 +235,24 @@ impl Ledger {
     pub fn record_step(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
         // The state found at startup is recorded first.
         if before.is_none() {
-            for found in std::mem::take(&mut self.at(seen.member).found) {
+            for found in std::mem::take(&mut self.host(seen.member).startup_events) {
                 self.record(seen, found);
             }
         }
-        if self.at(seen.member).log.unreported.is_empty() {
-            return;
-        }
         let commit = before.map_or(0, |before| before.commit);
-        for written in std::mem::take(&mut self.at(seen.member).log.unreported) {
+        for written in std::mem::take(&mut self.host(seen.member).log.unreported) {
             let leads = |term: u64| view.role == Role::Leader && view.term == term;
             let event = match written {
-                Written::Run { first, term, before } => RaftEvent::Run { first, term, before },
+                Written::Run { first, term, previous_term } => {
+                    RaftEvent::Run { first, term, before: previous_term }
+                }
                 Written::Replaced { first, last, term } => {
                     RaftEvent::Replaced { first, last, commit, leads: leads(term) }
                 }
-                Written::Change { index, term, before, applied } if leads(term) => {
-                    RaftEvent::ChangeAppended { index, before, applied }
+                Written::Change { index, term, previous_change, applied } if leads(term) => {
+                    RaftEvent::ChangeAppended { index, before: previous_change, applied }
                 }
+                // A follower only copies the change that its leader has appended.
                 Written::Change { .. } => continue,
             };
             self.record(seen, event);
@@ -256,14 +260,14 @@ impl Ledger {
     }
 
     /// Records elections and commits when the raft state changes from `before` to `view`.
-    pub fn raft(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
-        self.at(seen.member).cluster = Some(seen.log());
-        let highest = self.commits.entry(seen.log()).or_insert(0);
+    pub fn raft_changed(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
+        self.host(seen.member).log_id = Some(seen.log_id());
+        let highest = self.commits.entry(seen.log_id()).or_insert(0);
         *highest = view.commit.max(*highest);
         if view.role != Role::Leader {
             return;
         }
-        let log = &self.at(seen.member).log;
+        let log = &self.host(seen.member).log;
         let was_leader = before.is_some_and(|it| it.role == Role::Leader && it.term == view.term);
         let has_advanced = before.is_some_and(|before| view.commit > before.commit);
         let committed = has_advanced.then(|| RaftEvent::Committed {
@@ -273,8 +277,8 @@ impl Ledger {
             durable: log.durable_index(),
         });
         if !was_leader {
-            let (log, last) = log.staged().before_term(view.term);
-            self.record(seen, RaftEvent::Elected { term: view.term, log, last });
+            let (runs, last) = log.staged().before_term(view.term);
+            self.record(seen, RaftEvent::Elected { term: view.term, log: runs, last });
         }
         if let Some(committed) = committed {
             self.record(seen, committed);
@@ -283,16 +287,17 @@ impl Ledger {
 }
 
 /// Compares the log found at restart, which starts at `snapshot`, with the old durable log.
-fn resumed(old: &WatchedLog, log: &WatchedLog, snapshot: u64) -> RaftEvent {
+fn resumed(old: &WatchedLog, found: &WatchedLog, snapshot: u64) -> RaftEvent {
     let (promised, promised_term) = old.last_durable();
     // An entry that the snapshot covers cannot be read, and counts as kept.
-    let found_term = if promised <= snapshot { promised_term } else { log.staged().term(promised) };
+    let found_term =
+        if promised <= snapshot { promised_term } else { found.staged().term(promised) };
     RaftEvent::Resumed {
-        last: log.staged().last(),
+        last: found.staged().last(),
         promised,
         promised_term,
         found_term,
-        promised_vote: old.durable_vote(),
-        found_vote: log.durable_vote(),
+        promised_vote: old.durable_vote,
+        found_vote: found.durable_vote,
     }
 }

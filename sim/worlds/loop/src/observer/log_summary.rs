@@ -10,7 +10,7 @@ use detcd::message::SnapshotMark;
 use detcd::storage::log::{EntryKind, LogEntry, LogImage, LogNumber, LogWrite, Staged};
 
 /// A compact summary of a log.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default)]
 pub struct LogSummary {
     /// The first index and the term of each run of same-term entries, in order.
     runs: Vec<(u64, u64)>,
@@ -37,7 +37,7 @@ impl LogSummary {
     }
 
     /// The last index of the common prefix of two logs.
-    pub fn common(&self, other: &LogSummary) -> u64 {
+    pub fn common_prefix_end(&self, other: &LogSummary) -> u64 {
         let shared = self.shared_runs(other);
         if shared == 0 { 0 } else { self.end_of_runs(shared).min(other.end_of_runs(shared)) }
     }
@@ -52,7 +52,7 @@ impl LogSummary {
         self.runs.get(count).map_or(self.last, |(first, _)| first - 1)
     }
 
-    /// Removes the entries from the index `first` on.
+    /// Removes the entries from the index `first` on. Indices begin at 1.
     fn truncate(&mut self, first: u64) {
         if first > self.last {
             return;
@@ -79,14 +79,14 @@ impl LogSummary {
         prefix
     }
 
-    /// A log of which only a snapshot is known.
-    fn bare(mark: &SnapshotMark) -> LogSummary {
+    /// A log of which only a snapshot is known. The terms of all earlier entries read as 0.
+    fn of_snapshot(mark: &SnapshotMark) -> LogSummary {
         let runs = if mark.index == 0 { Vec::new() } else { vec![(mark.index, mark.term)] };
         LogSummary { runs, last: mark.index, changes: Vec::new() }
     }
 
     /// Applies a write, which replaces the entries from its first index on.
-    fn append(&mut self, summary: &WriteSummary) {
+    fn apply(&mut self, summary: &WriteSummary) {
         if let Some(installed) = &summary.installed {
             self.clone_from(installed);
         }
@@ -95,7 +95,7 @@ impl LogSummary {
         }
         self.truncate(summary.first);
         self.begin_run(summary.first, summary.term);
-        for &(first, term) in &summary.later {
+        for &(first, term) in &summary.later_runs {
             self.begin_run(first, term);
         }
         self.changes.extend(&summary.changes);
@@ -114,13 +114,15 @@ impl LogSummary {
 #[derive(Debug, Default)]
 struct WriteSummary {
     number: u64,
+    /// The index of the first entry.
     first: u64,
     /// The index of the last entry; 0 if the write has no entries.
     last: u64,
     /// The term of the write's first entry.
     term: u64,
     /// The first index and the term of each further run.
-    later: Vec<(u64, u64)>,
+    later_runs: Vec<(u64, u64)>,
+    /// The indices of the write's configuration changes.
     changes: Vec<u64>,
     /// The term and the vote, if the write has a hard state.
     vote: Option<(u64, u64)>,
@@ -139,7 +141,7 @@ impl WriteSummary {
         for entry in entries {
             if entry.term != term {
                 term = entry.term;
-                summary.later.push((entry.index, term));
+                summary.later_runs.push((entry.index, term));
             }
             if entry.kind == EntryKind::ConfChange {
                 summary.changes.push(entry.index);
@@ -158,8 +160,8 @@ pub enum Written {
         first: u64,
         /// The run's term.
         term: u64,
-        /// The previous run's term.
-        before: u64,
+        /// The previous run's term; 0 for the first run.
+        previous_term: u64,
     },
     /// Entries were overwritten.
     Replaced {
@@ -176,8 +178,8 @@ pub enum Written {
         index: u64,
         /// The entry's term.
         term: u64,
-        /// The index of the previous configuration change.
-        before: u64,
+        /// The index of the previous configuration change; 0 if none is known.
+        previous_change: u64,
         /// The applied index at the time.
         applied: u64,
     },
@@ -191,9 +193,9 @@ pub struct WatchedLog {
     /// Writes that are not yet durable, in order.
     pending: VecDeque<WriteSummary>,
     /// The term in the last hard state that was staged.
-    staged_term: u64,
+    pub staged_term: u64,
     /// The term and the vote in the last durable hard state.
-    durable_vote: (u64, u64),
+    pub durable_vote: (u64, u64),
     /// The last index that was applied.
     pub applied: u64,
     /// Term and index last acknowledged.
@@ -203,50 +205,57 @@ pub struct WatchedLog {
 }
 
 impl WatchedLog {
-    /// The log that a process found at startup, if any. `before` is the summary up to the log's
+    /// The log that a process found at startup, if any. `prefix` is the summary up to the log's
     /// starting snapshot, if known.
-    pub fn found(image: Option<&LogImage>, before: Option<LogSummary>) -> WatchedLog {
+    pub fn found(image: Option<&LogImage>, prefix: Option<LogSummary>) -> WatchedLog {
         let mut log = WatchedLog::default();
         let Some(image) = image else { return log };
         let mut summary = WriteSummary::of(LogNumber(0), &image.entries);
-        summary.installed = Some(before.unwrap_or_else(|| LogSummary::bare(&image.snapshot)));
-        log.durable.append(&summary);
+        summary.installed =
+            Some(prefix.unwrap_or_else(|| LogSummary::of_snapshot(&image.snapshot)));
+        log.durable.apply(&summary);
         log.staged = log.durable.clone();
         log.durable_vote = (image.hard_state.term, image.hard_state.vote);
         log.staged_term = image.hard_state.term;
-        log.record_runs(0);
+        log.report_runs(0);
         log
     }
 
-    /// Tracks a staged write. For a snapshot, `before` is the summary up to it, if known.
-    pub fn stage(&mut self, staged: &Staged, before: Option<LogSummary>) {
+    /// Tracks a staged write. For a snapshot, `prefix` is the summary up to it, if known.
+    pub fn stage(&mut self, staged: &Staged, prefix: Option<LogSummary>) {
         match staged.write() {
-            LogWrite::Snapshot(mark) => self.install(staged.number(), mark, before),
+            LogWrite::Snapshot(mark) => self.stage_snapshot(staged.number(), mark, prefix),
             // Summaries do not track the commit index.
             write if write.is_commit() => {}
-            write => self.write(staged.number(), write),
+            write => self.stage_entries(staged.number(), write),
         }
     }
 
-    /// Tracks a snapshot that replaces the log. `before` is the summary up to the snapshot, if
+    /// Tracks a snapshot that replaces the log. `prefix` is the summary up to the snapshot, if
     /// known.
-    fn install(&mut self, number: LogNumber, mark: &SnapshotMark, before: Option<LogSummary>) {
-        let before = before.unwrap_or_else(|| LogSummary::bare(mark));
-        let same = self.staged.common(&before);
+    fn stage_snapshot(
+        &mut self,
+        number: LogNumber,
+        mark: &SnapshotMark,
+        prefix: Option<LogSummary>,
+    ) {
+        let prefix = prefix.unwrap_or_else(|| LogSummary::of_snapshot(mark));
+        let kept = self.staged.common_prefix_end(&prefix);
         let last = self.staged.last;
-        if same < last {
-            self.unreported.push(Written::Replaced { first: same + 1, last, term: mark.term });
+        if kept < last {
+            self.unreported.push(Written::Replaced { first: kept + 1, last, term: mark.term });
         }
         // Report only the runs that the old log did not have.
-        let known = self.staged.shared_runs(&before);
-        self.staged = before.clone();
-        self.record_runs(known);
+        let known = self.staged.shared_runs(&prefix);
+        self.staged = prefix.clone();
+        self.report_runs(known);
         let summary =
-            WriteSummary { number: number.0, installed: Some(before), ..WriteSummary::default() };
+            WriteSummary { number: number.0, installed: Some(prefix), ..WriteSummary::default() };
         self.pending.push_back(summary);
     }
 
-    fn write(&mut self, number: LogNumber, write: &LogWrite) {
+    /// Tracks a write of entries, of a hard state, or of both.
+    fn stage_entries(&mut self, number: LogNumber, write: &LogWrite) {
         let (entries, hard_state) = write.content();
         let mut summary = WriteSummary::of(number, entries);
         if let Some(state) = hard_state {
@@ -262,33 +271,34 @@ impl WatchedLog {
                     term: summary.term,
                 });
             }
+            // Truncate first, so that the lengths count only what the write keeps.
             self.staged.truncate(summary.first);
-            let runs = self.staged.runs.len();
-            let changes = self.staged.changes.len();
-            self.staged.append(&summary);
-            self.record_runs(runs);
-            self.record_changes(changes);
+            let kept_runs = self.staged.runs.len();
+            let kept_changes = self.staged.changes.len();
+            self.staged.apply(&summary);
+            self.report_runs(kept_runs);
+            self.report_changes(kept_changes);
         }
         self.pending.push_back(summary);
     }
 
     /// Reports the runs of the staged log from the position `from` on.
-    fn record_runs(&mut self, from: usize) {
+    fn report_runs(&mut self, from: usize) {
         for at in from..self.staged.runs.len() {
             let (first, term) = self.staged.runs[at];
-            let before = self.staged.runs[..at].last().map_or(0, |(_, term)| *term);
-            self.unreported.push(Written::Run { first, term, before });
+            let previous_term = self.staged.runs[..at].last().map_or(0, |(_, term)| *term);
+            self.unreported.push(Written::Run { first, term, previous_term });
         }
     }
 
     /// Reports the configuration changes of the staged log from the position `from` on.
-    fn record_changes(&mut self, from: usize) {
+    fn report_changes(&mut self, from: usize) {
         for at in from..self.staged.changes.len() {
             let index = self.staged.changes[at];
             self.unreported.push(Written::Change {
                 index,
                 term: self.staged.term(index),
-                before: if at == 0 { 0 } else { self.staged.changes[at - 1] },
+                previous_change: self.staged.changes[..at].last().copied().unwrap_or(0),
                 applied: self.applied,
             });
         }
@@ -297,7 +307,7 @@ impl WatchedLog {
     /// Marks all writes up to `number` as durable.
     pub fn durable_up_to(&mut self, number: LogNumber) {
         while let Some(summary) = self.pending.pop_front_if(|summary| summary.number <= number.0) {
-            self.durable.append(&summary);
+            self.durable.apply(&summary);
             self.durable_vote = summary.vote.unwrap_or(self.durable_vote);
         }
     }
@@ -305,16 +315,6 @@ impl WatchedLog {
     /// The log including all staged writes.
     pub fn staged(&self) -> &LogSummary {
         &self.staged
-    }
-
-    /// The durable term and vote.
-    pub fn durable_vote(&self) -> (u64, u64) {
-        self.durable_vote
-    }
-
-    /// The last staged term.
-    pub fn staged_term(&self) -> u64 {
-        self.staged_term
     }
 
     /// The index and term of the last durable entry that no staged write replaces.
@@ -328,7 +328,7 @@ impl WatchedLog {
         if self.pending.is_empty() {
             return self.durable.last;
         }
-        self.durable.common(&self.staged)
+        self.durable.common_prefix_end(&self.staged)
     }
 }
 
@@ -355,29 +355,29 @@ mod tests {
     #[test]
     fn only_writes_with_receipts_are_durable() {
         let mut log = WatchedLog::default();
-        log.write(LogNumber(1), &save(&[(1, 1), (2, 1)], Some((1, 7))));
-        log.write(LogNumber(2), &save(&[(3, 2)], Some((2, 8))));
-        assert_eq!((log.durable_index(), log.durable_vote(), log.staged_term()), (0, (0, 0), 2));
+        log.stage_entries(LogNumber(1), &save(&[(1, 1), (2, 1)], Some((1, 7))));
+        log.stage_entries(LogNumber(2), &save(&[(3, 2)], Some((2, 8))));
+        assert_eq!((log.durable_index(), log.durable_vote, log.staged_term), (0, (0, 0), 2));
         log.durable_up_to(LogNumber(1));
-        assert_eq!((log.durable_index(), log.durable_vote()), (2, (1, 7)));
+        assert_eq!((log.durable_index(), log.durable_vote), (2, (1, 7)));
         log.durable_up_to(LogNumber(2));
-        assert_eq!((log.durable_index(), log.durable_vote()), (3, (2, 8)));
+        assert_eq!((log.durable_index(), log.durable_vote), (3, (2, 8)));
     }
 
     #[test]
     fn entries_being_replaced_do_not_count_as_durable() {
         let mut log = WatchedLog::default();
-        log.write(LogNumber(1), &save(&[(1, 1), (2, 1), (3, 2), (4, 2)], None));
+        log.stage_entries(LogNumber(1), &save(&[(1, 1), (2, 1), (3, 2), (4, 2)], None));
         log.durable_up_to(LogNumber(1));
         log.unreported.clear();
-        log.write(LogNumber(2), &save(&[(3, 3), (4, 3)], None));
+        log.stage_entries(LogNumber(2), &save(&[(3, 3), (4, 3)], None));
         assert_eq!(log.durable_index(), 2);
         assert_eq!(
             log.unreported,
             [
                 Written::Replaced { first: 3, last: 4, term: 3 },
-                Written::Run { first: 3, term: 3, before: 1 },
-                Written::Change { index: 3, term: 3, before: 0, applied: 0 },
+                Written::Run { first: 3, term: 3, previous_term: 1 },
+                Written::Change { index: 3, term: 3, previous_change: 0, applied: 0 },
             ]
         );
         log.durable_up_to(LogNumber(2));
@@ -391,14 +391,14 @@ mod tests {
     fn the_common_prefix_ends_where_terms_differ() {
         let log_summary = |entries: &[(u64, u64)]| {
             let mut log = WatchedLog::default();
-            log.write(LogNumber(1), &save(entries, None));
+            log.stage_entries(LogNumber(1), &save(entries, None));
             log.staged.clone()
         };
         let one = log_summary(&[(1, 1), (2, 1), (3, 2), (4, 2)]);
-        assert_eq!(one.common(&one), 4);
-        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 2)])), 3);
-        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 2)])), 1);
-        assert_eq!(one.common(&log_summary(&[(1, 1), (2, 1), (3, 3)])), 2);
-        assert_eq!(one.common(&log_summary(&[(1, 2)])), 0);
+        assert_eq!(one.common_prefix_end(&one), 4);
+        assert_eq!(one.common_prefix_end(&log_summary(&[(1, 1), (2, 1), (3, 2)])), 3);
+        assert_eq!(one.common_prefix_end(&log_summary(&[(1, 1), (2, 2)])), 1);
+        assert_eq!(one.common_prefix_end(&log_summary(&[(1, 1), (2, 1), (3, 3)])), 2);
+        assert_eq!(one.common_prefix_end(&log_summary(&[(1, 2)])), 0);
     }
 }

@@ -5,16 +5,11 @@
 //! flow control windows; members ignore the window of lease keep-alive streams.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use detcd::api::Request;
 use detcd::id::{RequestId, StreamId};
 use detcd::member::RaftView;
 use detcd::member::io::{Input, Output, StreamItem, StreamKind};
-use detsim_record::Time;
-
-/// The least time between two measurements of a process. A shorter one would enlarge the record.
-const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A flow-controlled response stream.
 #[derive(Debug, Default)]
@@ -22,7 +17,7 @@ struct Flow {
     /// The remaining window in bytes; negative if the last response exceeded it.
     capacity: i64,
     /// The number of the last input during which a response found the window open.
-    filled_by: u64,
+    last_open_at_input: u64,
     /// Watchers confirmed to the client and not canceled.
     watchers: u64,
 }
@@ -33,7 +28,7 @@ pub struct Meter {
     /// The open watch and snapshot streams.
     streams: BTreeMap<StreamId, Flow>,
     /// The open streams without flow control.
-    others: BTreeSet<StreamId>,
+    windowless: BTreeSet<StreamId>,
     /// Pending client requests.
     requests: BTreeSet<RequestId>,
     /// The number of inputs so far.
@@ -42,12 +37,10 @@ pub struct Meter {
     write: Option<(RequestId, u64)>,
     /// The counters. `reading` fills in the numbers of open streams, watchers and requests.
     counts: Reading,
-    /// When the process was measured last.
-    measured_at: Option<Time>,
 }
 
 /// A meter's current counts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default)]
 pub struct Reading {
     /// Open streams.
     pub streams: u64,
@@ -68,16 +61,16 @@ impl Meter {
     pub fn input(&mut self, input: &Input, raft: Option<RaftView>) {
         self.inputs += 1;
         self.write = None;
-        if let Input::Request { id, .. } = input {
-            self.requests.insert(*id);
-        }
         match input {
             Input::Cancel(id) => {
                 self.requests.remove(id);
             }
-            Input::Request { id, request, .. } if is_write(request) => {
-                let behind = raft.map_or(0, |raft| raft.commit.saturating_sub(raft.applied));
-                self.write = Some((*id, behind));
+            Input::Request { id, request, .. } => {
+                self.requests.insert(*id);
+                if is_write(request) {
+                    let lag = raft.map_or(0, |raft| raft.commit.saturating_sub(raft.applied));
+                    self.write = Some((*id, lag));
+                }
             }
             Input::StreamOpen {
                 id,
@@ -89,7 +82,7 @@ impl Meter {
                 self.streams.insert(*id, Flow { capacity, ..Flow::default() });
             }
             Input::StreamOpen { id, .. } => {
-                self.others.insert(*id);
+                self.windowless.insert(*id);
             }
             Input::StreamWindow { id, bytes } => {
                 if let Some(flow) = self.streams.get_mut(id) {
@@ -107,7 +100,7 @@ impl Meter {
             Output::Reply { id, .. } => {
                 self.requests.remove(id);
             }
-            Output::StreamItem { id, item, bytes } => self.item(*id, item, *bytes),
+            Output::StreamItem { id, item, bytes } => self.count_item(*id, item, *bytes),
             Output::Broadcast(all) => {
                 for recipient in all.recipients.iter() {
                     self.charge(recipient.stream, recipient.bytes);
@@ -121,29 +114,31 @@ impl Meter {
 
     fn close(&mut self, id: StreamId) {
         self.streams.remove(&id);
-        self.others.remove(&id);
+        self.windowless.remove(&id);
     }
 
-    /// Takes a response's bytes from its stream's window.
+    /// Takes a response's bytes from its stream's window, and returns the stream. Returns `None` if
+    /// the stream is closed or has no flow control.
     fn charge(&mut self, id: StreamId, bytes: u64) -> Option<&mut Flow> {
         let flow = self.streams.get_mut(&id)?;
         // One step's responses for several watchers are sent together, so they may overshoot.
-        self.counts.without_room += u64::from(flow.capacity <= 0 && flow.filled_by != self.inputs);
         if flow.capacity > 0 {
-            flow.filled_by = self.inputs;
+            flow.last_open_at_input = self.inputs;
+        } else if flow.last_open_at_input != self.inputs {
+            self.counts.without_room += 1;
         }
         flow.capacity = flow.capacity.saturating_sub_unsigned(bytes);
         Some(flow)
     }
 
     /// Charges a response to its stream, and counts the watcher that it creates or cancels.
-    fn item(&mut self, id: StreamId, item: &StreamItem, bytes: u64) {
-        if let Some(flow) = self.charge(id, bytes)
-            && let StreamItem::Watch(response) = item
-        {
+    fn count_item(&mut self, id: StreamId, item: &StreamItem, bytes: u64) {
+        let Some(flow) = self.charge(id, bytes) else { return };
+        if let StreamItem::Watch(response) = item {
             match (response.created, response.canceled) {
                 (true, false) => flow.watchers += 1,
                 (false, true) => flow.watchers = flow.watchers.saturating_sub(1),
+                // The response carries events or progress, or refuses a new watcher.
                 _ => {}
             }
         }
@@ -152,25 +147,17 @@ impl Meter {
     /// Notes that the member has proposed a request. For a write, this records the apply lag at
     /// which it was accepted.
     pub fn proposed(&mut self, request: RequestId) {
-        if let Some((_, behind)) = self.write.filter(|(id, _)| *id == request) {
-            self.counts.taken_behind = self.counts.taken_behind.max(behind);
+        if let Some((id, lag)) = self.write
+            && id == request
+        {
+            self.counts.taken_behind = self.counts.taken_behind.max(lag);
         }
-    }
-
-    /// Returns true, and notes the time, if `MEASUREMENT_INTERVAL` has passed since the last
-    /// measurement.
-    pub fn start_measurement(&mut self, now: Time) -> bool {
-        let is_due = self.measured_at.is_none_or(|at| now.since(at) >= MEASUREMENT_INTERVAL);
-        if is_due {
-            self.measured_at = Some(now);
-        }
-        is_due
     }
 
     /// The current counts.
     pub fn reading(&self) -> Reading {
         Reading {
-            streams: (self.streams.len() + self.others.len()) as u64,
+            streams: (self.streams.len() + self.windowless.len()) as u64,
             watchers: self.streams.values().map(|flow| flow.watchers).sum(),
             requests: self.requests.len() as u64,
             ..self.counts

@@ -50,12 +50,13 @@ pub struct Seen {
     pub cluster: ClusterId,
 }
 
-/// Names a log: the generation, and the cluster's identity.
-pub type Log = (usize, ClusterId);
+/// Identifies a replicated log by its generation and its cluster. The cluster's ID is not enough,
+/// because a restored cluster may have the same one.
+pub type LogId = (usize, ClusterId);
 
 impl Seen {
     /// The log that its cluster writes.
-    pub fn log(&self) -> Log {
+    pub fn log_id(&self) -> LogId {
         (self.generation, self.cluster)
     }
 }
@@ -65,19 +66,19 @@ impl Seen {
 pub struct Observer {
     internals: Internals,
     /// The operation behind each proposal, by log and request ID, until the entry is committed.
-    proposed: BTreeMap<(Log, u64), OpId>,
+    proposed: BTreeMap<(LogId, u64), OpId>,
     /// The last index recorded as committed, by cluster.
-    committed: BTreeMap<Log, u64>,
+    committed: BTreeMap<LogId, u64>,
     /// Per member, the newest unrecorded raft state, in which only log indices have advanced.
-    grown: Vec<Option<RaftState>>,
+    deferred: Vec<Option<RaftState>>,
     /// The generation of each member.
     generations: Vec<usize>,
     /// Per log and index, the state digest of the first member that applied the entry.
-    digests: BTreeMap<Log, Vec<Option<u64>>>,
+    digests: BTreeMap<LogId, Vec<Option<u64>>>,
     /// Processes whose state has diverged, by member index and incarnation.
-    differing: BTreeSet<(MemberIndex, u32)>,
+    diverged: BTreeSet<(MemberIndex, u32)>,
     /// A process has diverged since the last `take_divergence`.
-    has_diverged: bool,
+    has_new_divergence: bool,
     /// Logs, disks, configurations and reads.
     pub ledger: Ledger,
 }
@@ -85,7 +86,7 @@ pub struct Observer {
 impl Observer {
     /// Takes everything recorded so far.
     pub fn take_recorded(&mut self, now: Time) -> Internals {
-        for member in self.grown.indices() {
+        for member in self.deferred.indices() {
             self.flush_deferred(member, now);
         }
         let identities = self.internals.identities.clone();
@@ -94,8 +95,9 @@ impl Observer {
     }
 
     /// Notes that a member forces a new cluster from its entries up to index `kept`. If that
-    /// discards a committed entry, the time is recorded.
-    pub fn forced(&mut self, now: Time, member: MemberIndex, kept: u64) {
+    /// discards a committed entry, the time is recorded. Entries of other generations count too, if
+    /// their cluster had the same ID.
+    pub fn forced_new_cluster(&mut self, now: Time, member: MemberIndex, kept: u64) {
         let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
         let mut committed = self.internals.committed.iter();
         if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
@@ -105,7 +107,7 @@ impl Observer {
 
     /// Notes that a member proposed a client operation.
     pub fn proposed(&mut self, seen: Seen, entry_id: u64, op: OpId) {
-        self.proposed.insert((seen.log(), entry_id), op);
+        self.proposed.insert((seen.log_id(), entry_id), op);
     }
 
     /// Records what a note of a member says about its log, its configuration or its reads.
@@ -114,7 +116,7 @@ impl Observer {
         match note {
             Note::Applied { entry, revision, digest } => {
                 self.applied(seen, entry.index, entry.term, *revision, *digest);
-                self.commit(seen, entry.index - 1, member);
+                self.commit_up_to(seen, entry.index - 1, member);
                 self.commit_entry(seen, entry);
             }
             Note::Loaded { index, term, revision, digest, voters, learners } => {
@@ -124,9 +126,9 @@ impl Observer {
                     learners: ids(learners),
                 };
                 self.ledger.record(seen, loaded);
-                self.founded(seen, *index, *term, voters);
+                self.commit_founders(seen, *index, *term, voters);
                 self.applied(seen, *index, *term, *revision, *digest);
-                self.commit(seen, *index, member);
+                self.commit_up_to(seen, *index, member);
             }
             Note::Configured { index, voters, learners } => {
                 let configured = RaftEvent::Configured {
@@ -146,8 +148,9 @@ impl Observer {
 
     /// Synthesizes the entries that added a restored cluster's founders, from the configuration
     /// that its first member loads. These entries cannot be read from any member's log.
-    fn founded(&mut self, seen: Seen, index: u64, term: u64, voters: &[MemberId]) {
-        let is_new = seen.generation > 0 && !self.committed.contains_key(&seen.log());
+    fn commit_founders(&mut self, seen: Seen, index: u64, term: u64, voters: &[MemberId]) {
+        let is_new = seen.generation > 0 && !self.committed.contains_key(&seen.log_id());
+        // A restore writes one entry for each founder, and nothing else.
         if !is_new || index != voters.len() as u64 {
             return;
         }
@@ -164,7 +167,7 @@ impl Observer {
                 caller: None,
             });
         }
-        self.committed.insert(seen.log(), index);
+        self.committed.insert(seen.log_id(), index);
     }
 
     /// Records an imported snapshot as the entire log of the first cluster, which never runs.
@@ -182,7 +185,7 @@ impl Observer {
     }
 
     /// Moves a member to another of the run's clusters, and forgets its log.
-    pub fn enter(&mut self, member: MemberIndex, generation: usize) {
+    pub fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
         *member.entry_in(&mut self.generations) = generation;
         self.ledger.forget(member);
     }
@@ -204,41 +207,42 @@ impl Observer {
             revision,
             digest,
         });
-        self.compare(seen, index, digest);
+        self.compare_digest(seen, index, digest);
         self.ledger.applied(seen, index);
     }
 
     /// Notes a divergence if the digest differs from that of the first member to apply the entry.
-    fn compare(&mut self, seen: Seen, index: u64, digest: u64) {
-        let digests = self.digests.entry(seen.log()).or_default();
+    fn compare_digest(&mut self, seen: Seen, index: u64, digest: u64) {
+        let digests = self.digests.entry(seen.log_id()).or_default();
         let position = index as usize;
         if digests.len() <= position {
             digests.resize(position + 1, None);
         }
-        if *digests[position].get_or_insert(digest) != digest {
-            self.has_diverged |= self.differing.insert((seen.member, seen.incarnation));
+        let first_digest = *digests[position].get_or_insert(digest);
+        if first_digest != digest {
+            let is_new = self.diverged.insert((seen.member, seen.incarnation));
+            self.has_new_divergence |= is_new;
         }
     }
 
     /// Returns whether a member has diverged since the last call, and resets that flag. If one has,
     /// the caller should sample all members' states.
     pub fn take_divergence(&mut self) -> bool {
-        std::mem::take(&mut self.has_diverged)
+        std::mem::take(&mut self.has_new_divergence)
     }
 
     /// Records the entries up to `index` that no member applied before, as far as the log has them.
-    fn commit(&mut self, seen: Seen, index: u64, member: &Member) {
-        let mut last = self.committed.get(&seen.log()).copied().unwrap_or(0);
-        while last < index {
-            let Some(entry) = member.log_entry(last + 1) else { return };
-            last += 1;
+    fn commit_up_to(&mut self, seen: Seen, index: u64, member: &Member) {
+        let last = self.committed.get(&seen.log_id()).copied().unwrap_or(0);
+        for missing in last + 1..=index {
+            let Some(entry) = member.log_entry(missing) else { return };
             self.commit_entry(seen, &entry);
         }
     }
 
     /// Records an entry as committed, if it directly follows the last recorded one.
     fn commit_entry(&mut self, seen: Seen, entry: &LogEntry) {
-        let log = seen.log();
+        let log = seen.log_id();
         let last = self.committed.entry(log).or_insert(0);
         if entry.index != *last + 1 {
             return;
@@ -288,9 +292,10 @@ impl Observer {
         });
     }
 
-    /// Records a change of a member's raft state from `before` to `view`.
-    pub fn raft(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
-        self.ledger.raft(seen, before, view);
+    /// Records a change of a member's raft state from `before` to `view`. If only its log indices
+    /// have advanced, the state is deferred, and the next such change replaces it.
+    pub fn raft_changed(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
+        self.ledger.raft_changed(seen, before, view);
         let state = RaftState {
             at: seen.at,
             cluster: seen.cluster.0,
@@ -310,18 +315,18 @@ impl Observer {
             last_index: view.last_index,
         };
         if before.is_some_and(|before| only_grows(before, view)) {
-            *seen.member.entry_in(&mut self.grown) = Some(state);
+            *seen.member.entry_in(&mut self.deferred) = Some(state);
         } else {
             self.flush_deferred(seen.member, seen.at);
             self.internals.raft.push(state);
         }
     }
 
-    /// Records the member's state deferred in `grown`, because its process has ended or something
-    /// other than log indices has changed.
+    /// Records the member's deferred state with the time `now`, because its process has ended or
+    /// something other than log indices has changed.
     pub fn flush_deferred(&mut self, member: MemberIndex, now: Time) {
-        let grown = self.grown.at_mut(member).and_then(Option::take);
-        self.internals.raft.extend(grown.map(|state| RaftState { at: now, ..state }));
+        let deferred = self.deferred.at_mut(member).and_then(Option::take);
+        self.internals.raft.extend(deferred.map(|state| RaftState { at: now, ..state }));
     }
 
     /// Records that a member repaired the torn tail of its log.
@@ -350,7 +355,7 @@ impl Observer {
     }
 
     /// Records a member's state in full. Returns its number of keys. A member that has no store
-    /// yet, or cannot read it, gives no sample.
+    /// yet, or cannot read it, gives no sample and counts as having no keys.
     pub fn sample(&mut self, seen: Seen, member: &Member) -> u64 {
         let Some((view, raft)) = member.view().zip(raft_view(member)) else { return 0 };
         // In etcd's API, the range from `\0` to `\0` means all keys.

@@ -22,6 +22,12 @@ use super::{Seen, raft_view, trace};
 /// as many entries as it has keys, or samples would take quadratic time and memory.
 const SAMPLE_INTERVAL: u64 = 1_024;
 
+/// The least time between two measurements of a process. A shorter one would enlarge the record.
+const MEASUREMENT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// etcd's default quota. It is repeated here, so that the checkers notice if detcd's differs.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
 /// A member has exceeded the limit on work in one step.
 #[derive(Debug, Error)]
 #[error(
@@ -39,7 +45,7 @@ pub struct WorkerCounts {
 }
 
 /// The settings of a process that the checkers need. The caller fills in the start time, `at`.
-fn flags(member: MemberIndex, config: &Config) -> ProcessFlags {
+fn process_flags(member: MemberIndex, config: &Config) -> ProcessFlags {
     let ms = |time: Duration| time.as_millis() as u64;
     ProcessFlags {
         at: Time::ZERO,
@@ -65,6 +71,8 @@ pub struct Probe {
     pub index: MemberIndex,
     identity: Option<(MemberId, ClusterId)>,
     meter: Meter,
+    /// When the process's resources were last measured.
+    measured_at: Option<Time>,
     /// The raft state last recorded.
     recorded: Option<RaftView>,
     /// The applied index before which its state is not sampled again.
@@ -90,6 +98,7 @@ impl Probe {
             index,
             identity: None,
             meter: Meter::default(),
+            measured_at: None,
             recorded: None,
             next_sample: 0,
             catchup_entries: config.snapshot_catchup_entries,
@@ -97,12 +106,11 @@ impl Probe {
             files_max: (config.max_snapshots as u64, config.max_wals as u64),
             request_timeout: config.request_timeout(),
             quota_bytes: match config.quota_backend_bytes {
-                // As in etcd, 0 selects the default of 2 GiB, and a negative value disables the
-                // quota.
-                0 => Some(2 << 30),
+                // As in etcd, 0 selects the default, and a negative value disables the quota.
+                0 => Some(DEFAULT_QUOTA_BYTES),
                 bytes => bytes.try_into().ok(),
             },
-            flags: flags(index, config),
+            flags: process_flags(index, config),
             posted_acknowledgements: 0,
         }
     }
@@ -184,7 +192,8 @@ impl Probe {
         }
     }
 
-    /// Records the member's state after a step.
+    /// Records the member's state after a step that has done `spent` units of work. The workers are
+    /// counted only when a measurement is due, because that lists a directory.
     ///
     /// # Errors
     ///
@@ -194,15 +203,16 @@ impl Probe {
         world: &mut Shared,
         node: &Context<'_>,
         spent: u64,
-        workers: impl FnOnce(&Shared) -> WorkerCounts,
+        count_workers: impl FnOnce(&Shared) -> WorkerCounts,
     ) -> Result<(), Overrun> {
         if spent > STEP_BUDGET {
             return Err(Overrun(spent));
         }
         self.identify(world, node.member);
         let Some(seen) = self.seen(world) else { return Ok(()) };
-        if self.meter.start_measurement(seen.at) {
-            let workers = workers(world);
+        if self.measured_at.is_none_or(|at| seen.at.since(at) >= MEASUREMENT_INTERVAL) {
+            self.measured_at = Some(seen.at);
+            let workers = count_workers(world);
             self.measure(world, seen, node, workers);
         }
         let Some(view) = raft_view(node.member) else { return Ok(()) };
@@ -210,13 +220,14 @@ impl Probe {
         world.observer.ledger.record_step(seen, before, view);
         // A change of the applied index alone is not recorded here.
         if before.map(|before| RaftView { applied: view.applied, ..before }) != Some(view) {
-            world.observer.raft(seen, before, view);
+            world.observer.raft_changed(seen, before, view);
         }
-        let is_due = before.is_some_and(|before| {
+        let has_crossed_interval = before.is_some_and(|before| {
             before.applied / SAMPLE_INTERVAL < view.applied / SAMPLE_INTERVAL
         });
-        if is_due && view.applied >= self.next_sample {
+        if has_crossed_interval && view.applied >= self.next_sample {
             let keys = world.observer.sample(seen, node.member);
+            // Skip one interval for each `SAMPLE_INTERVAL` keys.
             self.next_sample =
                 (view.applied / SAMPLE_INTERVAL + keys / SAMPLE_INTERVAL + 1) * SAMPLE_INTERVAL;
         }
@@ -230,6 +241,8 @@ impl Probe {
         let counted = self.meter.reading();
         let files = workers.files;
         let (pins, receipts) = node.queues.disk.transfers();
+        // A transfer may be known to the node, to the worker or to both, so the larger count holds.
+        // A pin that raft has not decided to send yet is no transfer.
         let held = Held {
             pins: workers.held.pins.max(pins as u64).saturating_sub(stats.offers),
             receipts: workers.held.receipts.max(receipts as u64),

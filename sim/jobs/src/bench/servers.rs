@@ -133,7 +133,7 @@ impl<'a> Plan<'a> {
         let keys = self.keys;
         let usual = Load {
             clients: WRITERS,
-            ask: RequestKind::Put,
+            kind: RequestKind::Put,
             pace: Pace::Closed,
             time: self.time,
             calls_max: u64::MAX,
@@ -141,7 +141,7 @@ impl<'a> Plan<'a> {
         };
         let fill = Load { time: Duration::MAX, calls_max: keys, ..usual };
         let mut loads = vec![(format!("put, {keys} new keys of {} B", VALUE.len()), fill)];
-        for (name, ask) in [
+        for (name, kind) in [
             ("get", RequestKind::Get),
             ("get, at the leader", RequestKind::GetAtLeader),
             ("get, serializable", RequestKind::GetSerializable),
@@ -149,7 +149,7 @@ impl<'a> Plan<'a> {
             (&format!("put, seen by {WATCHERS} watchers"), RequestKind::PutWatched(WATCHERS)),
         ] {
             for &clients in &self.clients {
-                loads.push((name.to_owned(), Load { clients, ask, ..usual }));
+                loads.push((name.to_owned(), Load { clients, kind, ..usual }));
             }
         }
         let clients = *self.clients.iter().max().expect("a plan has a number of clients");
@@ -249,7 +249,7 @@ impl Cluster {
 
     /// Connects new clients, and measures a load of the set `small`.
     fn run_load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Round> {
-        let addresses = match load.ask {
+        let addresses = match load.kind {
             RequestKind::GetAtLeader => {
                 let leader = self.world.status(MemberIndex(0)).leader;
                 let leader = leader.ok_or_else(|| io::Error::other("there is no leader"))?;

@@ -5,7 +5,9 @@ use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::os::fd::{AsFd, BorrowedFd};
 
-use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields};
+use detcd::proto::etcdserverpb::watch_request::RequestUnion;
+use detcd::proto::etcdserverpb::{WatchCreateRequest, WatchRequest};
+use detcd_wire::grpc::{Channel, ChannelEvent, Ending, Fields, framed};
 use detsim_servers::tls::{Session, Tls};
 use detsim_world::tls::Encryption;
 
@@ -50,6 +52,12 @@ impl Caller {
         let stream = self.channel.call(method, Fields::new());
         self.channel.send(stream, message, true);
         stream
+    }
+
+    /// Starts a watch on a stream of its own; returns its stream ID.
+    pub fn watch(&mut self, create: WatchCreateRequest) -> u32 {
+        let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
+        self.call("/etcdserverpb.Watch/Watch", &framed(&request))
     }
 
     /// Cancels a call.

@@ -11,7 +11,6 @@ use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
 use detcd::proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use detcd::proto::etcdserverpb::request_op::Request;
-use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::grpc::{ChannelEvent, framed};
 use detsim_servers::tls::Tls;
 use prost::Message;
@@ -22,6 +21,7 @@ use super::{CallId, STRIDE, send_and_receive};
 /// Object number n has the kind `KINDS[n % 6]`, so half of all objects are pods. Events have a
 /// lease.
 const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
+/// The ID of the lease that all events share.
 const LEASE: i64 = 1;
 /// The range of the sizes of values, in bytes.
 const VALUE_MIN: usize = 2_048;
@@ -154,8 +154,9 @@ impl ApiServer {
             writes: 0,
             pod_writes: 0,
         };
+        // The lease lasts a day, so that no event expires during the load.
         let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 24 * 3_600 };
-        server.ask("/etcdserverpb.Lease/LeaseGrant", &grant, |_: pb::LeaseGrantResponse| {})?;
+        server.call::<pb::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &grant)?;
         Ok(server)
     }
 
@@ -175,62 +176,54 @@ impl ApiServer {
             Phase::Count => COUNTS,
             Phase::CatchUp | Phase::Save | Phase::Compact | Phase::Defragment => 1,
         };
-        let timed = |_| {
+        let mut latencies = Vec::new();
+        for _ in 0..repetitions {
             let began = Instant::now();
-            self.run_once(phase).map(|()| began.elapsed().as_nanos() as u64)
-        };
-        (0..repetitions).map(timed).collect()
+            self.run_once(phase)?;
+            latencies.push(began.elapsed().as_nanos() as u64);
+        }
+        Ok(latencies)
     }
 
     /// Makes one repetition of a phase that has a single client.
     fn run_once(&mut self, phase: Phase) -> io::Result<()> {
-        let mut found = 0;
         match phase {
             Phase::Create | Phase::Update | Phase::Get => unreachable!("it has many clients"),
-            Phase::ListPages => found = self.list_pages()?,
-            Phase::ListStream => {
-                self.ask(
-                    "/etcdserverpb.KV/RangeStream",
-                    &pods(),
-                    |response: pb::RangeStreamResponse| {
-                        found += response.range_response.map_or(0, |chunk| chunk.kvs.len());
-                    },
-                )?;
-            }
+            Phase::ListPages => self.list_pages(),
+            Phase::ListStream => self.list_stream(),
             Phase::ListWhole => {
-                self.ask(RANGE, &pods(), |response: pb::RangeResponse| found = response.kvs.len())?
+                let list: pb::RangeResponse = self.call(RANGE, &pods())?;
+                self.check_pods(list.kvs.len())
             }
             Phase::Count => {
                 let request = pb::RangeRequest { count_only: true, ..pods() };
-                self.ask(RANGE, &request, |response: pb::RangeResponse| {
-                    found = response.count as usize
-                })?;
+                let response: pb::RangeResponse = self.call(RANGE, &request)?;
+                self.check_pods(response.count as usize)
             }
             Phase::CatchUp => {
                 self.watch("pods", 1);
-                return self.await_events(self.pod_writes);
+                self.await_events(self.pod_writes)
             }
             Phase::Save => {
-                let mut left = u64::MAX;
-                let note = |response: pb::SnapshotResponse| left = response.remaining_bytes;
-                self.ask("/etcdserverpb.Maintenance/Snapshot", &pb::SnapshotRequest {}, note)?;
-                return check_count("bytes of the snapshot are left", left, 0);
+                let method = "/etcdserverpb.Maintenance/Snapshot";
+                let last: pb::SnapshotResponse = self.call(method, &pb::SnapshotRequest {})?;
+                check_count("bytes of the snapshot are left", last.remaining_bytes, 0)
             }
             Phase::Compact => {
                 let request = pb::CompactionRequest { revision: self.revision(), physical: true };
-                return self.ask(
-                    "/etcdserverpb.KV/Compact",
-                    &request,
-                    |_: pb::CompactionResponse| {},
-                );
+                self.call::<pb::CompactionResponse>("/etcdserverpb.KV/Compact", &request).map(drop)
             }
             Phase::Defragment => {
                 let method = "/etcdserverpb.Maintenance/Defragment";
-                return self.ask(method, &pb::DefragmentRequest {}, |_: pb::DefragmentResponse| {});
+                self.call::<pb::DefragmentResponse>(method, &pb::DefragmentRequest {}).map(drop)
             }
         }
-        let is_pod = |&number: &usize| kind_of(number) == "pods";
-        check_count("pods", found as u64, (0..self.revisions.len()).filter(is_pod).count() as u64)
+    }
+
+    /// Fails unless `found` is the number of pods.
+    fn check_pods(&self, found: usize) -> io::Result<()> {
+        let pods = (0..self.revisions.len()).filter(|number| kind_of(*number) == "pods");
+        check_count("pods", found as u64, pods.count() as u64)
     }
 
     /// The cluster's current revision. An empty cluster is at revision 1.
@@ -238,14 +231,24 @@ impl ApiServer {
         self.revisions.iter().copied().fold(1, i64::max)
     }
 
-    fn list_pages(&mut self) -> io::Result<usize> {
+    fn list_stream(&mut self) -> io::Result<()> {
+        let mut found = 0;
+        self.stream("/etcdserverpb.KV/RangeStream", &pods(), |chunk: pb::RangeStreamResponse| {
+            found += chunk.range_response.map_or(0, |range| range.kvs.len());
+        })?;
+        self.check_pods(found)
+    }
+
+    /// Lists the pods page by page, at the revision of the first page.
+    fn list_pages(&mut self) -> io::Result<()> {
         let mut request = pb::RangeRequest { limit: PAGE, ..pods() };
         let mut found = 0;
         loop {
-            let mut page = pb::RangeResponse::default();
-            self.ask(RANGE, &request, |answer| page = answer)?;
+            let page: pb::RangeResponse = self.call(RANGE, &request)?;
             found += page.kvs.len();
-            let Some(last) = page.kvs.last().filter(|_| page.more) else { return Ok(found) };
+            let Some(last) = page.kvs.last().filter(|_| page.more) else {
+                return self.check_pods(found);
+            };
             request.key = [&last.key[..], b"\0"].concat().into();
             if request.revision == 0 {
                 request.revision = page.header.map_or(0, |header| header.revision);
@@ -266,10 +269,15 @@ impl ApiServer {
             server.pod_writes += u64::from(kind_of(number) == "pods");
             check_count("writes succeeded", answer.succeeded.into(), 1)
         };
-        let latencies =
-            self.ask_all("/etcdserverpb.KV/Txn", count, ApiServer::conditional_put, take)?;
+        let latencies = self.call_concurrently(
+            "/etcdserverpb.KV/Txn",
+            count,
+            ApiServer::conditional_put,
+            take,
+        )?;
         self.writes += count as u64;
-        self.await_events(count as u64).map(|()| latencies)
+        self.await_events(count as u64)?;
+        Ok(latencies)
     }
 
     /// The transaction that puts an object if it is unchanged, and otherwise reads it.
@@ -300,7 +308,7 @@ impl ApiServer {
         let take = |_: &mut ApiServer, _, response: pb::RangeResponse| {
             check_count("objects", response.kvs.len() as u64, 1)
         };
-        self.ask_all(RANGE, self.revisions.len(), request, take)
+        self.call_concurrently(RANGE, self.revisions.len(), request, take)
     }
 
     fn watch(&mut self, kind: &str, start_revision: i64) {
@@ -312,9 +320,8 @@ impl ApiServer {
             prev_kv: true,
             ..Default::default()
         };
-        let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         let index = self.watches.len() % CONNECTIONS;
-        let stream = self.callers[index].call("/etcdserverpb.Watch/Watch", &framed(&request));
+        let stream = self.callers[index].watch(create);
         self.watches.insert((index, stream), 0);
     }
 
@@ -330,8 +337,9 @@ impl ApiServer {
         check_count("events", watches.values().sum(), count)
     }
 
-    /// Makes `count` unary calls, `WRITERS` at a time. Returns their latencies.
-    fn ask_all<Q: Message, A: Message + Default>(
+    /// Makes `count` unary calls, `WRITERS` at a time. `request` builds the call with each number,
+    /// and `take` checks its response. Returns their latencies.
+    fn call_concurrently<Q: Message, A: Message + Default>(
         &mut self,
         method: &'static str,
         count: usize,
@@ -358,8 +366,19 @@ impl ApiServer {
         Ok(latencies)
     }
 
+    /// Makes a call at the first member, and returns its last response. Fails if it has none.
+    fn call<A: Message + Default>(
+        &mut self,
+        method: &'static str,
+        request: &impl Message,
+    ) -> io::Result<A> {
+        let mut last = None;
+        self.stream(method, request, |response| last = Some(response))?;
+        last.ok_or_else(|| io::Error::other(format!("{method} has ended without a response")))
+    }
+
     /// Makes a call at the first member, and gives each of its responses to `take`.
-    fn ask<A: Message + Default>(
+    fn stream<A: Message + Default>(
         &mut self,
         method: &'static str,
         request: &impl Message,

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use detcd::proto::etcdserverpb as pb;
-use detcd::proto::etcdserverpb::watch_request::RequestUnion;
 use detcd_wire::grpc::{ChannelEvent, framed};
 use detsim_measure::{Arrivals, Latencies};
 use detsim_record::Time;
@@ -75,13 +74,25 @@ pub enum Pace {
     Open(u64),
 }
 
+impl Pace {
+    /// The times at which the calls of an open loop are due. A closed loop has none.
+    fn due_times(self, began: Instant) -> impl Iterator<Item = Instant> {
+        let mut arrivals = match self {
+            Pace::Open(rate) => Some(Arrivals::new((rate, rate), Time::ZERO)),
+            Pace::Closed => None,
+        };
+        // Each call is due at the very start of its interval.
+        std::iter::from_fn(move || Some(began + arrivals.as_mut()?.next(|_| 0).since(Time::ZERO)))
+    }
+}
+
 /// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// The number of calls in flight in a closed loop.
     pub clients: usize,
     /// What each call asks for.
-    pub ask: RequestKind,
+    pub kind: RequestKind,
     /// When calls begin.
     pub pace: Pace,
     /// No call starts after this time.
@@ -121,7 +132,7 @@ impl Clients {
         connections: usize,
         tls: Option<&Tls>,
     ) -> io::Result<Clients> {
-        let watchers = if let RequestKind::PutWatched(watchers) = load.ask { watchers } else { 0 };
+        let watchers = if let RequestKind::PutWatched(watchers) = load.kind { watchers } else { 0 };
         let connections = connections.min(load.clients + watchers);
         let mut indices = (0..connections).cycle();
         let mut clients = Clients {
@@ -138,9 +149,8 @@ impl Clients {
             range_end: "kez".into(),
             ..Default::default()
         };
-        let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         for index in indices.take(watchers) {
-            clients.callers[index].call("/etcdserverpb.Watch/Watch", &framed(&create));
+            clients.callers[index].watch(create.clone());
         }
         while clients.events.len() < watchers {
             clients.exchange(None)?;
@@ -155,20 +165,14 @@ impl Clients {
     ///
     /// If a call fails, a connection is lost, or the last calls get no answer.
     pub fn drive(&mut self, progress: &mut dyn FnMut(usize)) -> io::Result<Latencies> {
-        let Load { ask, pace, time, calls_max, keys, .. } = self.load;
-        let mut report_at = Instant::now() + PROGRESS;
+        let Load { kind, pace, time, calls_max, keys, .. } = self.load;
         let began = Instant::now();
+        let mut report_at = began + PROGRESS;
         let mut calls = 0;
         let mut latencies = Latencies::default();
-        let mut arrivals = if let Pace::Open(rate) = pace {
-            Some(Arrivals::new((rate, rate), Time::ZERO))
-        } else {
-            None
-        };
-        // Each call is due at the very start of its interval.
-        let mut arrive =
-            || arrivals.as_mut().map(|arrivals| began + arrivals.next(|_| 0).since(Time::ZERO));
-        let mut next = arrive();
+        let mut due_times = pace.due_times(began);
+        // In a closed loop this is always `None`, and a call starts as soon as a client is idle.
+        let mut next_due = due_times.next();
         let is_within_limits = |number: u64, at: Instant| number < calls_max && at - began < time;
         loop {
             let now = Instant::now();
@@ -176,26 +180,27 @@ impl Clients {
                 report_at = now + PROGRESS;
                 progress(latencies.len() as usize);
             }
-            // Start the calls that are due. In an open loop, `next` is when the next call is due.
-            // In a closed loop it is `None`, and a call needs an idle client.
-            while is_within_limits(calls, next.unwrap_or(now)) && next.is_none_or(|due| due <= now)
-            {
+            loop {
+                let due = next_due.unwrap_or(now);
+                if due > now || !is_within_limits(calls, due) {
+                    break;
+                }
                 let index = match pace {
                     Pace::Open(_) => Some(calls as usize % self.callers.len()),
                     Pace::Closed => self.idle.pop_front(),
                 };
                 let Some(index) = index else { break };
-                let (method, message) = ask.request(calls, keys);
+                let (method, message) = kind.request(calls, keys);
                 let stream = self.callers[index].call(method, &message);
-                self.waiting.insert((index, stream), next.unwrap_or(now));
+                self.waiting.insert((index, stream), due);
                 calls += 1;
-                next = arrive();
+                next_due = due_times.next();
             }
-            let next = next.filter(|due| is_within_limits(calls, *due));
-            if next.is_none() && latencies.len() == calls {
+            let wake_at = next_due.filter(|due| is_within_limits(calls, *due));
+            if wake_at.is_none() && latencies.len() == calls {
                 return Ok(latencies);
             }
-            self.exchange(next)?;
+            self.exchange(wake_at)?;
             self.complete_calls(&mut latencies);
         }
     }
@@ -218,6 +223,7 @@ impl Clients {
     fn exchange(&mut self, until: Option<Instant>) -> io::Result<()> {
         for (index, event) in send_and_receive(&mut self.callers, until)? {
             match event {
+                // A call counts as answered when its stream ends, so its response is skipped.
                 ChannelEvent::Message { stream, .. }
                     if self.waiting.contains_key(&(index, stream)) => {}
                 ChannelEvent::Message { stream, message, .. } => {

@@ -22,13 +22,14 @@ use Field::{End, Key, Lease, Revision, Since};
 /// The function that is called with each field.
 pub type Visit<'v> = &'v mut dyn FnMut(Field<'_>);
 
-/// Visits a request. Returns false if it could reach beyond the keys and leases that it names.
-pub fn of_call(call: &mut Call, visit: Visit<'_>) -> bool {
+/// Visits a request. Returns whether it stays within the keys and leases that it names. If it
+/// does not, it must not be sent.
+pub fn visit_call(call: &mut Call, visit: Visit<'_>) -> bool {
     match call {
-        Call::Range(request) => range(request, visit),
-        Call::Put(request) => put(request, visit),
-        Call::DeleteRange(request) => delete(request, visit),
-        Call::Txn(request) => txn(request, visit),
+        Call::Range(request) => visit_range(request, visit),
+        Call::Put(request) => visit_put(request, visit),
+        Call::DeleteRange(request) => visit_delete(request, visit),
+        Call::Txn(request) => visit_txn(request, visit),
         Call::Watch(watch) => {
             visit(Key(&mut watch.key));
             visit(End(&mut watch.range_end));
@@ -45,7 +46,7 @@ pub fn of_call(call: &mut Call, visit: Visit<'_>) -> bool {
     true
 }
 
-fn range(request: &mut Range, visit: Visit<'_>) {
+fn visit_range(request: &mut Range, visit: Visit<'_>) {
     visit(Key(&mut request.key));
     visit(End(&mut request.range_end));
     visit(Revision(&mut request.revision));
@@ -55,17 +56,17 @@ fn range(request: &mut Range, visit: Visit<'_>) {
     visit(Revision(&mut request.max_create_revision));
 }
 
-fn put(request: &mut Put, visit: Visit<'_>) {
+fn visit_put(request: &mut Put, visit: Visit<'_>) {
     visit(Key(&mut request.key));
     visit(Lease(&mut request.lease));
 }
 
-fn delete(request: &mut DeleteRange, visit: Visit<'_>) {
+fn visit_delete(request: &mut DeleteRange, visit: Visit<'_>) {
     visit(Key(&mut request.key));
     visit(End(&mut request.range_end));
 }
 
-fn txn(request: &mut Txn, visit: Visit<'_>) {
+fn visit_txn(request: &mut Txn, visit: Visit<'_>) {
     for compare in &mut request.compare {
         visit(Key(&mut compare.key));
         visit(End(&mut compare.range_end));
@@ -77,22 +78,22 @@ fn txn(request: &mut Txn, visit: Visit<'_>) {
     }
     for op in request.success.iter_mut().chain(&mut request.failure) {
         match op {
-            TxnOp::Range(request) => range(request, visit),
-            TxnOp::Put(request) => put(request, visit),
-            TxnOp::DeleteRange(request) => delete(request, visit),
-            TxnOp::Txn(request) => txn(request, visit),
+            TxnOp::Range(request) => visit_range(request, visit),
+            TxnOp::Put(request) => visit_put(request, visit),
+            TxnOp::DeleteRange(request) => visit_delete(request, visit),
+            TxnOp::Txn(request) => visit_txn(request, visit),
         }
     }
 }
 
 /// Visits a response.
-pub fn of_reply(reply: &mut Reply, visit: Visit<'_>) {
+pub fn visit_reply(reply: &mut Reply, visit: Visit<'_>) {
     visit(Revision(&mut reply.header.revision));
     match &mut reply.body {
-        Body::Range(range) => pairs(&mut range.kvs, visit),
-        Body::Put { prev_kv } => pairs(prev_kv, visit),
-        Body::DeleteRange { prev_kvs, .. } => pairs(prev_kvs, visit),
-        Body::Txn(txn) => txn_reply(txn, visit),
+        Body::Range(range) => visit_pairs(&mut range.kvs, visit),
+        Body::Put { prev_kv } => visit_pairs(prev_kv, visit),
+        Body::DeleteRange { prev_kvs, .. } => visit_pairs(prev_kvs, visit),
+        Body::Txn(txn) => visit_txn_reply(txn, visit),
         Body::LeaseGrant { id, .. } | Body::LeaseKeepAlive { id, .. } => visit(Lease(id)),
         Body::LeaseTimeToLive { id, keys, .. } => {
             for key in keys {
@@ -100,11 +101,12 @@ pub fn of_reply(reply: &mut Reply, visit: Visit<'_>) {
             }
             visit(Lease(id));
         }
+        // The other responses have no such fields, or answer calls that `visit_call` refuses.
         _ => {}
     }
 }
 
-fn pairs<'a>(all: impl IntoIterator<Item = &'a mut KeyValue>, visit: Visit<'_>) {
+fn visit_pairs<'a>(all: impl IntoIterator<Item = &'a mut KeyValue>, visit: Visit<'_>) {
     for KeyValue { key, create_revision, mod_revision, lease, .. } in all {
         visit(Key(key));
         visit(Revision(create_revision));
@@ -113,27 +115,27 @@ fn pairs<'a>(all: impl IntoIterator<Item = &'a mut KeyValue>, visit: Visit<'_>) 
     }
 }
 
-fn txn_reply(reply: &mut TxnReply, visit: Visit<'_>) {
+fn visit_txn_reply(reply: &mut TxnReply, visit: Visit<'_>) {
     for response in &mut reply.responses {
         let (revision, kvs): (_, &mut [KeyValue]) = match response {
             TxnOpReply::Range { revision, reply } => (revision, &mut reply.kvs),
             TxnOpReply::Put { revision, prev_kv } => (revision, prev_kv.as_mut_slice()),
             TxnOpReply::DeleteRange { revision, prev_kvs, .. } => (revision, prev_kvs),
             TxnOpReply::Txn(nested) => {
-                txn_reply(nested, visit);
+                visit_txn_reply(nested, visit);
                 continue;
             }
         };
         visit(Revision(revision));
-        pairs(kvs, visit);
+        visit_pairs(kvs, visit);
     }
 }
 
 /// Visits a message of a watch.
-pub fn of_message(message: &mut WatchMessage, visit: Visit<'_>) {
+pub fn visit_message(message: &mut WatchMessage, visit: Visit<'_>) {
     visit(Revision(&mut message.revision));
     visit(Since(&mut message.compact_revision));
     for event in &mut message.events {
-        pairs([&mut event.kv].into_iter().chain(&mut event.prev_kv), visit);
+        visit_pairs([&mut event.kv].into_iter().chain(&mut event.prev_kv), visit);
     }
 }

@@ -23,6 +23,7 @@ use detsim_record::{
     WatchMessage,
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
+use detsim_spec::errors::{CONNECTION_LOST, REFUSED};
 use detsim_world::{
     Clients, Detail, Faults, FieldValue, Hosts, Launch, LoginScope, MemberStatus, RawResponse,
     World, WorldError, WorldEvent,
@@ -45,7 +46,7 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// The pause before the world repeats a request of its own.
 const PAUSE: Duration = Duration::from_millis(200);
 /// The world's own operations count down from the largest ID, and stay above this one.
-const OWN_MIN: u32 = 1 << 31;
+const OWN_OP_MIN: u32 = 1 << 31;
 
 /// How to reach a cluster.
 #[derive(Clone, Debug)]
@@ -72,11 +73,11 @@ pub struct ExternalWorld {
     sockets: ClientHost,
     waiting: VecDeque<WorldEvent>,
     last_own: OpId,
-    /// The outcomes of the world's own requests, until `ask` collects them.
+    /// The outcomes of the world's own requests, until `await_outcome` collects them.
     answers: BTreeMap<OpId, Outcome>,
     /// The request that renews the token, while there is one.
     logging_in: Option<OpId>,
-    observer: Option<Observer>,
+    revision_watch: Option<RevisionWatch>,
     /// The leases that the run has asked for, by the cluster's IDs.
     leases: BTreeSet<i64>,
     /// A request may have written, and nothing has been removed since.
@@ -84,8 +85,8 @@ pub struct ExternalWorld {
 }
 
 /// The watch that learns the run's revisions.
-struct Observer {
-    watch: WatchState,
+struct RevisionWatch {
+    state: WatchState,
     /// The first revision that the watch has not seen.
     next: i64,
     /// The revisions at which the run's keys have changed.
@@ -101,7 +102,7 @@ enum WatchState {
     Due(Time),
 }
 
-/// A number that no other run has, on this machine or another.
+/// A number from the clock and the process ID, which another run is very unlikely to have.
 fn nonce() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
     Streams::new(now.as_nanos() as u64).stream(&std::process::id().to_string()).below(u64::MAX)
@@ -137,7 +138,7 @@ impl ExternalWorld {
     /// Spares the cluster the watch of the run's prefix, which only a checked history needs. Call
     /// it before the run begins.
     pub fn skip_watch(&mut self) {
-        self.observer = None;
+        self.revision_watch = None;
     }
 
     /// Connects, logs in, and chooses a prefix without keys. The world watches that prefix once the
@@ -177,13 +178,13 @@ impl ExternalWorld {
             last_own: OpId(u32::MAX),
             answers: BTreeMap::new(),
             logging_in: None,
-            observer: None,
+            revision_watch: None,
             leases: BTreeSet::new(),
             is_dirty: false,
         };
         let revision = world.greet().map_err(WorldError::Harness)?;
-        world.observer = Some(Observer {
-            watch: WatchState::Due(Time::ZERO),
+        world.revision_watch = Some(RevisionWatch {
+            state: WatchState::Due(Time::ZERO),
             next: revision + 1,
             revisions: BTreeSet::new(),
             is_compacted: false,
@@ -194,9 +195,9 @@ impl ExternalWorld {
     /// Logs in, checks that the prefix is empty, and reads the server's version. Returns the
     /// cluster's revision.
     fn greet(&mut self) -> Result<i64, String> {
-        if let Some(login) = self.login() {
+        if let Some(login) = self.login_call() {
             let reply = self
-                .ask(&login, Duration::ZERO)
+                .call_with_retries(&login, Duration::ZERO)
                 .map_err(|error| format!("cannot log in: {error}"))?;
             self.take_token(&reply);
         }
@@ -204,7 +205,7 @@ impl ExternalWorld {
         let list = Call::Range(Range { key, range_end, limit: 1, ..Range::default() });
         let prefix = self.namespace.prefix.clone();
         let reply = self
-            .ask(&list, Duration::ZERO)
+            .call_with_retries(&list, Duration::ZERO)
             .map_err(|error| format!("cannot read {prefix}: {error}"))?;
         if !matches!(&reply.body, Body::Range(found) if found.kvs.is_empty()) {
             return Err(format!(
@@ -212,7 +213,7 @@ impl ExternalWorld {
             ));
         }
         // The run can do without the version, so a failure is ignored.
-        let _ = self.ask(&Call::Status, Duration::ZERO);
+        let _ = self.call_with_retries(&Call::Status, Duration::ZERO);
         let fields = self.clients.response(self.last_own).fields.into_iter();
         self.version = match fields.rev().find(|(name, _)| *name == "version") {
             Some((_, FieldValue::Text(version))) => version,
@@ -221,7 +222,8 @@ impl ExternalWorld {
         Ok(reply.header.revision)
     }
 
-    fn login(&self) -> Option<Call> {
+    /// The request that logs in, if the cluster needs one.
+    fn login_call(&self) -> Option<Call> {
         self.cluster.login.clone().map(|(user, password)| Call::Authenticate { user, password })
     }
 
@@ -243,43 +245,49 @@ impl ExternalWorld {
         self.last_own
     }
 
-    /// Retries a request until it succeeds. It tries every endpoint once, and then continues until
-    /// `patience` has passed.
-    fn ask(&mut self, call: &Call, patience: Duration) -> Result<Reply, String> {
+    /// Retries a request until it succeeds. It makes at least as many attempts as there are
+    /// endpoints. After a lost connection, a timeout or an error of etcd's server, it then
+    /// continues until `patience` has passed. Returns the last error.
+    fn call_with_retries(&mut self, call: &Call, patience: Duration) -> Result<Reply, String> {
         let until = self.now().after(patience);
-        for tried in 1.. {
+        let mut attempts = 0;
+        loop {
             let op = self.send(call);
-            let outcome = loop {
-                if let Some(outcome) = self.answers.remove(&op) {
-                    break outcome;
-                }
-                self.turn(PAUSE);
-            };
-            // The other outcomes are those of logins and watches, for which nobody waits.
-            self.answers.clear();
-            let error = match outcome {
+            attempts += 1;
+            let error = match self.await_outcome(op) {
                 Outcome::Ok(reply) => return Ok(reply),
                 Outcome::Fail(error) | Outcome::Unknown(error) => error,
             };
-            // Lost connections, timeouts and etcd's own errors may pass with time. Any other error
-            // is final. An `Outcome` has only the error's text, so the text has to decide.
-            let is_lost = error.starts_with("connection");
-            let may_pass = is_lost || error.contains("deadline") || error.starts_with("etcdserver");
-            if tried >= self.cluster.endpoints.len() && (!may_pass || self.now() >= until) {
+            // An `Outcome` has only the error's text, so the text has to decide.
+            let is_disconnected = error == REFUSED || error == CONNECTION_LOST;
+            let is_transient =
+                is_disconnected || error.contains("deadline") || error.starts_with("etcdserver");
+            let is_worth_waiting = is_transient && self.now() < until;
+            if attempts >= self.cluster.endpoints.len() && !is_worth_waiting {
                 return Err(match self.sockets.failure.take() {
-                    Some(cause) if is_lost => format!("{error} ({cause})"),
+                    Some(cause) if is_disconnected => format!("{error} ({cause})"),
                     _ => error,
                 });
             }
             self.turn(patience.min(PAUSE));
         }
-        unreachable!("the loop ends only by returning")
+    }
+
+    /// Waits until one of the world's own requests has been answered, or has timed out.
+    fn await_outcome(&mut self, op: OpId) -> Outcome {
+        loop {
+            // Any other outcomes are those of logins and watches, for which nobody waits.
+            if let Some(outcome) = std::mem::take(&mut self.answers).remove(&op) {
+                return outcome;
+            }
+            self.turn(PAUSE);
+        }
     }
 
     /// Opens the watch of the run's prefix, or reopens it after it has ended.
     fn open_watch_if_due(&mut self) {
-        if let Some(Observer { watch: WatchState::Due(at), next, is_compacted: false, .. }) =
-            self.observer
+        if let Some(RevisionWatch { state: WatchState::Due(at), next, is_compacted: false, .. }) =
+            self.revision_watch
             && at <= self.now()
         {
             let (key, range_end) = self.namespace.all();
@@ -291,8 +299,8 @@ impl ExternalWorld {
                 ..Watch::default()
             };
             let op = self.send(&Call::Watch(watch));
-            if let Some(observer) = &mut self.observer {
-                observer.watch = WatchState::Open(op);
+            if let Some(revision_watch) = &mut self.revision_watch {
+                revision_watch.state = WatchState::Open(op);
             }
         }
     }
@@ -304,9 +312,11 @@ impl ExternalWorld {
         while let Some(event) = self.clients.events.pop_front() {
             match event {
                 ClientEvent::Completed(op, outcome) => self.completed(op, outcome),
-                ClientEvent::Watched(op, message) if op.0 >= OWN_MIN => self.observed(&message),
+                ClientEvent::Watched(op, message) if op.0 >= OWN_OP_MIN => {
+                    self.note_revisions(&message)
+                }
                 ClientEvent::Watched(op, mut message) => {
-                    fields::of_message(&mut message, &mut |field| self.namespace.inward(field));
+                    fields::visit_message(&mut message, &mut |field| self.namespace.inward(field));
                     self.waiting.push_back(WorldEvent::Watched { op, message });
                 }
                 ClientEvent::Saved(..) => unreachable!("no snapshot is asked for"),
@@ -314,56 +324,63 @@ impl ExternalWorld {
         }
     }
 
+    /// Handles the end of an operation. The outcome of one of the run's is translated and queued.
+    /// That of one of the world's own is kept in `answers`, unless it ends the watch.
     fn completed(&mut self, op: OpId, mut outcome: Outcome) {
         let now = self.now();
         let is_login = self.logging_in.take_if(|login| *login == op).is_some();
         match &mut outcome {
             Outcome::Ok(reply) if is_login => self.take_token(reply),
-            Outcome::Ok(reply) if op.0 < OWN_MIN => {
+            Outcome::Ok(reply) if op.0 < OWN_OP_MIN => {
                 if let Body::LeaseGrant { id, .. } = reply.body {
                     self.leases.insert(id);
                 }
-                fields::of_reply(reply, &mut |field| self.namespace.inward(field));
+                fields::visit_reply(reply, &mut |field| self.namespace.inward(field));
             }
             // A token expires, and a member forgets simple ones when it restarts.
             Outcome::Fail(error) if error.contains("auth token") && self.logging_in.is_none() => {
-                self.logging_in = self.login().map(|login| self.send(&login));
+                if let Some(login) = self.login_call() {
+                    self.logging_in = Some(self.send(&login));
+                }
             }
             _ => {}
         }
-        if let Some(observer) = &mut self.observer
-            && observer.watch == WatchState::Open(op)
+        if let Some(revision_watch) = &mut self.revision_watch
+            && revision_watch.state == WatchState::Open(op)
         {
-            observer.watch = WatchState::Due(now.after(PAUSE));
-        } else if op.0 >= OWN_MIN {
+            revision_watch.state = WatchState::Due(now.after(PAUSE));
+        } else if op.0 >= OWN_OP_MIN {
             self.answers.insert(op, outcome);
         } else {
             self.waiting.push_back(WorldEvent::Completed { op, outcome });
         }
     }
 
-    fn observed(&mut self, message: &WatchMessage) {
-        let Some(observer) = &mut self.observer else { return };
-        observer.revisions.extend(message.events.iter().map(|event| event.kv.mod_revision));
-        observer.next = observer.next.max(observer.revisions.last().map_or(0, |last| last + 1));
-        observer.is_compacted |= message.compact_revision > 0;
+    /// Notes the revisions in a message of the world's own watch.
+    fn note_revisions(&mut self, message: &WatchMessage) {
+        let Some(revision_watch) = &mut self.revision_watch else { return };
+        revision_watch.revisions.extend(message.events.iter().map(|event| event.kv.mod_revision));
+        revision_watch.next =
+            revision_watch.next.max(revision_watch.revisions.last().map_or(0, |last| last + 1));
+        revision_watch.is_compacted |= message.compact_revision > 0;
     }
 
-    /// Waits until the watch has seen all of the run's revisions. The error says why it could not.
+    /// Writes a last key, and waits until the watch has seen it, and so all of the run's revisions.
+    /// The error says why it could not.
     fn catch_up(&mut self) -> Result<(), String> {
         let key = Blob::text(&format!("{}end", self.namespace.prefix));
-        let last = self.ask(&Call::Put(Put::new(key, Blob::text("end"))), PATIENCE);
+        let last = self.call_with_retries(&Call::Put(Put::new(key, Blob::text("end"))), PATIENCE);
         let last = last.map_err(|error| {
             format!("the cluster did not accept a write at the end of the run: {error}")
         })?;
         let until = self.now().after(PATIENCE);
-        while let Some(observer) = self.observer.as_mut() {
-            if observer.next > last.header.revision {
+        while let Some(revision_watch) = self.revision_watch.as_mut() {
+            if revision_watch.next > last.header.revision {
                 // The history ends before the last write.
-                observer.revisions.remove(&last.header.revision);
+                revision_watch.revisions.remove(&last.header.revision);
                 break;
             }
-            if observer.is_compacted {
+            if revision_watch.is_compacted {
                 return Err(
                     "the cluster was compacted before detsim had watched its own writes".to_owned()
                 );
@@ -379,23 +396,26 @@ impl ExternalWorld {
         Ok(())
     }
 
-    /// Removes the run's keys and leases.
+    /// Removes the run's keys and leases. If the keys have to be deleted one by one, the leases are
+    /// left to expire.
     fn clean_up(&mut self) -> Result<(), String> {
         let (key, range_end) = self.namespace.all();
         let all = DeleteRange { key: key.clone(), range_end: range_end.clone(), prev_kv: false };
-        if self.ask(&Call::DeleteRange(all), PATIENCE).is_ok() {
+        if self.call_with_retries(&Call::DeleteRange(all), PATIENCE).is_ok() {
             // Errors are ignored, because revoking a lease that has expired fails.
             for id in std::mem::take(&mut self.leases) {
-                let _ = self.ask(&Call::LeaseRevoke { id }, Duration::ZERO);
+                let _ = self.call_with_retries(&Call::LeaseRevoke { id }, Duration::ZERO);
             }
             return Ok(());
         }
         // kine refuses that request. It deletes only as Kubernetes does: one key, if it has not
         // changed.
         let list = Call::Range(Range { key, range_end, ..Range::default() });
-        let Body::Range(found) = self.ask(&list, Duration::ZERO)?.body else { return Ok(()) };
+        let Body::Range(found) = self.call_with_retries(&list, Duration::ZERO)?.body else {
+            return Ok(());
+        };
         for kv in found.kvs {
-            self.ask(&delete_if_unchanged(kv.key, kv.mod_revision), Duration::ZERO)?;
+            self.call_with_retries(&delete_if_unchanged(kv.key, kv.mod_revision), Duration::ZERO)?;
         }
         Ok(())
     }
@@ -434,8 +454,13 @@ impl World for ExternalWorld {
             !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
         };
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
-        let gap = if needs_watch && self.observer.is_some() { self.catch_up().err() } else { None };
-        let mut own = self.observer.take().map(|observer| observer.revisions).unwrap_or_default();
+        let gap =
+            if needs_watch && self.revision_watch.is_some() { self.catch_up().err() } else { None };
+        let mut own = self
+            .revision_watch
+            .take()
+            .map(|revision_watch| revision_watch.revisions)
+            .unwrap_or_default();
         let writes = history.operations.iter().filter(|operation| is_change(operation));
         own.extend(writes.filter_map(|write| Some(write.reply()?.header.revision)));
         let prefix = self.namespace.prefix.clone();
@@ -472,9 +497,12 @@ impl Hosts for ExternalWorld {
 
     /// Removes the run's keys and leases, which are all that the run holds of this cluster.
     fn free_members(&mut self) {
-        if std::mem::take(&mut self.is_dirty)
-            && let Err(error) = self.clean_up()
-        {
+        if !self.is_dirty {
+            return;
+        }
+        self.is_dirty = false;
+        // This also runs on drop, where nobody could receive an error, so it is printed.
+        if let Err(error) = self.clean_up() {
             let prefix = &self.namespace.prefix;
             eprintln!(
                 "the run's keys were not removed: {error}. Use `etcdctl del --prefix {prefix}`"
@@ -504,7 +532,8 @@ impl Faults for ExternalWorld {
 impl Clients for ExternalWorld {
     fn invoke(&mut self, op: OpId, member: MemberIndex, call: &Call, timeout: Duration) {
         let mut sent = call.clone();
-        if !fields::of_call(&mut sent, &mut |field| self.namespace.outward(field)) {
+        let is_confined = fields::visit_call(&mut sent, &mut |field| self.namespace.outward(field));
+        if !is_confined {
             let what = format!("send {call:?}, which reaches beyond the run's keys");
             let outcome = Outcome::Fail("it was not sent".to_owned());
             self.waiting.push_back(WorldEvent::Completed { op, outcome });
@@ -514,6 +543,7 @@ impl Clients for ExternalWorld {
         }
         if !sent.is_read() && !self.is_dirty {
             self.is_dirty = true;
+            // Name the prefix before the first write, because a killed run cannot clean up.
             eprintln!("writing below {}", self.namespace.prefix);
         }
         if let Call::LeaseGrant { id, .. } = sent

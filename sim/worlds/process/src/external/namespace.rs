@@ -72,13 +72,13 @@ pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
         _ => {}
     };
     for operation in &mut history.operations {
-        fields::of_call(&mut operation.call, visit);
+        fields::visit_call(&mut operation.call, visit);
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
-            fields::of_reply(reply, visit);
+            fields::visit_reply(reply, visit);
         }
     }
     for watched in &mut history.watched {
-        fields::of_message(&mut watched.message, visit);
+        fields::visit_message(&mut watched.message, visit);
     }
     own
 }
@@ -97,9 +97,9 @@ mod tests {
         let inner = Txn { failure: vec![TxnOp::DeleteRange(everything)], ..Txn::default() };
         let mut call =
             Call::Txn(Box::new(Txn { success: vec![TxnOp::Txn(inner)], ..Txn::default() }));
-        assert!(fields::of_call(&mut call, &mut |it| namespace.outward(it)));
+        assert!(fields::visit_call(&mut call, &mut |it| namespace.outward(it)));
         let mut keys = Vec::new();
-        fields::of_call(&mut call, &mut |field| {
+        fields::visit_call(&mut call, &mut |field| {
             if let Field::Key(key) | Field::End(key) = field {
                 keys.push(key.clone());
             }
@@ -111,7 +111,7 @@ mod tests {
         for mut call in
             [Call::Compact { revision: 2, physical: false }, Call::Defragment, Call::LeaseLeases]
         {
-            assert!(!fields::of_call(&mut call, &mut |_| {}), "{call:?}");
+            assert!(!fields::visit_call(&mut call, &mut |_| {}), "{call:?}");
         }
     }
 }

@@ -16,6 +16,7 @@ mod tap;
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::io;
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::sync::mpsc::Receiver;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -32,6 +33,8 @@ use self::tap::Tap;
 
 /// Linux's minimum retransmission timeout.
 const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+const NOT_POISONED: &str = "no thread panics while it holds the lock";
 
 /// A directed link.
 pub type Link = (End, End);
@@ -75,9 +78,11 @@ impl Dialer {
     const OWN_CLIENTS: Dialer = Dialer { end: Some(End::Clients), is_tapped: false };
 }
 
+/// What the world and the threads of all relays share.
 #[derive(Debug, Default)]
 struct Shared {
     state: Mutex<Links>,
+    /// Wakes the threads that wait in `await_passage`.
     changed: Condvar,
     /// Present only if the run may have applications.
     tap: Option<Tap>,
@@ -85,13 +90,14 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Links {
+    /// The relays have been dropped, so their threads end.
     is_over: bool,
     cuts: BTreeSet<Link>,
     /// The qualities of degraded links.
     qualities: BTreeMap<Link, LinkQuality>,
     /// When each bandwidth-limited link finishes sending its backlog.
-    busy: BTreeMap<Link, Instant>,
-    tallies: BTreeMap<Link, EffectCounts>,
+    busy_until: BTreeMap<Link, Instant>,
+    effects: BTreeMap<Link, EffectCounts>,
     /// Process IDs by member index.
     processes: BTreeMap<MemberIndex, u32>,
     /// The process groups of applications, by host.
@@ -106,7 +112,9 @@ struct Links {
 struct Connection {
     dialer_end: Option<End>,
     member_end: End,
+    /// The socket to the dialer.
     downstream: TcpStream,
+    /// The socket to the member.
     upstream: TcpStream,
     /// The end of a half-open connection that is not notified of the close.
     unnotified: Option<End>,
@@ -116,15 +124,22 @@ impl Links {
     /// Breaks and counts the connections between two ends that wait for a partition to heal. A
     /// dialer that is `unnotified` finds out only when it heals.
     fn break_waiting(&mut self, (one, other): Link, unnotified: Option<End>) -> i64 {
-        let before = self.waiting.len();
-        self.waiting.retain(|_, ((dialer, member), downstream)| {
-            let is_broken = [(one, other), (other, one)].contains(&(*dialer, *member));
-            if is_broken && unnotified != Some(*dialer) {
-                close(downstream);
+        let links = [(one, other), (other, one)];
+        let mut broken = 0;
+        for (_, ((dialer, _), downstream)) in
+            self.waiting.extract_if(.., |_, (link, _)| links.contains(link))
+        {
+            if unnotified != Some(dialer) {
+                close(&downstream);
             }
-            !is_broken
-        });
-        (before - self.waiting.len()) as i64
+            broken += 1;
+        }
+        broken
+    }
+
+    /// Counts effects of faults on a link.
+    fn count(&mut self, link: Link, effect: FaultEffect, number: i64) {
+        self.effects.entry(link).or_default().add_many(effect, number);
     }
 }
 
@@ -156,12 +171,12 @@ impl Relays {
         at: &str,
         upstream: &str,
     ) -> Result<(), WorldError> {
-        let harness = |error: std::io::Error| {
+        let cannot_start = |error: io::Error| {
             WorldError::Harness(format!("cannot start a TCP relay at {at}: {error}"))
         };
         let upstream: SocketAddr = upstream.parse().expect("the world made this address");
-        let listener = TcpListener::bind(at).map_err(harness)?;
-        self.listening.push(listener.local_addr().map_err(harness)?);
+        let listener = TcpListener::bind(at).map_err(cannot_start)?;
+        self.listening.push(listener.local_addr().map_err(cannot_start)?);
         let relay = Relay { member, dialers, upstream, shared: Arc::clone(&self.shared) };
         std::thread::spawn(move || relay.accept(&listener));
         Ok(())
@@ -188,14 +203,14 @@ impl Relays {
         let mut state = self.shared.lock();
         state.cuts.clear();
         state.qualities.clear();
-        state.busy.clear();
+        state.busy_until.clear();
         self.shared.changed.notify_all();
     }
 
     /// Degrades a link to `quality`; `None` restores it.
     pub fn shape(&self, link: Link, quality: Option<LinkQuality>) {
         let mut state = self.shared.lock();
-        state.busy.remove(&link);
+        state.busy_until.remove(&link);
         match quality {
             Some(quality) => state.qualities.insert(link, quality),
             None => state.qualities.remove(&link),
@@ -228,12 +243,12 @@ impl Relays {
             }
             broken += 1;
         }
-        state.tallies.entry(link).or_default().add_many(FaultEffect::ConnectionBroken, broken);
+        state.count(link, FaultEffect::ConnectionBroken, broken);
     }
 
     /// The fault effects on a link so far.
     pub fn effect_counts(&self, link: Link) -> EffectCounts {
-        self.shared.lock().tallies.get(&link).copied().unwrap_or_default()
+        self.shared.lock().effects.get(&link).copied().unwrap_or_default()
     }
 }
 
@@ -257,7 +272,7 @@ impl Drop for Relays {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, Links> {
-        self.state.lock().expect("no thread panics while it holds the lock")
+        self.state.lock().expect(NOT_POISONED)
     }
 
     /// Waits until the link is open and `due` has passed; returns false on shutdown. A link that is
@@ -269,10 +284,10 @@ impl Shared {
             let is_degraded = link.is_some_and(|link| state.qualities.contains_key(&link));
             let left = due.saturating_duration_since(Instant::now());
             state = if is_cut {
-                self.changed.wait(state).expect("no thread panics while it holds the lock")
+                self.changed.wait(state).expect(NOT_POISONED)
             } else if is_degraded && !left.is_zero() {
                 let waited = self.changed.wait_timeout(state, left);
-                waited.expect("no thread panics while it holds the lock").0
+                waited.expect(NOT_POISONED).0
             } else {
                 return true;
             }
@@ -282,14 +297,14 @@ impl Shared {
 
     /// Numbers a new connection and waits while its link is partitioned. `None` if it was reset
     /// meanwhile, or on shutdown: what its dialer has already sent is then never delivered.
-    fn admit(&self, link: Option<Link>, downstream: &TcpStream) -> std::io::Result<Option<u64>> {
+    fn admit(&self, link: Option<Link>, downstream: &TcpStream) -> io::Result<Option<u64>> {
         let mut state = self.lock();
         state.next_connection += 1;
         let number = state.next_connection;
         let Some(cut) = link.filter(|link| state.cuts.contains(link)) else {
             return Ok((!state.is_over).then_some(number));
         };
-        state.tallies.entry(cut).or_default().add(FaultEffect::ConnectUnanswered);
+        state.count(cut, FaultEffect::ConnectUnanswered, 1);
         state.waiting.insert(number, (cut, downstream.try_clone()?));
         drop(state);
         let has_healed = self.await_passage(link, Instant::now());
@@ -297,16 +312,17 @@ impl Shared {
         Ok((has_healed && is_intact).then_some(number))
     }
 
-    /// When bytes that are sent now arrive.
-    fn due(&self, link: Option<Link>, bytes: usize, draws: &mut Stream) -> Instant {
+    /// Accounts for bytes that are sent now: they use up the link's bandwidth, and count as effects
+    /// of its faults. Returns when they arrive, unless a partition holds them longer.
+    fn schedule(&self, link: Option<Link>, bytes: usize, draws: &mut Stream) -> Instant {
         let now = Instant::now();
         let Some(link) = link else { return now };
         let mut state = self.lock();
         if state.cuts.contains(&link) {
-            state.tallies.entry(link).or_default().add_many(FaultEffect::ByteHeld, bytes as i64);
+            state.count(link, FaultEffect::ByteHeld, bytes as i64);
         }
         let Some(quality) = state.qualities.get(&link).cloned() else { return now };
-        state.tallies.entry(link).or_default().add_many(FaultEffect::ByteSlowed, bytes as i64);
+        state.count(link, FaultEffect::ByteSlowed, bytes as i64);
         let (low, high) = quality.latency;
         let drawn_ns = draws.duration(low, high).as_nanos() as u64;
         let mut latency = Duration::from_nanos(draws.with_tail(drawn_ns, quality.tail_per_10k));
@@ -316,7 +332,7 @@ impl Shared {
         let mut sent_at = now;
         // A bandwidth of 0 means no limit.
         if let Some(sending_ns) = (bytes as u64 * 1_000_000_000).checked_div(quality.bandwidth) {
-            let busy = state.busy.entry(link).or_insert(now);
+            let busy = state.busy_until.entry(link).or_insert(now);
             sent_at = now.max(*busy) + Duration::from_nanos(sending_ns);
             *busy = sent_at;
         }
@@ -346,24 +362,27 @@ impl Relay {
         }
     }
 
-    /// Relays a connection until both directions have ended.
-    fn serve(&self, downstream: TcpStream) -> std::io::Result<()> {
+    /// Identifies a new connection's dialer, waits while a partition keeps it from the member, and
+    /// then relays the connection until both directions have ended.
+    fn serve(&self, downstream: TcpStream) -> io::Result<()> {
         let shared = &self.shared;
         // Connect first: if the member is not listening, the expensive owner lookup is
         // unnecessary. During a partition, the dialer must be identified before connecting.
         let is_partitioned = !shared.lock().cuts.is_empty();
-        let early = if is_partitioned { None } else { Some(TcpStream::connect(self.upstream)?) };
+        let early_upstream =
+            if is_partitioned { None } else { Some(TcpStream::connect(self.upstream)?) };
         let Dialer { end: dialer_end, is_tapped } = match self.dialers {
             Dialers::Clients if shared.tap.is_none() => Dialer::OWN_CLIENTS,
             _ => self.identify(&downstream),
         };
         let member_end = End::Member(self.member);
-        let there = dialer_end.map(|end| (end, member_end));
-        let Some(number) = shared.admit(there, &downstream)? else { return Ok(()) };
-        let upstream = match early {
+        let inbound = dialer_end.map(|end| (end, member_end));
+        let Some(number) = shared.admit(inbound, &downstream)? else { return Ok(()) };
+        let upstream = match early_upstream {
             Some(connected) => connected,
             None => TcpStream::connect(self.upstream)?,
         };
+
         downstream.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let connection = Connection {
@@ -384,11 +403,12 @@ impl Relay {
         let requests = Ends {
             number,
             tapped: is_tapped.then_some(Tapped::Requests),
-            link: there,
+            link: inbound,
             source: downstream,
             sink: upstream,
             to: Some(member_end),
         };
+
         shared.lock().connections.insert(number, connection);
         let tap = shared.tap.as_ref().filter(|_| is_tapped);
         if let Some(tap) = tap {

@@ -62,7 +62,7 @@ fn read(ends: &Ends, chunks: SyncSender<(Instant, Vec<u8>)>, shared: &Shared) {
             tap.sent(ends.number, &chunk[..length]);
         }
         // A chunk is never due before its predecessor, because TCP keeps the order.
-        due = due.max(shared.due(ends.link, length, &mut draws));
+        due = due.max(shared.schedule(ends.link, length, &mut draws));
         if chunks.send((due, chunk[..length].to_vec())).is_err() {
             break;
         }

@@ -23,7 +23,7 @@ const BLOCKS: u32 = 156;
 /// The number of variants of `Port`.
 const PORTS_PER_MEMBER: u16 = 4;
 /// The size of a block.
-const PORTS: u16 = MEMBERS_MAX as u16 * PORTS_PER_MEMBER;
+const PORTS_PER_BLOCK: u16 = MEMBERS_MAX as u16 * PORTS_PER_MEMBER;
 
 /// A member's ports, in the order of their numbers.
 enum Port {
@@ -49,29 +49,30 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Finds a block of free ports.
+    /// Reserves a block of free ports. Each process and each call starts at a different block.
     pub(crate) fn find() -> Result<Addresses, WorldError> {
         Addresses::search_from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Finds the first block of free ports.
+    /// Reserves the lowest block of free ports, so that repeated runs get the same ports.
     pub(crate) fn first() -> Result<Addresses, WorldError> {
         Addresses::search_from(0)
     }
 
     /// Reserves the first free block, starting at the block number `first` and wrapping around.
     fn search_from(first: u32) -> Result<Addresses, WorldError> {
-        let base_of = |block| FIRST_PORT + (block % BLOCKS) as u16 * PORTS;
+        let base_of = |block| FIRST_PORT + (block % BLOCKS) as u16 * PORTS_PER_BLOCK;
         let why = "no free range of ports on 127.0.0.1: run fewer real clusters at once, or lower \
                    `--jobs`";
         let found = (first..first + BLOCKS).map(base_of).find_map(Addresses::reserve);
         found.ok_or_else(|| WorldError::Harness(why.to_owned()))
     }
 
+    /// Reserves the block that begins at the port `base`, unless one of its ports is taken.
     fn reserve(base: u16) -> Option<Addresses> {
         // Reserve first, because probing binds the ports.
         let _reservation = UdpSocket::bind((Ipv4Addr::LOCALHOST, base)).ok()?;
-        (base..base + PORTS).all(is_free).then_some(Addresses {
+        (base..base + PORTS_PER_BLOCK).all(is_free).then_some(Addresses {
             scheme: "http",
             base,
             claimed: BTreeSet::new(),
@@ -85,7 +86,7 @@ impl Addresses {
     }
 
     /// A member's peer listen address when it is behind a relay.
-    pub fn behind_relay(&self, member: MemberIndex) -> String {
+    pub fn behind_peer_relay(&self, member: MemberIndex) -> String {
         self.address(member, Port::BehindPeerRelay)
     }
 
@@ -102,7 +103,8 @@ impl Addresses {
     /// Replaces simulated addresses with real ones. Member 0 has `10.0.0.1:2380` for peers and
     /// `10.0.0.1:2379` for clients. Every other IPv4 address moves into 127.0.0.0/8, because
     /// members dial any address that a scenario names, and on a real network it may belong to
-    /// another machine.
+    /// another machine. Only the wildcard `0.0.0.0` stays. URLs of `http` on 127.0.0.0/8 get the
+    /// world's scheme.
     pub fn localize(&self, text: &str) -> String {
         let is_separator = |c: char| !c.is_ascii_digit() && c != '.' && c != ':';
         let chunks = text.split_inclusive(is_separator).map(|chunk| {
@@ -120,20 +122,25 @@ impl Addresses {
         }
     }
 
-    /// Fails if a URL names a port of this machine on which another program listens. That may be
-    /// the user's own etcd, which members and workloads would then write to.
+    /// Notes that a member may use the address in a URL. Only the first claim of an address tests
+    /// it, because later the member itself may listen there.
+    ///
+    /// # Errors
+    ///
+    /// If the URL names a port of this machine on which another program listens. That may be the
+    /// user's own etcd, which members and workloads would then write to.
     pub fn claim(&mut self, url: &str) -> Result<(), WorldError> {
         let rest = url.split_once("://").map_or(url, |(_, rest)| rest);
         let address = rest.split('/').next().unwrap_or_default().replace("localhost", "127.0.0.1");
         // Only an IP address with a port can be tested. The server rejects or resolves any other.
         let Ok(address) = address.parse::<SocketAddr>() else { return Ok(()) };
         let ip = address.ip().to_canonical();
-        let is_same = |other: &SocketAddr| {
+        let covers_address = |other: &SocketAddr| {
             other.port() == address.port()
                 && (other.ip() == address.ip() || other.ip().is_unspecified())
         };
-        let is_own = (self.base..self.base + PORTS).contains(&address.port())
-            || self.claimed.iter().any(is_same);
+        let is_own = (self.base..self.base + PORTS_PER_BLOCK).contains(&address.port())
+            || self.claimed.iter().any(covers_address);
         let is_local = ip.is_loopback() || ip.is_unspecified();
         if is_local && !is_own && TcpStream::connect(address).is_ok() {
             let why = format!(

@@ -12,7 +12,7 @@ use detsim_record::{Imported, MemberIndex, Outcome};
 use detsim_servers::tool;
 use detsim_world::{BackupStatus, Backups, Exit, Restore, WorldError, WorldEvent};
 
-use super::{ProcessWorld, confine, failed, io_error};
+use super::{ProcessWorld, confine, io_error, server_error};
 
 /// Runs a tool to completion.
 fn run(command: &mut Command) -> Result<Output, WorldError> {
@@ -21,7 +21,7 @@ fn run(command: &mut Command) -> Result<Output, WorldError> {
 }
 
 /// The exit status of a failed tool. The code is -1 if a signal has ended it.
-fn exit(output: &Output) -> Exit {
+fn failure_of(output: &Output) -> Exit {
     Exit { code: output.status.code().unwrap_or(-1), reason: tool::exit_reason(&output.stderr) }
 }
 
@@ -34,7 +34,7 @@ impl Backups for ProcessWorld {
         confine::move_paths(&mut restore.flags, |path| self.place_for_tool(member, path));
         let file = self.backup_file(&restore.from);
         let arguments =
-            tool::restore_arguments(&self.servers[0], &file, &restore).map_err(failed)?;
+            tool::restore_arguments(&self.servers[0], &file, &restore).map_err(server_error)?;
         let host = &mut self.members[member].host;
         if restore.wipe {
             host.wipe()?;
@@ -61,9 +61,9 @@ impl Backups for ProcessWorld {
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let output = run(self.tool().args(tool::status_arguments(&self.backup_file(name))))?;
         if !output.status.success() {
-            return Ok(Err(exit(&output)));
+            return Ok(Err(failure_of(&output)));
         }
-        tool::parse_status(&output.stdout).map(Ok).map_err(failed)
+        tool::parse_status(&output.stdout).map(Ok).map_err(server_error)
     }
 
     fn corrupt_backup(&mut self, name: &str, damage: BackupDamage) -> Result<(), WorldError> {
@@ -110,7 +110,7 @@ impl ProcessWorld {
         let started = Instant::now();
         let output = run(command.current_dir(&disk))?;
         self.members[member].host.log_tool(started, &output.stderr).map_err(io_error(&disk))?;
-        let result = if output.status.success() { Ok(()) } else { Err(exit(&output)) };
+        let result = if output.status.success() { Ok(()) } else { Err(failure_of(&output)) };
         self.waiting.push_back(WorldEvent::Restored { member, result });
         Ok(())
     }

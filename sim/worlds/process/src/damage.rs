@@ -2,7 +2,7 @@
 //! of the virtual disk, but the place is not random. The process may be running; it notices when it
 //! reads the files.
 
-use std::fs::{File, OpenOptions};
+use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use detsim_language::fault::{FileDamage, Missing};
 
 /// Zeroes the last used sector of the newest segment. Returns false if there is no such sector.
 pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
-    let Some((file, used)) = newest(log)? else { return Ok(false) };
+    let Some((file, used)) = open_newest_segment(log)? else { return Ok(false) };
     let offset = (used - 1) / SECTOR * SECTOR;
     file.write_all_at(&vec![0; (used - offset) as usize], offset)?;
     Ok(true)
@@ -23,9 +23,9 @@ pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
 /// Flips a bit in the middle record of the newest segment. The bit is in the record's last byte,
 /// which is payload, so only the checksum detects it. Returns false if there is no such record.
 pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
-    let Some((file, used)) = newest(log)? else { return Ok(false) };
+    let Some((file, used)) = open_newest_segment(log)? else { return Ok(false) };
     let mut at = 0;
-    while let Some(Record { last, next }) = record(&file, at)? {
+    while let Some(RecordEnd { last, next }) = record_at(&file, at)? {
         if next > used / 2 {
             let mut byte = [0];
             file.read_exact_at(&mut byte, last)?;
@@ -43,20 +43,20 @@ pub(crate) fn lose_segments(log: &Path, missing: Missing) -> io::Result<bool> {
     let mut segments = segments(log)?;
     missing.retain_in(&mut segments);
     for path in &segments {
-        std::fs::remove_file(path)?;
+        fs::remove_file(path)?;
     }
     Ok(!segments.is_empty())
 }
 
 /// Damages the database or a snapshot. Returns false if there is nothing to damage.
-pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
-    let names: Vec<String> = files(dir)?.iter().map(|path| name(path)).collect();
-    let Some(path) = damaged_file(harm, &names).map(|name| dir.join(name)) else {
+pub(crate) fn damage_file(dir: &Path, damage: FileDamage) -> io::Result<bool> {
+    let names: Vec<String> = files(dir)?.iter().map(|path| file_name(path)).collect();
+    let Some(path) = damaged_file(damage, &names).map(|name| dir.join(name)) else {
         return Ok(false);
     };
-    let bytes = std::fs::read(&path)?;
+    let bytes = fs::read(&path)?;
     // This world has no random stream for damage, so it always takes the middle choice.
-    let Some(change) = damaging_change(harm, &bytes, |bound| bound / 2) else { return Ok(false) };
+    let Some(change) = damaging_change(damage, &bytes, |bound| bound / 2) else { return Ok(false) };
     let file = OpenOptions::new().write(true).open(&path)?;
     match change {
         Change::Flip { offset, mask } => {
@@ -66,13 +66,13 @@ pub(crate) fn harm(dir: &Path, harm: FileDamage) -> io::Result<bool> {
             file.set_len(0)?;
             file.set_len(bytes.len() as u64)?;
         }
-        Change::Remove => std::fs::remove_file(&path)?,
+        Change::Remove => fs::remove_file(&path)?,
     }
     Ok(true)
 }
 
 /// Where a record of the WAL ends.
-struct Record {
+struct RecordEnd {
     /// The offset of its last byte.
     last: u64,
     /// The offset of the next record, after the padding.
@@ -80,24 +80,24 @@ struct Record {
 }
 
 /// The record whose frame is at `at`, unless the log ends there.
-fn record(file: &File, at: u64) -> io::Result<Option<Record>> {
+fn record_at(file: &File, at: u64) -> io::Result<Option<RecordEnd>> {
     let mut frame = [0; FRAME as usize];
     file.read_exact_at(&mut frame, at)?;
     let RecordFrame { length, padding } = RecordFrame::decode(frame);
     let end = at + FRAME + length;
-    Ok((length > 0).then_some(Record { last: end - 1, next: end + padding }))
+    Ok((length > 0).then_some(RecordEnd { last: end - 1, next: end + padding }))
 }
 
 /// Lists a directory, which may not exist if the member is new or was wiped.
 fn files(dir: &Path) -> io::Result<Vec<PathBuf>> {
-    match std::fs::read_dir(dir) {
+    match fs::read_dir(dir) {
         Ok(entries) => entries.map(|entry| Ok(entry?.path())).collect(),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
         Err(error) => Err(error),
     }
 }
 
-fn name(path: &Path) -> String {
+fn file_name(path: &Path) -> String {
     path.file_name().expect("an entry has a name").to_string_lossy().into_owned()
 }
 
@@ -110,9 +110,10 @@ fn segments(log: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The newest segment and its used length. The rest is zeros, because segments are preallocated.
-fn newest(log: &Path) -> io::Result<Option<(File, u64)>> {
+/// `None` if there is no segment, or if the newest has only zeros.
+fn open_newest_segment(log: &Path) -> io::Result<Option<(File, u64)>> {
     let Some(path) = segments(log)?.pop() else { return Ok(None) };
-    let bytes = std::fs::read(&path)?;
+    let bytes = fs::read(&path)?;
     let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else { return Ok(None) };
     let file = OpenOptions::new().read(true).write(true).open(&path)?;
     Ok(Some((file, last as u64 + 1)))
@@ -125,34 +126,34 @@ mod tests {
     #[test]
     fn damage_hits_the_used_part_of_the_newest_segment() {
         let log = std::env::temp_dir().join(format!("detsim-damage-{}", std::process::id()));
-        std::fs::create_dir_all(&log).unwrap();
+        fs::create_dir_all(&log).unwrap();
         let old = log.join("0-0.wal");
         let new = log.join("1-7.wal");
-        std::fs::write(&old, [1; 100]).unwrap();
-        std::fs::write(log.join("2.tmp"), [1; 100]).unwrap();
+        fs::write(&old, [1; 100]).unwrap();
+        fs::write(log.join("2.tmp"), [1; 100]).unwrap();
         // Two records: 600 bytes without padding, 397 bytes with three.
         let mut content = 600u64.to_le_bytes().to_vec();
         content.resize(608, 1);
         content.extend((397 | 0x83u64 << 56).to_le_bytes());
         content.resize(608 + 8 + 397, 1);
         content.resize(4096, 0);
-        std::fs::write(&new, &content).unwrap();
+        fs::write(&new, &content).unwrap();
 
         assert!(corrupt_middle(&log).unwrap());
         let mut expected = content;
         expected[607] = 0;
-        assert!(std::fs::read(&new).unwrap() == expected, "the last byte of the first record");
+        assert!(fs::read(&new).unwrap() == expected, "the last byte of the first record");
         assert!(tear_tail(&log).unwrap());
         expected[512..1013].fill(0);
-        assert!(std::fs::read(&new).unwrap() == expected, "the last sector that is used");
-        assert_eq!(std::fs::read(&old).unwrap(), [1; 100]);
+        assert!(fs::read(&new).unwrap() == expected, "the last sector that is used");
+        assert_eq!(fs::read(&old).unwrap(), [1; 100]);
         assert!(lose_segments(&log, Missing::LastSegment).unwrap());
         assert!(old.exists() && !new.exists() && log.join("2.tmp").exists());
         assert!(lose_segments(&log, Missing::FirstSegment).unwrap());
         assert!(!old.exists());
         assert!(!lose_segments(&log, Missing::Log).unwrap(), "nothing is left");
-        std::fs::remove_dir_all(&log).unwrap();
+        fs::remove_dir_all(&log).unwrap();
         assert!(!corrupt_middle(&log).unwrap(), "a member that begins anew has no log");
-        assert!(!harm(&log, FileDamage::LoseDatabase).unwrap());
+        assert!(!damage_file(&log, FileDamage::LoseDatabase).unwrap());
     }
 }

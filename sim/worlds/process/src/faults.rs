@@ -30,9 +30,11 @@ impl Faults for ProcessWorld {
             Fault::Resume(member) => self.running(member).map_or(Ok(()), Host::resume),
             Fault::Network(fault) => self.inject_network(&fault),
             Fault::Disk(member, fault) => self.inject_disk(member, &fault),
-            Fault::UsualDisk(member, model) => {
-                self.members[member].host.hardware.describe_disk(&model).map_err(disk_limit_error)
-            }
+            Fault::UsualDisk(member, model) => self.members[member]
+                .host
+                .hardware
+                .amend_usual_disk(&model)
+                .map_err(disk_limit_error),
             Fault::Cores(member, cores) => self.give_cores(member, cores as usize),
             Fault::CopyDisk(from, to) => self.copy_disk(from, to),
             // These end faults that this world never injects, so there is nothing to do.
@@ -122,34 +124,37 @@ impl ProcessWorld {
         Ok(())
     }
 
+    /// Injects a disk fault. Damage counts as an effect only if there was something to damage.
     fn inject_disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.refuse_links()?;
-        let log = &self.members[member].wal.clone();
-        let damaged = match fault {
-            DiskFault::SyncLatency(_)
-            | DiskFault::Bandwidth(_)
-            | DiskFault::Iops(_)
-            | DiskFault::Recover => {
-                let host = &mut self.members[member].host;
-                host.hardware.disk_fault(fault).map_err(disk_limit_error)?;
-                return if *fault == DiskFault::Recover { host.restore_capacity() } else { Ok(()) };
+        let member = &mut self.members[member];
+        let log = &member.wal_dir;
+        let has_damaged = match fault {
+            DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Iops(_) => {
+                return member.host.hardware.disk_fault(fault).map_err(disk_limit_error);
+            }
+            DiskFault::Recover => {
+                member.host.hardware.disk_fault(fault).map_err(disk_limit_error)?;
+                return member.host.restore_capacity();
             }
             DiskFault::Full => {
-                if self.members[member].host.fill_disk()? {
-                    return Ok(());
-                }
-                return Err(self.unsupported(Capability::FullDisks));
+                let is_filled = member.host.fill_disk()?;
+                return if is_filled {
+                    Ok(())
+                } else {
+                    Err(self.unsupported(Capability::FullDisks))
+                };
             }
             DiskFault::TearLogTail => damage::tear_tail(log),
             DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(log),
             DiskFault::Lose(missing) => damage::lose_segments(log, *missing),
-            DiskFault::FileDamage(harm) => damage::harm(&self.members[member].snap, *harm),
-            DiskFault::Remember => self.members[member].host.remember().map(|()| false),
-            DiskFault::RollBack => self.members[member].host.roll_back(),
+            DiskFault::FileDamage(kind) => damage::damage_file(&member.snap_dir, *kind),
+            DiskFault::Remember => return member.host.remember().map_err(io_error(log)),
+            DiskFault::RollBack => member.host.roll_back(),
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
-        if damaged.map_err(io_error(log))? {
-            self.members[member].effects.add(FaultEffect::Damage);
+        if has_damaged.map_err(io_error(log))? {
+            member.effects.add(FaultEffect::Damage);
         }
         Ok(())
     }

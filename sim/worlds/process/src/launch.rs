@@ -7,7 +7,7 @@ use detsim_servers::{Flags, Place, Server, add_defaults, tls};
 use detsim_world::{Hosts, Launch, WorldError};
 
 use super::{
-    CERTIFICATES, ProcessWorld, confine, direct_endpoint, evidence, failed, public_endpoint,
+    CERTIFICATES, ProcessWorld, confine, direct_endpoint, evidence, public_endpoint, server_error,
 };
 
 impl ProcessWorld {
@@ -17,7 +17,7 @@ impl ProcessWorld {
         member: MemberIndex,
         launch: &Launch,
     ) -> Result<(), WorldError> {
-        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        let server = detsim_servers::choose(&self.servers, launch).map_err(server_error)?;
         let flags = self.flags(member, server, launch)?;
         for url in flags.iter().flat_map(confine::urls) {
             self.addresses.claim(&url)?;
@@ -37,8 +37,8 @@ impl ProcessWorld {
         confine::create_log_directories(&flags)?;
         started.host.start(&program, &arguments, confine::variables(launch)?)?;
         evidence::add_once(&mut started.servers, &version);
-        started.wal = wal.unwrap_or_else(|| data.join("member/wal"));
-        started.snap = data.join("member/snap");
+        started.wal_dir = wal.unwrap_or_else(|| data.join("member/wal"));
+        started.snap_dir = data.join("member/snap");
         started.identity = None;
         if let Some(relays) = &self.relays {
             relays.set_process(member, started.host.pid().expect("it has just started"));
@@ -67,7 +67,7 @@ impl ProcessWorld {
         server: &Server,
         launch: &Launch,
     ) -> Result<Flags, WorldError> {
-        let mut flags = server.flags(launch).map_err(failed)?;
+        let mut flags = server.flags(launch).map_err(server_error)?;
         confine::check(&flags)?;
         self.addresses.localize_flags(&mut flags);
         let place = Place {
@@ -87,7 +87,7 @@ impl ProcessWorld {
             for (name, value) in &mut flags {
                 *value = match name.as_str() {
                     "listen-peer-urls" => {
-                        value.replace(&addresses.peer(member), &addresses.behind_relay(member))
+                        value.replace(&addresses.peer(member), &addresses.behind_peer_relay(member))
                     }
                     "listen-client-urls" => value
                         .replace(&addresses.client(member), &addresses.behind_client_relay(member)),

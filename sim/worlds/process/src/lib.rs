@@ -113,6 +113,7 @@ pub struct ProcessWorld {
     last_probe: OpId,
     /// When `reap` last looked for exited processes.
     reaped: Instant,
+    /// The periods in which this machine was too busy for the run's timing to be trusted.
     busy: busy::Busy,
     /// The events that `advance` has not returned yet.
     waiting: VecDeque<WorldEvent>,
@@ -133,9 +134,9 @@ struct Member {
     /// The application's output, if this host runs an application instead of a member.
     app: Option<App>,
     /// The directory of the WAL.
-    wal: PathBuf,
+    wal_dir: PathBuf,
     /// The directory of the database and snapshots.
-    snap: PathBuf,
+    snap_dir: PathBuf,
     /// The member ID that the process reported in a status response.
     identity: Option<u64>,
     /// Counts of the damage that faults have done to the member's files.
@@ -173,16 +174,15 @@ fn polling_error(error: std::io::Error) -> WorldError {
     WorldError::Harness(format!("cannot set up polling for the clients' sockets: {error}"))
 }
 
-fn failed(error: ServerError) -> WorldError {
+fn server_error(error: ServerError) -> WorldError {
     error.in_world(NAME)
 }
 
 /// The capabilities among `needs` that this machine and these servers provide. Relays and small
 /// disks change how members run, so a world has them only on demand.
-fn capabilities(servers: &[Server], needs: &[Capability]) -> Capabilities {
-    let is_offered = |capability: &&Capability| CAPABILITIES.contains(capability);
-    let mut capabilities =
-        Capabilities::of(&needs.iter().filter(is_offered).copied().collect::<Vec<_>>());
+fn capabilities(servers: &[Server], mut needs: Vec<Capability>) -> Capabilities {
+    needs.retain(|capability| CAPABILITIES.contains(capability));
+    let mut capabilities = Capabilities::of(&needs);
     for (capability, reason) in [
         (Capability::PowerLoss, "the operating system keeps unsynced writes"),
         (Capability::DiskFaults, "members write to this machine's real disk"),
@@ -234,13 +234,13 @@ impl ProcessWorld {
         programs: &[&Path],
         needs: &[Capability],
     ) -> Result<ProcessWorld, WorldError> {
-        let servers = detsim_servers::identify(programs).map_err(failed)?;
+        let servers = detsim_servers::identify(programs).map_err(server_error)?;
         let mut needs = needs.to_vec();
         if audience.is_some() {
             // The user's own programs are recorded like applications.
             needs.push(Capability::Apps);
         }
-        let capabilities = capabilities(&servers, &needs);
+        let capabilities = capabilities(&servers, needs);
         let addresses = if audience.is_some() { Addresses::first() } else { Addresses::find() }?;
         let began = Instant::now();
         let since_epoch =
@@ -311,6 +311,7 @@ impl ProcessWorld {
             let exit = self.members[member].host.reap();
             self.read_output(member);
             if let Some(mut exit) = exit {
+                // An application does not log like etcd, so its reason comes from its output.
                 if let Some(app) = &self.members[member].app
                     && exit.code < host::SIGNALLED
                 {
@@ -340,6 +341,8 @@ impl ProcessWorld {
         self.waiting.extend(self.connections.iter_mut().flat_map(Connections::take_events));
     }
 
+    /// Adds a host with its directory, disk and relays. With an `app`, it runs an application
+    /// instead of a member, and has no relays.
     fn add_host(&mut self, name: &MemberName, app: Option<App>) -> Result<MemberIndex, WorldError> {
         let member = MemberIndex(self.members.len());
         if self.members.len() == MEMBERS_MAX {
@@ -356,7 +359,7 @@ impl ProcessWorld {
             && app.is_none()
         {
             let at = self.addresses.peer(member);
-            let upstream = self.addresses.behind_relay(member);
+            let upstream = self.addresses.behind_peer_relay(member);
             relays.add(member, Dialers::Peers, &at, &upstream)?;
             let at = self.addresses.client(member);
             let upstream = self.addresses.behind_client_relay(member);
@@ -366,8 +369,9 @@ impl ProcessWorld {
         // These are the member's `public_endpoint` and `direct_endpoint`.
         self.sockets.endpoints.extend([Endpoint { address, generation: 0 }; 2]);
         self.members.push(Member {
-            wal: host.data("data/member/wal"),
-            snap: host.data("data/member/snap"),
+            // These are the defaults, until a start gives the member its flags.
+            wal_dir: host.data("data/member/wal"),
+            snap_dir: host.data("data/member/snap"),
             host,
             app,
             identity: None,
@@ -468,9 +472,9 @@ impl Hosts for ProcessWorld {
         if let Some(program) = &launch.program {
             return client::app::locate(program).map(drop);
         }
-        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        let server = detsim_servers::choose(&self.servers, launch).map_err(server_error)?;
         confine::variables(launch)?;
-        confine::check(&server.flags(launch).map_err(failed)?)
+        confine::check(&server.flags(launch).map_err(server_error)?)
     }
 
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {

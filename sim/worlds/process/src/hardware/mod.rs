@@ -26,7 +26,7 @@ mod other {
         pub fn new(_: &Capabilities, _: &Path) -> io::Result<Hardware> {
             Ok(Hardware)
         }
-        pub fn describe_disk(&mut self, _: &DiskModel) -> io::Result<()> {
+        pub fn amend_usual_disk(&mut self, _: &DiskModel) -> io::Result<()> {
             Ok(())
         }
         pub fn disk_fault(&mut self, _: &DiskFault) -> io::Result<()> {

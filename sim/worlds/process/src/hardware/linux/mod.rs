@@ -54,32 +54,42 @@ impl Hardware {
         Ok(hardware)
     }
 
-    /// Sets the disk's speed without faults.
-    pub fn describe_disk(&mut self, model: &DiskModel) -> io::Result<()> {
+    /// Merges `model` over the disk's speed without faults. What `model` leaves out stays as it is.
+    pub fn amend_usual_disk(&mut self, model: &DiskModel) -> io::Result<()> {
         self.usual = model.over(&self.usual);
         self.apply()
     }
 
-    /// Injects a fault that slows the disk down. Any other kind of fault ends all slowdowns.
+    /// Injects a fault that slows the disk down, or ends all slowdowns on `Recover`.
+    ///
+    /// # Errors
+    ///
+    /// If the fault is of any other kind, or the cgroup's limits cannot be set.
     pub fn disk_fault(&mut self, fault: &DiskFault) -> io::Result<()> {
         match *fault {
             DiskFault::SyncLatency(time) => self.faults.sync = Some(SyncTime::Between(time)),
             DiskFault::Bandwidth(bytes) => self.faults.bandwidth = Some(bytes),
             DiskFault::Iops(requests) => self.faults.iops = Some(requests),
-            _ => self.faults = DiskModel::default(),
+            DiskFault::Recover => self.faults = DiskModel::default(),
+            _ => return Err(io::ErrorKind::Unsupported.into()),
         }
         self.apply()
     }
 
+    /// Imposes the usual speed, as far as no fault overrides it.
     fn apply(&mut self) -> io::Result<()> {
         let DiskModel { sync, bandwidth, iops, .. } = self.faults.over(&self.usual);
+        // As on the simulated disk, a fault slows the whole device down, so syncs wait for each
+        // other. The usual latencies of different files overlap.
         let is_serial = self.faults.sync.is_some();
+        // Limits apply only to writes that reach the disk, so they need the real sync. Without
+        // limits it is skipped, and this machine's disk adds nothing to the delay.
         let is_limited = bandwidth.or(iops).is_some();
         if let Some(syncs) = &self.syncs {
             syncs.set(sync.map(|time| Delay {
                 time,
                 is_serial,
-                performed: is_limited.then_some(self.real_sync_time),
+                real_sync_time: is_limited.then_some(self.real_sync_time),
             }));
         }
         if let Some(throttle) = &self.throttle {
@@ -119,5 +129,20 @@ impl Hardware {
             return Err(error);
         }
         Ok(child)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_recovery_ends_a_slowdown() {
+        let mut hardware = Hardware::default();
+        hardware.disk_fault(&DiskFault::Iops(10)).unwrap();
+        assert!(hardware.disk_fault(&DiskFault::Full).is_err());
+        assert_eq!(hardware.faults.iops, Some(10));
+        hardware.disk_fault(&DiskFault::Recover).unwrap();
+        assert_eq!(hardware.faults.iops, None);
     }
 }

@@ -19,7 +19,7 @@ use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 /// How soon an idle thread notices that its process has been replaced.
-const IDLE: Duration = Duration::from_millis(100);
+const IDLE_POLL: Duration = Duration::from_millis(100);
 
 /// How many real syncs are timed. Their median ignores a few slow ones, and more would delay a run.
 const PROBES: usize = 15;
@@ -33,7 +33,7 @@ pub struct Delay {
     /// If set, the real sync runs after the delay, so that throttling counts its writes. The value
     /// is the duration of a real sync, which is subtracted from `time`. If not set, the sync
     /// succeeds without reaching the disk, which is safe because this world has no power losses.
-    pub performed: Option<Duration>,
+    pub real_sync_time: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -70,7 +70,8 @@ impl SlowSyncs {
         lock(&self.shared).delayed
     }
 
-    /// Starts a process whose syncs are delayed.
+    /// Starts a process whose syncs are delayed. The previous process must have ended, because
+    /// nothing answers its syncs any more.
     pub fn supervise(
         &mut self,
         mut spawn: impl FnMut() -> io::Result<Child> + Send + 'static,
@@ -115,15 +116,16 @@ pub fn measure_sync_time(directory: &Path) -> io::Result<Duration> {
 /// Makes the syncs of this thread and of its children wait. Returns the descriptor that reports
 /// each waiting call.
 fn install_filter() -> io::Result<OwnedFd> {
-    let step = |code: u32, jt: u8, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
+    let instruction =
+        |code: u32, jt: u8, k: u32| libc::sock_filter { code: code as u16, jt, jf: 0, k };
     // The program loads the number of the system call. For either sync it jumps `jt` instructions
     // ahead to the last one, and it allows every other call.
     let mut filter = [
-        step(BPF_LD | BPF_W | BPF_ABS, 0, 0),
-        step(BPF_JMP | BPF_JEQ, 2, libc::SYS_fsync as u32),
-        step(BPF_JMP | BPF_JEQ, 1, libc::SYS_fdatasync as u32),
-        step(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
-        step(BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF),
+        instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0),
+        instruction(BPF_JMP | BPF_JEQ, 2, libc::SYS_fsync as u32),
+        instruction(BPF_JMP | BPF_JEQ, 1, libc::SYS_fdatasync as u32),
+        instruction(BPF_RET, 0, libc::SECCOMP_RET_ALLOW),
+        instruction(BPF_RET, 0, libc::SECCOMP_RET_USER_NOTIF),
     ];
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     rustix::thread::set_no_new_privs(true)?;
@@ -173,9 +175,12 @@ fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
     let mut draws = Streams::new(listener.as_raw_fd() as u64).stream("disk");
     let mut held = BTreeSet::<HeldSync>::new();
     while wanted.strong_count() > 0 {
-        let left = held.first().map_or(IDLE, |it| it.due.saturating_duration_since(Instant::now()));
-        let limit = Timespec::try_from(left.min(IDLE)).expect("it is short");
-        if poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit)) == Ok(1)
+        // Wait for a new sync, but only until the first held one is due.
+        let left =
+            held.first().map_or(IDLE_POLL, |it| it.due.saturating_duration_since(Instant::now()));
+        let limit = Timespec::try_from(left.min(IDLE_POLL)).expect("it is short");
+        let ready = poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit));
+        if ready == Ok(1)
             && let Some(id) = receive(listener)
         {
             let mut sync = HeldSync { due: Instant::now(), id, reaches_disk: true };
@@ -186,8 +191,8 @@ fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
                     sync.due = sync.due.max(previous.due);
                 }
                 let time = Duration::from_nanos(delay.time.draw(&mut draws));
-                sync.due += time.saturating_sub(delay.performed.unwrap_or_default());
-                sync.reaches_disk = delay.performed.is_some();
+                sync.due += time.saturating_sub(delay.real_sync_time.unwrap_or_default());
+                sync.reaches_disk = delay.real_sync_time.is_some();
                 *delayed += 1;
             }
             held.insert(sync);

@@ -52,7 +52,7 @@ impl Connections {
 
     /// Decodes the traffic that the relays have seen since the last call.
     pub fn take_events(&mut self) -> Vec<WorldEvent> {
-        let mut all = Vec::new();
+        let mut decoded = Vec::new();
         for overheard in self.overheard.try_iter() {
             let (host, events) = match overheard {
                 Overheard::Opened { number, host, member } => {
@@ -71,9 +71,9 @@ impl Connections {
                     (self.dialers.remove(&number).flatten(), self.taps.close(&number))
                 }
             };
-            all.extend(events.into_iter().map(|event| WorldEvent::App { host, event }));
+            decoded.extend(events.into_iter().map(|event| WorldEvent::App { host, event }));
         }
-        all
+        decoded
     }
 }
 
@@ -94,13 +94,17 @@ impl ProcessWorld {
         let certificates = self.directory.join(CERTIFICATES);
         let mut program = program.with_certificates(&certificates.display().to_string());
         let member = &mut self.members[host];
-        let sdk = member.host.data("claims.jsonl");
-        std::fs::create_dir_all(member.host.data("")).map_err(io_error(&sdk))?;
-        let claims = File::create(&sdk).and_then(|_| File::open(&sdk)).map_err(io_error(&sdk))?;
+        let claims_path = member.host.data("claims.jsonl");
+        std::fs::create_dir_all(member.host.data("")).map_err(io_error(&claims_path))?;
+        // Empty the file of the previous process, and then open it for reading.
+        let claims = File::create(&claims_path)
+            .and_then(|_| File::open(&claims_path))
+            .map_err(io_error(&claims_path))?;
         // Keep requests to the members away from an HTTP proxy that this machine may configure.
-        let direct = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
-        let own = [(app::SDK_OUTPUT, sdk.display().to_string()), ("no_proxy", direct)];
-        program.environment.extend(own.map(|(name, value)| (name.to_owned(), value)));
+        let no_proxy = std::env::var("no_proxy").unwrap_or_default() + ",127.0.0.1";
+        let variables =
+            [(app::SDK_OUTPUT, claims_path.display().to_string()), ("no_proxy", no_proxy)];
+        program.environment.extend(variables.map(|(name, value)| (name.to_owned(), value)));
         let printed = member.host.start_app(&path, &program)?;
         let app = member.app.as_mut().expect("it is an application's host");
         app.files = vec![(Stream::Out, printed), (Stream::Sdk, claims)];
@@ -112,7 +116,8 @@ impl ProcessWorld {
         Ok(())
     }
 
-    /// Reads what a host's application has written, up to its end if it no longer runs.
+    /// Queues the events in what a host's application has written since the last call, and the end
+    /// of its output if it no longer runs. Does nothing for a member's host.
     pub(crate) fn read_output(&mut self, host: MemberIndex) {
         let read_began = self.now();
         let member = &mut self.members[host];

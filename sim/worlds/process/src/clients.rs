@@ -165,7 +165,8 @@ impl ClientHost {
     /// Sends what the clients have written.
     pub fn flush(&mut self, clients: &mut Clients) {
         while let Some(id) = self.touched.pop() {
-            if self.open[id].as_mut().is_some_and(|connection| connection.flush().is_err()) {
+            let Some(connection) = &mut self.open[id] else { continue };
+            if connection.flush().is_err() {
                 // The server may have answered before it closed.
                 self.receive(clients, id);
                 self.report_closed(clients, id);
@@ -173,6 +174,7 @@ impl ClientHost {
         }
     }
 
+    /// Passes what has arrived on a connection to the clients, and tells them if it has ended.
     fn receive(&mut self, clients: &mut Clients, id: ConnectionId) {
         let Some(connection) = &mut self.open[id] else { return };
         let mut plain = Vec::new();
@@ -184,6 +186,7 @@ impl ClientHost {
             self.failure = Some(error);
         }
         self.touched.push(id);
+        // The clients may close the connection in response to any frame.
         for frame in frames.into_iter().flatten() {
             if self.open[id].is_some() {
                 clients.receive(self, id, frame);

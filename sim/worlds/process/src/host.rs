@@ -4,8 +4,8 @@
 //! the thread that also signals it, so a signal never reaches a reused PID. What a disk held
 //! before it was wiped or replaced is set aside, as `disk-1-before-wipe` and so on.
 
-use std::fs::{File, OpenOptions};
-use std::io::{Read, Seek, SeekFrom, Write};
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::symlink;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::{Path, PathBuf};
@@ -26,6 +26,9 @@ use super::small_disk::SmallDisk;
 
 /// A shell reports the end by a signal as this exit code plus the signal's number.
 pub const SIGNALLED: i32 = 128;
+
+/// The name of the member's disk in the host's directory.
+const DISK: &str = "disk";
 
 /// The name of the copy of a disk that `remember` saves in the host's directory.
 const REMEMBERED: &str = "remembered";
@@ -56,7 +59,7 @@ pub struct Host {
 pub struct Incarnation {
     /// The offset in the log at which this process's lines begin.
     log_start: u64,
-    /// The offset up to which `find_own_removal` has searched the log without a match.
+    /// The offset up to which `has_logged_own_removal` has searched the log without a match.
     log_searched: u64,
     /// When the process was started.
     pub started: Instant,
@@ -70,9 +73,9 @@ impl Host {
         directory: PathBuf,
         small_disk: Option<SmallDisk>,
     ) -> Result<Host, WorldError> {
-        std::fs::create_dir_all(&directory).map_err(io_error(&directory))?;
+        fs::create_dir_all(&directory).map_err(io_error(&directory))?;
         if let Some(disk) = &small_disk {
-            let link = directory.join("disk");
+            let link = directory.join(DISK);
             symlink(disk.path(), &link).map_err(io_error(&link))?;
         }
         Ok(Host {
@@ -112,16 +115,16 @@ impl Host {
     }
 
     /// Copies the member's own file system to the machine's disk, so that its files persist.
-    pub fn keep_disk(&mut self) -> std::io::Result<()> {
+    pub fn keep_disk(&mut self) -> io::Result<()> {
         let Some(disk) = self.small_disk.take() else { return Ok(()) };
         let directory = self.disk();
-        std::fs::remove_file(&directory)?;
+        fs::remove_file(&directory)?;
         copy_directory(&disk.path(), &directory)
     }
 
     /// The directory that serves as the member's disk.
     fn disk(&self) -> PathBuf {
-        self.directory.join("disk")
+        self.directory.join(DISK)
     }
 
     /// Where a path is on the member's disk, which neither `/` nor `..` leaves.
@@ -137,32 +140,29 @@ impl Host {
         if disk.read_link().ok() == expected_target { find_link(&disk) } else { Some(disk) }
     }
 
-    /// Saves a copy of the member's disk.
-    pub fn remember(&self) -> std::io::Result<()> {
+    /// Saves a copy of the member's disk, in place of any earlier one.
+    pub fn remember(&self) -> io::Result<()> {
         let aside = self.directory.join(REMEMBERED);
-        if aside.exists() {
-            std::fs::remove_dir_all(&aside)?;
-        }
+        empty(&aside)?;
         copy_directory(&self.disk(), &aside)
     }
 
-    /// Restores the copy saved by `remember`. Returns false if there is none.
-    pub fn roll_back(&mut self) -> std::io::Result<bool> {
-        let disk = self.disk();
+    /// Restores the copy saved by `remember`, and uses it up. Returns false if there is none.
+    pub fn roll_back(&mut self) -> io::Result<bool> {
         let aside = self.directory.join(REMEMBERED);
         if !aside.exists() {
             return Ok(false);
         }
         self.set_disk_aside("rollback")?;
-        copy_directory(&aside, &disk)?;
-        std::fs::remove_dir_all(&aside)?;
+        copy_directory(&aside, &self.disk())?;
+        fs::remove_dir_all(&aside)?;
         Ok(true)
     }
 
-    /// Replaces the disk's content with a copy of `other`'s.
-    pub fn copy_disk(&mut self, other: &Host) -> std::io::Result<()> {
+    /// Replaces the disk's content with a copy of `other`'s. Fails if either host runs a process.
+    pub fn copy_disk(&mut self, other: &Host) -> io::Result<()> {
         if self.is_running() || other.is_running() {
-            return Err(std::io::Error::other(
+            return Err(io::Error::other(
                 "a running process has the disk open: stop both members first",
             ));
         }
@@ -171,9 +171,9 @@ impl Host {
     }
 
     /// Empties the disk, and keeps what it held before this `event` beside it.
-    fn set_disk_aside(&mut self, event: &str) -> std::io::Result<()> {
+    fn set_disk_aside(&mut self, event: &str) -> io::Result<()> {
         let disk = self.disk();
-        if std::fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
+        if fs::read_dir(&disk).is_ok_and(|mut entries| entries.next().is_some()) {
             self.former_disks += 1;
             let name = format!("disk-{}-before-{event}", self.former_disks);
             copy_directory(&disk, &self.directory.join(name))?;
@@ -203,13 +203,13 @@ impl Host {
         self.exit.as_ref()
     }
 
-    /// Removes everything on the member's disk.
+    /// Empties the member's disk, and sets its content aside.
     pub(crate) fn wipe(&mut self) -> Result<(), WorldError> {
         self.set_disk_aside("wipe").map_err(io_error(&self.directory))
     }
 
     /// Opens the log for a process that starts at this time.
-    fn begin_incarnation(&mut self, started: Instant) -> std::io::Result<File> {
+    fn begin_incarnation(&mut self, started: Instant) -> io::Result<File> {
         let mut file = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let log_start = file.seek(SeekFrom::End(0))?;
         self.incarnations.push(Incarnation {
@@ -228,7 +228,7 @@ impl Host {
 
     /// Appends the output of a tool that ran from `started` until now to the log. The output is
     /// dropped if a server runs.
-    pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> std::io::Result<()> {
+    pub fn log_tool(&mut self, started: Instant, printed: &[u8]) -> io::Result<()> {
         if self.is_running() {
             // The running server owns the log file. The tool's exit status still says why it
             // failed.
@@ -262,10 +262,15 @@ impl Host {
         self.open_log(|process| process.log_start).map_err(io_error(&self.log_path()))
     }
 
+    /// Starts a command with its output in the log. `program` is only for error messages.
+    ///
+    /// # Panics
+    ///
+    /// If the previous process has not been reaped.
     fn spawn(&mut self, mut command: Command, program: &Path) -> Result<(), WorldError> {
         assert!(self.child.is_none(), "the world asks for one process at a time");
         let disk = self.disk();
-        std::fs::create_dir_all(&disk).map_err(io_error(&disk))?;
+        fs::create_dir_all(&disk).map_err(io_error(&disk))?;
         let log = self.log_path();
         let file = self.begin_incarnation(Instant::now()).map_err(io_error(&log))?;
         let output = file.try_clone().map_err(io_error(&log))?;
@@ -277,7 +282,7 @@ impl Host {
         Ok(())
     }
 
-    /// Kills the process and waits for it to exit.
+    /// Kills the process, if there is one, and reaps it.
     pub fn kill(&mut self) {
         // Signalling and waiting fail only if there is no process.
         let _ = self.signal(Signal::KILL);
@@ -321,7 +326,7 @@ impl Host {
         Ok(())
     }
 
-    /// Reaps the process if it has exited.
+    /// Reaps the process if it has exited, and returns how it ended. Each end is returned once.
     pub fn reap(&mut self) -> Option<Exit> {
         let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let pid = Pid::from_child(self.child.as_ref()?);
@@ -331,12 +336,13 @@ impl Host {
         let _ = self.signal(Signal::KILL);
         let status = self.child.take()?.wait().expect("the child has exited");
         self.end_incarnation();
-        let exit = self.describe(status);
+        let exit = self.exit_from(status);
         self.exit = Some(exit.clone());
         Some(exit)
     }
 
-    fn open_log(&self, from: fn(&Incarnation) -> u64) -> std::io::Result<File> {
+    /// Opens the log at the offset that `from` selects in the last process.
+    fn open_log(&self, from: fn(&Incarnation) -> u64) -> io::Result<File> {
         let mut file = File::open(self.log_path())?;
         file.seek(SeekFrom::Start(self.incarnations.last().map_or(0, from)))?;
         Ok(file)
@@ -355,9 +361,9 @@ impl Host {
         String::from_utf8_lossy(&self.read_log(|process| process.log_start)).into_owned()
     }
 
-    /// Searches the new lines of the log, and returns whether the last process has logged its own
-    /// removal from the cluster.
-    pub(crate) fn find_own_removal(&mut self) -> bool {
+    /// Whether the last process has logged its own removal from the cluster. Lines that did not
+    /// match are not read again.
+    pub(crate) fn has_logged_own_removal(&mut self) -> bool {
         let unread = self.read_log(|process| process.log_searched);
         let Some(process) = self.incarnations.last_mut() else { return false };
         let lines = unread.split_inclusive(|&byte| byte == b'\n');
@@ -373,18 +379,18 @@ impl Host {
     /// Each process with its part of the log, oldest first.
     pub fn logs(&self) -> Vec<(Incarnation, String)> {
         // A member that was never started has no log file.
-        let mut bytes = std::fs::read(self.log_path()).unwrap_or_default();
-        let part = |incarnation: &Incarnation| {
-            let own = bytes.split_off(bytes.len().min(incarnation.log_start as usize));
-            (*incarnation, String::from_utf8_lossy(&own).into_owned())
-        };
-        let mut logs: Vec<_> = self.incarnations.iter().rev().map(part).collect();
+        let mut bytes = fs::read(self.log_path()).unwrap_or_default();
+        let mut logs = Vec::new();
+        for incarnation in self.incarnations.iter().rev() {
+            let part = bytes.split_off(bytes.len().min(incarnation.log_start as usize));
+            logs.push((*incarnation, String::from_utf8_lossy(&part).into_owned()));
+        }
         logs.reverse();
         logs
     }
 
     /// Converts an exit status as a shell would.
-    fn describe(&self, status: ExitStatus) -> Exit {
+    fn exit_from(&self, status: ExitStatus) -> Exit {
         if let Some(signal) = status.signal() {
             return Exit { code: SIGNALLED + signal, reason: format!("ended by signal {signal}") };
         }
@@ -392,6 +398,7 @@ impl Host {
         Exit { code, reason: log::exit_reason(&self.log()) }
     }
 
+    /// Signals the process, or an application's whole group. Fails if no process runs.
     fn signal(&self, signal: Signal) -> Result<(), WorldError> {
         let Some(child) = &self.child else {
             return Err(WorldError::Harness("the member is not running".to_owned()));
@@ -438,13 +445,13 @@ mod tests {
         let mut host = Host::new(directory.join("n1"), None).unwrap();
         let mut log = host.begin_incarnation(Instant::now()).unwrap();
         log.write_all(b"started\n{\"msg\":\"removed member\",").unwrap();
-        assert!(!host.find_own_removal());
+        assert!(!host.has_logged_own_removal());
         writeln!(log, r#""local-member-id":"a","removed-remote-peer-id":"a"}}"#).unwrap();
-        assert!(host.find_own_removal());
+        assert!(host.has_logged_own_removal());
         writeln!(log, "stopping").unwrap();
-        assert!(host.find_own_removal());
+        assert!(host.has_logged_own_removal());
         host.begin_incarnation(Instant::now()).unwrap();
-        assert!(!host.find_own_removal());
+        assert!(!host.has_logged_own_removal());
     }
 
     #[test]
@@ -467,7 +474,7 @@ mod tests {
     fn only_a_remembered_disk_is_rolled_back() {
         let directory = crate::files::Scratch::create().unwrap();
         let mut host = Host::new(directory.join("n1"), None).unwrap();
-        std::fs::create_dir(host.disk()).unwrap();
+        fs::create_dir(host.disk()).unwrap();
         assert!(!host.roll_back().unwrap());
         host.remember().unwrap();
         assert!(host.roll_back().unwrap());

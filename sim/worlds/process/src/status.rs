@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detcd::api::ApiError;
 use detcd::member::io::Credentials;
-use detsim_record::{Body, Call, MemberIndex, OpId, Outcome, PerMember, Reply};
+use detsim_record::{Body, Call, MemberIndex, Outcome, PerMember, Reply};
 use detsim_servers::log;
 use detsim_spec::outcomes::TIMED_OUT;
 use detsim_world::{MemberStatus, WorldEvent};
@@ -55,9 +55,11 @@ impl ProcessWorld {
     }
 
     /// Calls Status on a running member, and notes its ID. Other operations go on meanwhile.
+    /// Returns `None` without a call if the host is down, paused or an application's, or if the
+    /// member has logged its own removal.
     fn probe(&mut self, member: MemberIndex) -> Option<Outcome> {
         let Member { host, app, .. } = &mut self.members[member];
-        if !host.is_running() || host.is_paused || app.is_some() || host.find_own_removal() {
+        if !host.is_running() || host.is_paused || app.is_some() || host.has_logged_own_removal() {
             return None;
         }
         let mut outcome = self.call_status(member);
@@ -79,7 +81,7 @@ impl ProcessWorld {
 
     /// Sends a Status request and waits for its outcome. Other events stay queued for the runner.
     fn call_status(&mut self, member: MemberIndex) -> Outcome {
-        self.last_probe = OpId(self.last_probe.0 - 1);
+        self.last_probe.0 -= 1;
         let probe = self.last_probe;
         self.clients.invoke(
             &mut self.sockets,

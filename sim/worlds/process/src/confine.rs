@@ -20,6 +20,11 @@ pub fn urls((name, value): &(String, String)) -> impl Iterator<Item = String> {
     value.split([',', '=']).filter(move |_| has_urls).map(|url| url.trim().to_ascii_lowercase())
 }
 
+/// The value that a server uses for a flag. If the flag is repeated, that is the last one.
+pub fn last_value<'a>(flags: &'a Flags, flag: &str) -> Option<&'a str> {
+    flags.iter().rfind(|(name, _)| name == flag).map(|(_, value)| value.as_str())
+}
+
 /// Refuses the flags whose paths cannot be moved to a member's disk.
 pub fn check(flags: &Flags) -> Result<(), WorldError> {
     let is_socket = |url: String| url.starts_with("unix:") || url.starts_with("unixs:");
@@ -69,7 +74,7 @@ pub fn variables(launch: &Launch) -> Result<Vec<(String, String)>, WorldError> {
 pub fn move_paths(flags: &mut Flags, place: impl Fn(&str) -> PathBuf) {
     let place = |path: &str| place(path).display().to_string();
     // Without a data directory, etcd derives one from the member's name, which could contain `..`.
-    let name = flags.iter().rfind(|(flag, _)| flag == "name").map_or("default", |(_, name)| name);
+    let name = last_value(flags, "name").unwrap_or("default");
     let by_name = format!("{name}.etcd");
     add_defaults(flags, [("data-dir", String::new())]);
     let output = |output: &str| match output {
@@ -129,5 +134,17 @@ impl ProcessWorld {
                 link.display()
             ))),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_flag_has_its_last_value() {
+        let flags = ["first", "last"].map(|dir| ("data-dir".to_owned(), dir.to_owned())).to_vec();
+        assert_eq!(last_value(&flags, "data-dir"), Some("last"));
+        assert_eq!(last_value(&flags, "wal-dir"), None);
     }
 }

@@ -25,8 +25,7 @@ impl ProcessWorld {
         let arguments = detsim_servers::arguments(&flags);
         let program = server.program.clone();
         let version = server.version.clone();
-        let value =
-            |flag: &str| flags.iter().find(|(name, _)| name == flag).map(|(_, value)| value);
+        let value = |flag| confine::last_value(&flags, flag);
         self.point_clients_at(member, value("listen-client-urls").expect("it has a default"));
         let data = Path::new(value("data-dir").expect("it has a default"));
         let wal = value("wal-dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);

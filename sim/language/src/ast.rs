@@ -65,8 +65,8 @@ impl Script {
         self.before_cluster(Statement::Option(Settings(vec![(name.to_owned(), value)])))
     }
 
-    /// The index of the last line that is neither blank, a comment nor a plain `check`. The `end`
-    /// of a `repeat` counts.
+    /// The index of the last line that is neither blank, a comment nor a `check`. Every line with
+    /// a role in a `repeat` counts, such as its `end`.
     pub fn last_step(&self) -> Option<usize> {
         self.lines.iter().rposition(|line| {
             !matches!(line.statement, None | Some(Statement::Check { .. })) || line.repeat.is_some()
@@ -75,12 +75,12 @@ impl Script {
 
     /// Returns a copy with `statement` inserted before the `cluster` line.
     pub fn before_cluster(&self, statement: Statement) -> Script {
-        self.with(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
+        self.with_above(statement, |line| matches!(line.statement, Some(Statement::Cluster { .. })))
     }
 
     /// Returns a copy with `statement` inserted above the first line that satisfies `test`, or at
     /// the end.
-    pub fn with(&self, statement: Statement, test: impl Fn(&Line) -> bool) -> Script {
+    pub fn with_above(&self, statement: Statement, test: impl Fn(&Line) -> bool) -> Script {
         let mut script = self.clone();
         let index = script.lines.iter().take_while(|line| !test(line)).count();
         script.lines.insert(index, statement.into());
@@ -459,8 +459,11 @@ pub enum Action {
     Link(Sides, Settings),
     Disk(Targets, DiskFault),
     Clock(Targets, ClockFault),
-    /// Copies the second host's disk to the first, which takes over its member identity.
-    CopyDisk(Target, Target),
+    /// Replaces the disk of `to`, which thus takes over the member identity of `from`.
+    CopyDisk {
+        from: Target,
+        to: Target,
+    },
     /// Sets the duration of each step; zero restores the default.
     Processor(Targets, Duration),
     /// Gives hosts a number of cores.

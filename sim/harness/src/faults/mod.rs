@@ -61,7 +61,7 @@ pub fn injection_of(action: &mut Action) -> Injection<'_> {
     match action {
         Action::Ask(operation) => request::ask(operation),
         Action::Clock(targets, fault) => clock::clock(targets, *fault),
-        Action::CopyDisk(copy, of) => damage::copy_disk(copy, of),
+        Action::CopyDisk { from, to } => damage::copy_disk(to, from),
         Action::Cores(targets, cores) => processor::cores(targets, *cores),
         Action::Partition(sides, class) => partition::partition(sides, *class),
         Action::Disk(targets, fault) => disk::disk(targets, fault),

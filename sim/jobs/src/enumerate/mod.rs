@@ -421,7 +421,9 @@ fn with_crash_point(
     // A member of the `cluster` statement has no declaration of its own.
     let declared = script.lines.iter().position(declares).unwrap_or(0);
     let rest = Script { lines: script.lines.split_off(declared) };
-    script.lines.extend(rest.with(Statement::Do(crash_point), |line| !is_declaration(line)).lines);
+    script
+        .lines
+        .extend(rest.with_above(Statement::Do(crash_point), |line| !is_declaration(line)).lines);
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
     let name = format!("{base}@{member}-{at}-{}", kind.name());
     Loaded { name, script, ..scenario.clone() }

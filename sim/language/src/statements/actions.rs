@@ -73,7 +73,8 @@ syntax! {
         if !quality.0.is_empty(), needs [LinkFaults];
 
     "disk n4 copy-of n1": "replaces the disk of n4 with a copy of the disk of n1"
-    Action::CopyDisk(copy, of) = ["disk" {copy: TARGET} "copy-of" {of: TARGET}], members [copy, of];
+    Action::CopyDisk { from, to } = ["disk" {to: TARGET} "copy-of" {from: TARGET}],
+        members [to, from];
 
     "disk all sync-latency=2ms iops=500 usual": "sets the normal speed of disks; this is no fault"
     "disk all iops=500 throttle=blk-throttle requests-per-sync=3 usual":

@@ -232,18 +232,12 @@ pub trait Draw: RngCore {
     }
 
     /// A uniform choice.
-    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T
-    where
-        Self: Sized,
-    {
+    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
         &from[self.below(from.len() as u64) as usize]
     }
 
     /// A weighted choice.
-    fn weigh<'a, T>(&mut self, from: &'a [(u64, T)]) -> &'a T
-    where
-        Self: Sized,
-    {
+    fn weigh<'a, T>(&mut self, from: &'a [(u64, T)]) -> &'a T {
         let mut at = self.below(from.iter().map(|(weight, _)| weight).sum());
         for (weight, item) in from {
             if at < *weight {
@@ -255,10 +249,7 @@ pub trait Draw: RngCore {
     }
 
     /// A uniform random permutation.
-    fn shuffle<T>(&mut self, items: &mut [T])
-    where
-        Self: Sized,
-    {
+    fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             let other = self.below(last as u64 + 1) as usize;
             items.swap(last, other);

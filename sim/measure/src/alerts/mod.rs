@@ -47,7 +47,9 @@ const FAILURES: [&str; 7] = [
 /// gauges can be paired by their positions.
 const SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 
-/// Each threshold appears in both `query` and `holds`, and the two must agree.
+/// Each threshold appears in both `query` and `holds`. The test
+/// `promtool_and_detsim_find_the_same_alerts` compares the two. An alert with two thresholds has an
+/// entry for each. `failed_calls` in a query is a rule that [`promtool_rules`] records.
 const ALERTS: [Alert; 13] = [
     Alert {
         name: "etcdMembersDown",
@@ -87,6 +89,7 @@ const ALERTS: [Alert; 13] = [
         query: "max(etcd_server_leader_changes_seen_total - \
                 min_over_time(etcd_server_leader_changes_seen_total[15m])) >= 4",
         holds: |series, at| {
+            // Unlike the query, this also counts the changes from before a member's restart.
             series
                 .increases("etcd_server_leader_changes_seen_total", at, 15)
                 .any(|(_, increase)| increase >= 4.0)
@@ -171,7 +174,8 @@ const ALERTS: [Alert; 13] = [
     },
 ];
 
-/// The largest share of failures among the calls of one method at one member.
+/// The largest share of failures among the calls of one method at one member, during the five
+/// minutes before the sample `at`.
 fn failed_calls(series: &Series, at: usize) -> f64 {
     let mut calls: BTreeMap<(usize, &str), (f64, f64)> = BTreeMap::new();
     for (name, increase) in series.increases("grpc_server_handled_total", at, 5) {
@@ -257,12 +261,14 @@ pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
     let Some((_, got)) = printed.split_once("got:") else {
         return printed.contains("SUCCESS").then(Vec::new);
     };
-    let fired = got.split("alertname=\"").skip(1).map(|sample| {
+    let mut fired = Vec::new();
+    for sample in got.split("alertname=\"").skip(1) {
         // A sample ends with its other labels and its value: `etcdNoLeader", waits="1m"} 75`.
-        let name = ALERTS.iter().find(|alert| sample.split('"').next() == Some(alert.name))?.name;
-        let seconds =
-            sample.split_once('}')?.1.split([',', '\n']).next()?.trim().parse::<f64>().ok()?;
-        Some(Fired { name, at_seconds: series.begins_seconds + seconds as u64 })
-    });
-    fired.collect::<Option<Vec<Fired>>>().map(earliest)
+        let (printed_name, _) = sample.split_once('"')?;
+        let name = ALERTS.iter().find(|alert| alert.name == printed_name)?.name;
+        let (_, value) = sample.split_once('}')?;
+        let seconds: f64 = value.split([',', '\n']).next()?.trim().parse().ok()?;
+        fired.push(Fired { name, at_seconds: series.begins_seconds + seconds as u64 });
+    }
+    Some(earliest(fired))
 }

@@ -21,7 +21,7 @@ const SECOND: u64 = 1_000_000_000;
 /// be zero. `growth` treats it specially.
 pub(super) const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds_bucket";
 
-/// The counters and gauges that alerts read.
+/// The counters and gauges that alerts read. A test compares this list with their queries.
 const READ: [&str; 8] = [
     "etcd_mvcc_db_total_size_in_bytes",
     "etcd_mvcc_db_total_size_in_use_in_bytes",
@@ -67,8 +67,9 @@ struct Scrape<'a> {
     metrics: Option<&'a Metrics>,
 }
 
+/// The value of a series in a scrape. A missing series counts as zero, because `Metrics` leaves out
+/// the series of gRPC that are zero.
 fn value(metrics: &Metrics, series: &str) -> f64 {
-    // `Metrics` leaves out the series of gRPC that are zero.
     let tables = [&metrics.counters, &metrics.gauges, &metrics.buckets];
     tables.iter().find_map(|table| table.get(series)).map_or(0.0, |sample| *sample as f64)
 }
@@ -106,6 +107,12 @@ fn scrapes_by_member(history: &History) -> BTreeMap<usize, Vec<Scrape<'_>>> {
     members
 }
 
+/// The last of a member's scrapes up to the time `at`. The first scrape also stands for the time
+/// before it, so there must be one.
+fn latest<'a>(scrapes: &'a [Scrape<'a>], at: u64) -> &'a Scrape<'a> {
+    &scrapes[scrapes.partition_point(|scrape| scrape.at <= at).saturating_sub(1)]
+}
+
 /// The series that alerts read, and that occur in any of the scrapes.
 fn series_read<'a>(scrapes: &[Scrape<'a>]) -> BTreeSet<&'a String> {
     let mut names = BTreeSet::new();
@@ -139,32 +146,20 @@ impl Series {
         let scrapes = || members.values().flatten();
         let begins =
             scrapes().filter(|scrape| scrape.metrics.is_some()).map(|scrape| scrape.at).min()?;
-        let lasts_seconds =
-            ((scrapes().map(|scrape| scrape.at).max()? - begins) / SECOND) as usize + LATER_SECONDS;
-        let times = || {
-            (0..=lasts_seconds)
-                .step_by(STEP_SECONDS)
-                .map(|seconds| begins + seconds as u64 * SECOND)
-        };
+        let ends = scrapes().map(|scrape| scrape.at).max()? + LATER_SECONDS as u64 * SECOND;
+        let times = (begins..=ends).step_by(STEP_SECONDS * SECOND as usize);
         let mut all = Vec::new();
-        for (member, scrapes) in &members {
-            // The member's first scrape also stands for the time before it.
-            let latest = |at: u64| {
-                &scrapes[scrapes.partition_point(|scrape| scrape.at <= at).saturating_sub(1)]
-            };
-            let name = |text: &str| Name { member: *member, text: text.to_owned() };
-            all.push((
-                name("up"),
-                times().map(|at| Some(f64::from(latest(at).metrics.is_some()))).collect(),
-            ));
-            let last = latest(u64::MAX);
+        for (&member, scrapes) in &members {
+            let up = times.clone().map(|at| Some(f64::from(latest(scrapes, at).metrics.is_some())));
+            all.push((Name { member, text: "up".to_owned() }, up.collect()));
+            let last = latest(scrapes, ends);
             for series in series_read(scrapes) {
-                let grows = last.metrics.map_or(0.0, |last| growth(scrapes, last, series));
-                let sample = |at: u64| {
-                    let later = at.saturating_sub(last.at) as f64 / SECOND as f64;
-                    Some(value(latest(at).metrics?, series) + grows * later)
-                };
-                all.push((name(series), times().map(sample).collect()));
+                let per_second = last.metrics.map_or(0.0, |last| growth(scrapes, last, series));
+                let samples = times.clone().map(|at| {
+                    let seconds_later = at.saturating_sub(last.at) as f64 / SECOND as f64;
+                    Some(value(latest(scrapes, at).metrics?, series) + per_second * seconds_later)
+                });
+                all.push((Name { member, text: series.clone() }, samples.collect()));
             }
         }
         Some(Series { begins_seconds: begins / SECOND, all })
@@ -175,6 +170,7 @@ impl Series {
         self.all[0].1.len()
     }
 
+    /// The series of a metric, with any labels and of any member.
     fn named(&self, metric: &str) -> impl Iterator<Item = &(Name, Vec<Option<f64>>)> {
         self.all.iter().filter(move |(name, _)| split_series(&name.text).0 == metric)
     }
@@ -240,7 +236,7 @@ impl Series {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::alerts::evaluate;
+    use crate::alerts::{evaluate, promtool_rules};
 
     /// Whether `etcdMembersDown` fires if each of two members fails to send to the given peer once
     /// in two minutes, which alone is below the alert's threshold.
@@ -253,6 +249,16 @@ mod tests {
         });
         let fired = evaluate(&Series { begins_seconds: 0, all: all.collect() });
         fired.iter().any(|alert| alert.name == "etcdMembersDown")
+    }
+
+    #[test]
+    fn the_series_cover_exactly_the_counters_and_gauges_of_the_queries() {
+        let rules = promtool_rules();
+        let words = rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let metrics = words
+            .filter(|word| word.starts_with("etcd_") || word.starts_with("grpc_server_"))
+            .filter(|metric| !metric.ends_with("_bucket"));
+        assert_eq!(BTreeSet::from_iter(metrics), BTreeSet::from(READ));
     }
 
     #[test]

@@ -78,8 +78,9 @@ pub struct Run {
     /// The seed.
     pub seed: u64,
     /// The figures, by keys such as `put.p99_ns`. `None` means that a request was not served, or
-    /// that an outage never ended. The saturation point is `None` if it is above the ramp, and 0 if
-    /// it is below.
+    /// that an outage of that kind of request never ended. The cluster's own `outage_ns` is always
+    /// a number: see `is_outage_open`. The saturation point is `None` if it is above the ramp, and
+    /// 0 if it is below.
     pub figures: BTreeMap<String, Option<f64>>,
     /// The zone in which the leader was placed, if the benchmark chose one.
     pub leader_zone: Option<String>,
@@ -125,37 +126,19 @@ impl Run {
     pub fn of(seed: u64, measurement: &Measurement) -> Run {
         let mut figures = BTreeMap::new();
         for (kind, requests) in &measurement.requests {
-            for (name, percentile) in PERCENTILES {
-                let served = requests.latencies.at(percentile).filter(|nanos| *nanos != NEVER);
-                figures.insert(format!("{kind}.{name}"), served.map(|nanos| nanos as f64));
-            }
-            // These figures are left out if they are unknown, because `None` stands for infinity.
-            let plain = [
-                ("count", Some(requests.count() as f64)),
-                ("mean_ns", requests.latencies.mean().map(|mean| mean as f64)),
-                ("offered_per_s", requests.offered()),
-                ("achieved_per_s", requests.achieved()),
-                (
-                    "errors_percent",
-                    requests.errors().map(|hundredths| f64::from(hundredths) / 100.0),
-                ),
-            ];
-            for (name, value) in plain.into_iter().filter(|(_, value)| value.is_some()) {
-                figures.insert(format!("{kind}.{name}"), value);
-            }
+            add_request_figures(&mut figures, kind, requests);
         }
         let is_notable =
             |outage: &Outage| measurement.is_disturbed && outage.lasts >= Outage::NOTABLE;
-        let nanos = |outage| if is_notable(&outage) { outage.lasts.as_nanos() as f64 } else { 0.0 };
-        let longest = measurement.outage.map(|summary| summary.longest);
+        let notable_ns =
+            |outage| if is_notable(&outage) { outage.lasts.as_nanos() as f64 } else { 0.0 };
         for (kind, summary) in &measurement.outages {
-            figures.insert(
-                format!("{kind}.outage_ns"),
-                (!summary.has_open).then(|| nanos(summary.longest)),
-            );
+            let ended_ns = (!summary.has_open).then(|| notable_ns(summary.longest));
+            figures.insert(format!("{kind}.outage_ns"), ended_ns);
         }
+        let longest = measurement.outage.map(|summary| summary.longest);
         if let Some(outage) = longest {
-            figures.insert("outage_ns".to_owned(), Some(nanos(outage)));
+            figures.insert("outage_ns".to_owned(), Some(notable_ns(outage)));
         }
         for (name, nanos) in PARTS.iter().zip(measurement.parts.into_iter().flatten()) {
             figures.insert(format!("write.{name}_ns"), Some(nanos as f64));
@@ -194,6 +177,30 @@ impl Run {
         !alerts
             .iter()
             .any(|fired| outage.is_open() || fired.at_seconds * 1_000_000_000 <= outage.until().0)
+    }
+}
+
+/// Adds the latencies, rates and errors of one kind of request.
+fn add_request_figures(
+    figures: &mut BTreeMap<String, Option<f64>>,
+    kind: &str,
+    requests: &Requests,
+) {
+    for (name, percentile) in PERCENTILES {
+        let served = requests.latencies.at(percentile).filter(|nanos| *nanos != NEVER);
+        figures.insert(format!("{kind}.{name}"), served.map(|nanos| nanos as f64));
+    }
+    for (name, value) in [
+        ("count", Some(requests.count() as f64)),
+        ("mean_ns", requests.latencies.mean().map(|mean| mean as f64)),
+        ("offered_per_s", requests.offered()),
+        ("achieved_per_s", requests.achieved()),
+        ("errors_percent", requests.errors().map(|hundredths| f64::from(hundredths) / 100.0)),
+    ] {
+        // An unknown figure is left out, because `None` stands for infinity.
+        if value.is_some() {
+            figures.insert(format!("{kind}.{name}"), value);
+        }
     }
 }
 
@@ -298,7 +305,8 @@ impl Subject {
         samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
     }
 
-    /// The largest share of the time for which a kind of resource was busy.
+    /// The largest share of the time for which a kind of resource was busy; 0 if that was not
+    /// measured.
     pub fn busy(&self, resource: Resource) -> f64 {
         let all = self.runs.iter().flat_map(|run| run.utilizations.iter().flatten());
         all.filter(|utilization| utilization.resource == resource)
@@ -354,7 +362,7 @@ impl Change {
         let [(a_low, a_high), (b_low, b_high)] = self.estimates.map(|estimate| estimate.interval);
         match self.figure.unit {
             Unit::Rate => b_high < a_low * (1.0 - tolerance),
-            _ => b_low > a_high * (1.0 + tolerance),
+            Unit::Time | Unit::Share => b_low > a_high * (1.0 + tolerance),
         }
     }
 
@@ -372,10 +380,10 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
     let mut changes = Vec::new();
     let mut tested = Vec::new();
     for figure in COMPARED {
-        let [a, b] = [a, b].map(|subject| subject.samples(figure.key));
-        if let Some(of_a) = Estimate::of(&a)
-            && let Some(of_b) = Estimate::of(&b)
-            && a.iter().chain(&b).any(|sample| *sample != 0.0)
+        let [a_samples, b_samples] = [a, b].map(|subject| subject.samples(figure.key));
+        if let Some(of_a) = Estimate::of(&a_samples)
+            && let Some(of_b) = Estimate::of(&b_samples)
+            && a_samples.iter().chain(&b_samples).any(|sample| *sample != 0.0)
         {
             changes.push((figure, [of_a, of_b]));
             tested.push(aligned(&zones, figure.key));
@@ -387,19 +395,20 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
 
 /// Returns the samples of a figure for A and B, each divided by the median of both subjects in its
 /// leader's zone. The variation between zones would otherwise hide a difference between A and B
-/// (Hodges and Lehmann, 1962: aligned ranks).
+/// (Hodges and Lehmann, 1962: aligned ranks). If A and B have different zones, the samples are
+/// returned unscaled.
 fn aligned([a, b]: &[BTreeMap<&str, Subject>; 2], key: &str) -> [Vec<f64>; 2] {
     if !a.keys().eq(b.keys()) {
         return [a, b].map(|zones| zones.values().flat_map(|zone| zone.samples(key)).collect());
     }
     let mut all = [Vec::new(), Vec::new()];
-    for (a, b) in a.values().zip(b.values()) {
-        let own = [a.samples(key), b.samples(key)];
-        let median = Estimate::of(&own.concat()).map(|both| both.median);
+    for (a_zone, b_zone) in a.values().zip(b.values()) {
+        let in_zone = [a_zone.samples(key), b_zone.samples(key)];
+        let median = Estimate::of(&in_zone.concat()).map(|both| both.median);
         // A median of zero or infinity cannot scale anything, so such a zone stays as it is.
-        let unit = median.filter(|median| median.is_normal()).unwrap_or(1.0);
-        for (all, own) in all.iter_mut().zip(own) {
-            all.extend(own.iter().map(|sample| sample / unit));
+        let scale = median.filter(|median| median.is_normal()).unwrap_or(1.0);
+        for (scaled, samples) in all.iter_mut().zip(in_zone) {
+            scaled.extend(samples.iter().map(|sample| sample / scale));
         }
     }
     all

@@ -121,9 +121,7 @@ impl Reader {
         self.parser.keyword = keyword;
         let statement = STATEMENT.parse(&mut self.parser)?;
         self.parser.backups.extend(new_snapshot(&statement).cloned());
-        if let Err(what) = self.check_targets(&statement) {
-            return invalid(column, what);
-        }
+        self.check_targets(&statement).or_else(|what| invalid(column, what))?;
         if let Statement::App { name, settings } = &statement
             && let Some(host) = settings.text("on")
         {

@@ -79,8 +79,7 @@ impl<T: Clone + PartialEq> Syntax for OneOf<T> {
     type Value = T;
 
     fn parse(&self, parser: &mut Parser) -> Parsed<T> {
-        let OneOf(description, table) = self;
-        let (_, value) = &table[parser.one_of(description, &self.words())?];
+        let (_, value) = &self.1[parser.one_of(self.0, &self.words())?];
         Ok(value.clone())
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use detsim::language::ast::{Action, Statement, Target};
-use detsim::language::value::{ValueType, meant, words};
+use detsim::language::value::{ValueType, value_for, words};
 use detsim::measure::disk::{self, Measurements};
 use detsim_campaign::{About, Usage};
 
@@ -64,7 +64,7 @@ impl Disk {
             throttle: limits
                 .words("throttle")
                 .first()
-                .and_then(|word| meant(&Throttling::WORDS, word)),
+                .and_then(|word| value_for(&Throttling::WORDS, word)),
             requests_per_sync: limits.number("requests-per-sync"),
         };
         let model = given.over(&measured.unwrap_or_default());

@@ -4,7 +4,7 @@
 
 use std::net::IpAddr;
 
-use crate::value::meant;
+use crate::value::value_for;
 
 /// Short names that scripts use for long flags.
 pub const SHORT: [(&str, &str); 2] =
@@ -12,7 +12,7 @@ pub const SHORT: [(&str, &str); 2] =
 
 /// Expands a short name such as `state`. Any other name is returned unchanged.
 pub fn long(name: &str) -> &str {
-    meant(&SHORT, name).unwrap_or(name)
+    value_for(&SHORT, name).unwrap_or(name)
 }
 
 /// The name that scripts use for a flag.

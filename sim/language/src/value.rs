@@ -47,13 +47,13 @@ pub const fn words<T, const N: usize>(table: &[(&'static str, T); N]) -> [&'stat
 }
 
 /// Looks up a keyword's value.
-pub fn meant<T: Clone>(table: &[(&str, T)], word: &str) -> Option<T> {
-    table.iter().find(|(known, _)| *known == word).map(|(_, meant)| meant.clone())
+pub fn value_for<T: Clone>(table: &[(&str, T)], word: &str) -> Option<T> {
+    table.iter().find(|(known, _)| *known == word).map(|(_, value)| value.clone())
 }
 
 /// Looks up a value's keyword; empty if it has none.
-pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], meant: &T) -> &'static str {
-    table.iter().find(|(_, known)| known == meant).map_or("", |(word, _)| word)
+pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
+    table.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }
 
 impl ValueType {

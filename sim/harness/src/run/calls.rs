@@ -2,7 +2,7 @@
 //! latest revision.
 
 use detsim_language::ast::{self, Extent, Request, Revision, Target, WatchEnd};
-use detsim_language::value::{Settings, meant};
+use detsim_language::value::{Settings, value_for};
 use detsim_record::{
     AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, MemberEntry, Outcome,
     Put, Range, Reply, SortOrder, Txn, TxnOp, Watch,
@@ -259,7 +259,7 @@ fn range_options(how: &Settings) -> Range {
     Range {
         limit: number("limit"),
         sort_order,
-        sort_target: by.and_then(|word| meant(&ast::SORTS, word)).unwrap_or_default(),
+        sort_target: by.and_then(|word| value_for(&ast::SORTS, word)).unwrap_or_default(),
         serializable: how.has("serializable"),
         keys_only: how.has("keys-only"),
         streamed: how.has("streamed"),

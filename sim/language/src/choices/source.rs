@@ -4,7 +4,7 @@ use std::fmt;
 use std::ops::Range;
 
 use crate::SyntaxError;
-use crate::value::{meant, word_for};
+use crate::value::{value_for, word_for};
 
 /// Stands for one member's name. Its group of lines is repeated for each member.
 pub const EACH: &str = "${each}";
@@ -136,7 +136,7 @@ impl SourceLine {
             .take_while(|letter| *letter != ' ')
             .collect();
         let times = word.strip_suffix('x').and_then(|count| count.parse().ok()).map(Mark::Times);
-        let mark = meant(&MARKS, &word).or(times);
+        let mark = value_for(&MARKS, &word).or(times);
         // The mark and the space after it are no part of the statement.
         let letters = letters.get(mark.map_or(0, |_| word.len() + 1)..).unwrap_or_default();
         let pieces = if mark == Some(Mark::Profile) { Vec::new() } else { find_choices(letters)? };

@@ -4,7 +4,7 @@ use super::disks::DISK_FAULT;
 use crate::ast::{Revision, Target};
 use crate::lexer::is_identifier;
 use crate::syntax::*;
-use crate::value::{meant, word_for, words};
+use crate::value::{value_for, word_for, words};
 
 /// Words that a statement could confuse with a member's name. The keywords of statements, roles
 /// and disk faults are reserved too. A word that is added here makes every scenario invalid that
@@ -106,7 +106,7 @@ fn revision(parser: &mut Parser) -> Parsed<Revision> {
 fn target(parser: &mut Parser, is_allowed: fn(&Target) -> bool) -> Parsed<Target> {
     let word = parser.peek_word().unwrap_or_default();
     let host = parser.is_host(word).then(|| Target::Name(word.to_owned()));
-    if let Some(target) = host.or_else(|| meant(&ROLES, word).filter(is_allowed)) {
+    if let Some(target) = host.or_else(|| value_for(&ROLES, word).filter(is_allowed)) {
         parser.advance();
         return Ok(target);
     }

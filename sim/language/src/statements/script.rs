@@ -24,7 +24,7 @@ use crate::fault::BackupDamage;
 use crate::lexer::TokenKind;
 use crate::syntax::*;
 use crate::value::{
-    Entry, Parameter, Settings, ValueType, meant, parameter, switch, word_for, words,
+    Entry, Parameter, Settings, ValueType, parameter, switch, value_for, word_for, words,
 };
 
 syntax! {
@@ -253,7 +253,11 @@ const OF: &[Parameter] =
 const SOURCES: Custom<Vec<RandomSource>> = Custom {
     parse: |parser| {
         let given = OF.parse(parser)?;
-        Ok(given.words("of").iter().filter_map(|word| meant(&RandomSource::ALL, word)).collect())
+        Ok(given
+            .words("of")
+            .iter()
+            .filter_map(|word| value_for(&RandomSource::ALL, word))
+            .collect())
     },
     print: |sources| {
         let words: Vec<&str> =

@@ -10,7 +10,7 @@ use detsim_harness::workload::mixed::avoid::{ANCHOR, EMPTY_STORE};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::{Action, Flag, Named, Operation, Request, Statement};
 use detsim_language::capability::Capability;
-use detsim_language::value::{Entry, Settings, Value, meant};
+use detsim_language::value::{Entry, Settings, Value, value_for};
 use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
 use detsim_spec::defects::{Defect, Workaround};
@@ -366,9 +366,8 @@ impl Swarm {
     /// Whether the world and the servers support this word as a value of a nemesis' parameter.
     fn can_choose(&self, parameter: &str, word: &str) -> bool {
         match parameter {
-            "at" => {
-                meant(&CRASH_TRIGGERS, word).is_none_or(|trigger| self.has(trigger.capability()))
-            }
+            "at" => value_for(&CRASH_TRIGGERS, word)
+                .is_none_or(|trigger| self.has(trigger.capability())),
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
             _ => true,
         }

@@ -35,7 +35,7 @@ use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Flag, Line, Named, StartAction, Statement, Target};
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::value::{Entry, Settings, Value, meant};
+use detsim_language::value::{Entry, Settings, Value, value_for};
 use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
@@ -308,7 +308,7 @@ impl Swarm {
             if is_left_out {
                 continue;
             }
-            match meant(self.scale.background, entry.name) {
+            match value_for(self.scale.background, entry.name) {
                 None => ordinary.push(entry),
                 Some(per_10k) => {
                     let mut stream = streams.stream(&format!("swarm/background/{}", entry.name));

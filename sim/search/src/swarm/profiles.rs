@@ -18,7 +18,7 @@ use detsim_language::ast::{
 };
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
-use detsim_language::value::{Value, meant};
+use detsim_language::value::{Value, value_for};
 use detsim_language::{Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::apps::Baseline;
@@ -224,7 +224,7 @@ impl SwarmProfile {
     /// Whether this profile allows another part beside it. `without` applies in one direction, so
     /// a caller must ask both profiles. A flag is a conflict only if they share none of its values.
     pub(super) fn admits(&self, other: &SwarmProfile) -> bool {
-        let excludes = |word: &&str| match meant(&PARTS, word) {
+        let excludes = |word: &&str| match value_for(&PARTS, word) {
             // Workloads and features belong to the fault phase, so excluding faults excludes them
             // too.
             Some(Part::Faults) => {
@@ -249,7 +249,7 @@ impl SwarmProfile {
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
-                let goal = meant(&REPLACED_GOALS, goal).unwrap_or(goal);
+                let goal = value_for(&REPLACED_GOALS, goal).unwrap_or(goal);
                 let all =
                     GOALS.iter().map(|goal| goal.name).chain(STATES.iter().map(|state| state.name));
                 self.subject.goal = Some(find_name("coverage goal", goal, all)?);
@@ -281,7 +281,7 @@ impl SwarmProfile {
             Some(("turns", turns)) => self.turns = number(turns)?,
             Some(("part", part)) => {
                 self.part =
-                    meant(&PARTS, find_name("part", part, PARTS.iter().map(|(word, _)| *word))?)
+                    value_for(&PARTS, find_name("part", part, PARTS.iter().map(|(word, _)| *word))?)
             }
             _ => {
                 return Err(format!(

@@ -1,6 +1,6 @@
 //! The built-in profiles of 0.2.0 that were renamed, merged or turned into ordinary scenarios.
 
-use detsim_language::value::meant;
+use detsim_language::value::value_for;
 
 /// The former and the current name of each renamed profile. The former names stay valid.
 const RENAMED: &[(&str, &str)] = &[
@@ -79,12 +79,12 @@ const INCIDENTS: &[(&str, &str)] = &[
 
 /// The current file stem of a renamed profile. Any other stem is returned unchanged.
 pub fn current_name(stem: &str) -> &str {
-    meant(RENAMED, stem).unwrap_or(stem)
+    value_for(RENAMED, stem).unwrap_or(stem)
 }
 
 /// The name of the profile or the scenario that replaces the removed profile with this file stem.
 pub fn successor(stem: &str) -> Option<String> {
     let merged = MERGED.iter().find(|(_, former)| former.split(' ').any(|name| name == stem));
     let profile = merged.map(|(now, _)| format!("profiles/{now}"));
-    profile.or(meant(INCIDENTS, stem).map(|now| format!("incidents/{now}")))
+    profile.or(value_for(INCIDENTS, stem).map(|now| format!("incidents/{now}")))
 }

@@ -14,7 +14,7 @@ use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::ast::{Action, Direction, Sides, StartAction, Target, Targets};
 use detsim_language::capability::Capability;
 use detsim_language::fault::DiskFault;
-use detsim_language::value::{Entry, Parameter, Settings, ValueType, meant};
+use detsim_language::value::{Entry, Parameter, Settings, ValueType, value_for};
 use detsim_record::MemberIndex;
 
 use self::view::View;
@@ -237,7 +237,7 @@ impl<'a> Strike<'a> {
 
     /// Draws one of a parameter's words, and looks it up in a table.
     pub fn one_of<T: Clone>(&mut self, table: &[(&str, T)], name: &str) -> T {
-        meant(table, self.word(name)).expect("a setting holds only words of its table")
+        value_for(table, self.word(name)).expect("a setting holds only words of its table")
     }
 
     /// Draws members for `targets=`, and returns the links between them and the other members.

@@ -47,7 +47,7 @@ use self::files::Files;
 pub use self::formats::RUNNING;
 pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
 pub use self::member::{Listed, Member};
-pub use self::setting::{Origin, Setting, Source};
+pub use self::setting::{CAUTION, Origin, Setting, Source, is_tuning};
 pub use self::stand_ins::Side;
 pub use self::statements::OneStart;
 

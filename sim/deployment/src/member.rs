@@ -238,6 +238,13 @@ impl Member {
         detsim_settings::file_of(&given).map(|path| format!("/{}", path.trim_start_matches('/')))
     }
 
+    /// Whether etcd ignores a flag or a variable because the member has a configuration file.
+    pub fn hides(&self, setting: &Setting) -> bool {
+        self.file_path().is_some()
+            && setting.source != Source::Key
+            && setting.flag() != flags::CONFIG_FILE
+    }
+
     /// Renders etcd's configuration file as YAML, without comments. It is empty if there is none.
     pub(crate) fn file_text(&self) -> String {
         self.file.iter().map(|(_, keys)| yaml(keys, "")).collect()

@@ -12,7 +12,7 @@ use crate::container::{Network, Published, bytes};
 use crate::formats::is_referenced;
 use crate::{
     DEFAULT_ELECTION_MS, Deployment, Edit, Listed, Member, Problem, Remedy, Source, Topic,
-    initial_cluster, url,
+    initial_cluster, is_tuning, url,
 };
 
 /// The log settings that `adapt` replaces or disables, so that a run would not reveal an invalid
@@ -91,6 +91,10 @@ fn malformed(member: &Member) -> Vec<Problem> {
     let mut all = Vec::new();
     for setting in member.written().into_iter().filter(|setting| is_flag(&setting.flag())) {
         let flag = setting.flag();
+        // The corrected value would go into the configuration file, and take effect there.
+        if member.hides(&setting) && !is_tuning(&flag) {
+            continue;
+        }
         let name = setting.spelled();
         let mut report = |what: &str, title: String, value: &str| {
             let remedy = Remedy::new(title, [member.edit(&flag, value)]);

@@ -1,9 +1,34 @@
-//! One setting of a member (a flag, a variable, or a key of the configuration file), and the origin
-//! of its value.
+//! One setting of a member (a flag, a variable, or a key of the configuration file), the origin of
+//! its value, and whether a patch may turn it on.
 
 use detsim_settings::flag_of_key;
 
 use crate::Place;
+
+/// The flags that only tune a member. See [`is_tuning`].
+const TUNING: [&str; 6] = [
+    "election-timeout",
+    "feature-gates",
+    "heartbeat-interval",
+    "log-level",
+    "quota-backend-bytes",
+    "snapshot-count",
+];
+
+/// What an operator must know before turning on a setting that has had no effect so far.
+pub const CAUTION: &str = "The cluster has run without these settings, so check each before you \
+    let it take effect. For example, another data-dir or force-new-cluster can lose data, and \
+    other URLs or certificates can cut a member off.";
+
+/// Whether a patch may turn on a setting of this flag that has had no effect so far.
+///
+/// A cluster that has run without a setting may depend on its absence. The flag could move the
+/// data, change a member's identity or addresses, lock clients out, delete history, or give up
+/// durability. So every flag that is not known to be harmless is left to the operator. The value is
+/// not examined here: the patched files are rehearsed.
+pub fn is_tuning(flag: &str) -> bool {
+    TUNING.contains(&flag)
+}
 
 /// How a setting is given.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -164,6 +164,32 @@ fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
     assert!(report.unwrap().contains("ETCD_QUOTA_BACKEND_BYTES is ignored, because etcd ignores"));
 }
 
+#[test]
+fn a_patch_turns_on_no_ignored_setting_that_could_do_harm() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("rehearse-ignored");
+    write(&workdir, "e.yml", "name: n1\ndata-dir: /d\n");
+    let with_file = "--config-file /etc/etcd/e.yml";
+    // Each case has the environment file, etcd's flags, and the edit that must not be proposed.
+    for (variables, flags, edit) in [
+        ("ETCD_FORCE_NEW_CLUSTER=true", with_file, "Set force-new-cluster"),
+        ("ETCD_UNSAFE_NO_FSYNC=true # fast", with_file, "Set unsafe-no-fsync"),
+        ("ETCD_WAL_DIR=/other", with_file, "Set wal-dir"),
+        ("ETCD_WAL_DRI=/other", "--data-dir /d", "Rename ETCD_WAL_DRI"),
+        ("export ETCD_WAL_DIR=/other", "--data-dir /d", "e.env:1: Remove"),
+    ] {
+        write(&workdir, "e.env", variables);
+        let unit = format!("[Service]\nEnvironmentFile=/etc/e.env\nExecStart=/bin/etcd {flags}\n");
+        write(&workdir, "e.service", unit);
+        let line = format!("rehearse e.service --only settings --server {}", detcd());
+        let Done { printed, html_report, .. } = Done::of(&workdir, &line);
+        assert!(html_report.contains("The cluster has run without these settings"), "{printed}");
+        assert!(!html_report.contains(edit) && !printed.contains(edit), "{printed}");
+    }
+}
+
 fn restore(workdir: &Workdir, backup: &str) -> Done {
     write(workdir, "e.service", "[Service]\nExecStart=/bin/etcd --name n1\n");
     Done::of(

@@ -215,7 +215,7 @@ impl Subject<'_> {
                 all.extend(self.upgrade_requirements());
             }
             Step::Settings => {
-                all.extend(settings::concerns(self.deployment, self.releases()));
+                all.extend(settings::concerns(self.deployment, self.server(), self.next_server()));
                 all.extend(EQUAL.iter().filter_map(|(flag, default)| self.unequal(flag, *default)));
             }
             _ => {}
@@ -281,8 +281,8 @@ impl Subject<'_> {
         let remedy = match step {
             _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
-                let servers = &self.releases()[..if step == Step::Upgrade { 2 } else { 1 }];
-                return settings::concerns(self.deployment, servers)
+                let next = self.next_server().filter(|_| step == Step::Upgrade);
+                return settings::concerns(self.deployment, self.server(), next)
                     .into_iter()
                     .filter(|concern| concern.is_fatal)
                     .collect();

@@ -6,10 +6,10 @@
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Effect, TABLE, file_keys};
-use detsim::language::flags::{CONFIG_FILE, is_flag};
+use detsim::language::flags::is_flag;
 use detsim::language::nearest;
 use detsim::world::Launch;
-use detsim_deployment::{Deployment, Edit, Member, Remedy, Setting, Source};
+use detsim_deployment::{CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, is_tuning};
 use detsim_servers::Server;
 
 use super::concern::Concern;
@@ -17,24 +17,34 @@ use super::concern::Concern;
 const GATES: &str = "feature-gates";
 
 /// Variables that begin with `ETCD_`, and that etcd reads although they set no flag.
-const NO_FLAGS: [&str; 3] = ["ETCD_VERIFY", "ETCD_UNSUPPORTED_ARCH", "ETCD_CLIENT_DEBUG"];
+const NON_FLAG_VARIABLES: [&str; 3] = ["ETCD_VERIFY", "ETCD_UNSUPPORTED_ARCH", "ETCD_CLIENT_DEBUG"];
+
+/// What comes of a setting that a server does not act on.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Severity {
+    /// The server runs without the setting.
+    Ignored,
+    /// The upgrade turns the setting off, or changes whether the server exits because of it.
+    LostInUpgrade,
+    /// The server exits because of the setting.
+    Rejected,
+}
 
 /// A setting that a server does not act on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ineffective {
-    pub setting: Setting,
+    setting: Setting,
     /// What happens to the setting, as the rest of a sentence that begins with its name.
-    pub fate: String,
-    /// Whether the server exits because of the setting.
-    pub is_fatal: bool,
-    /// The flag that replaces the setting on this server, with its value.
-    pub successor: Option<(String, String)>,
+    fate: String,
+    severity: Severity,
+    /// The flag that a patch gives this server in place of the setting, with its value.
+    successor: Option<(String, String)>,
 }
 
 impl Ineffective {
     fn concern(&self, remedy: &Remedy) -> Concern {
         let why = self.setting.place.locate(format!("{} {}.", self.setting.spelled(), self.fate));
-        Concern { why, is_fatal: self.is_fatal, remedy: remedy.clone() }
+        Concern { why, is_fatal: self.severity != Severity::Ignored, remedy: remedy.clone() }
     }
 }
 
@@ -45,7 +55,7 @@ fn ineffective(deployment: &Deployment, server: &Server) -> Vec<Ineffective> {
         let repeated = member.overridden.iter().map(|setting| Ineffective {
             setting: setting.clone(),
             fate: "is overridden by a later one of the same name".to_owned(),
-            is_fatal: false,
+            severity: Severity::Ignored,
             successor: (setting.flag() == GATES).then(|| (GATES.to_owned(), setting.value.clone())),
         });
         all.extend(
@@ -71,7 +81,7 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
     let flag = setting.flag();
     let version = &server.version;
     if setting.source == Source::Variable
-        && (!setting.name.starts_with("ETCD_") || NO_FLAGS.contains(&&*setting.name))
+        && (!setting.name.starts_with("ETCD_") || NON_FLAG_VARIABLES.contains(&&*setting.name))
     {
         return None;
     }
@@ -79,30 +89,33 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
         Source::Key => knows_key(server, &setting),
         _ => has_flag(server, &flag, &setting.value),
     };
+    let is_hidden = member.hides(&setting);
+    let mut severity = Severity::Ignored;
+    // The arms are in the order in which etcd reads its flags, its file, and then the values.
     let fate = match setting.source {
-        Source::Flag if !is_known => format!("makes {version} exit"),
-        Source::Flag | Source::Variable if member.file_path().is_some() && flag != CONFIG_FILE => {
-            "is ignored, because etcd ignores all flags and variables when it has a \
-             configuration file"
-                .to_owned()
+        Source::Flag if !is_known => {
+            severity = Severity::Rejected;
+            format!("makes {version} exit")
         }
+        _ if is_hidden => "is ignored, because etcd ignores all flags and variables when it has a \
+             configuration file"
+            .to_owned(),
         // An empty value asks for the default.
         _ if setting.value.is_empty() => return None,
         Source::Variable if !is_known => format!("is ignored by {version}, which logs a warning"),
         Source::Key if !is_known => format!("is silently ignored by {version}"),
         _ => unused(member, &flag)?.to_owned(),
     };
-    // The configuration file hides the setting, and has no key of its own for it.
-    let is_lost = member.file_path().is_some()
-        && setting.source != Source::Key
-        && member.setting(&flag).is_some_and(|own| own.source != Source::Key);
-    let successor = if is_known {
-        (is_lost && !flag.ends_with("-file")).then(|| (flag.clone(), setting.value.clone()))
+    let mut successor = if is_known {
+        // A hidden setting moves into the configuration file, unless that has its own key for it.
+        let lacks_key = member.setting(&flag).is_some_and(|last| member.hides(&last));
+        lacks_key.then(|| (flag, setting.value.clone()))
     } else {
-        successor(server, &flag, &setting.value).or_else(|| meant(server, &flag, &setting.value))
+        replacement_flag(server, &flag, &setting.value)
     };
-    let is_fatal = setting.source == Source::Flag && !is_known;
-    Some(Ineffective { setting, fate, is_fatal, successor })
+    // A hidden setting has had no effect on any release, but its successor in the file would.
+    successor.take_if(|(flag, _)| is_hidden && !is_tuning(flag));
+    Some(Ineffective { setting, fate, severity, successor })
 }
 
 /// Whether a server knows a flag.
@@ -166,36 +179,43 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     }
 }
 
-/// Finds the flag or feature gate that replaces a flag of another release on this server.
-fn successor(server: &Server, flag: &str, value: &str) -> Option<(String, String)> {
-    let flags = vec![(flag.to_owned(), value.to_owned())];
-    let launch = Launch { flags, is_translated: true, ..Launch::default() };
-    // An error means that the server has nothing in the flag's place.
-    match server.flags(&launch).as_deref() {
-        Ok([only @ (name, _)]) if is_flag(flag) && name != flag => Some(only.clone()),
-        _ => None,
-    }
+/// Finds the flag that a server has in place of one that it does not know, with its value. That is
+/// the new name or the feature gate of another release's flag, or the correction of a misspelt
+/// name. It is never a flag that endangers the data, even if the user seems to have meant that.
+fn replacement_flag(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
+    let replacement = if is_flag(name) {
+        let flags = vec![(name.to_owned(), value.to_owned())];
+        let launch = Launch { flags, is_translated: true, ..Launch::default() };
+        // An error means that the server has nothing in the flag's place.
+        match server.flags(&launch).as_deref() {
+            Ok([only @ (translated, _)]) if translated != name => only.clone(),
+            _ => return None,
+        }
+    } else {
+        let similar = nearest(name, TABLE.iter().map(|flag| flag.name));
+        let flag = similar.filter(|flag| !name.starts_with('.') && has_flag(server, flag, ""))?;
+        (flag, value.to_owned())
+    };
+    let is_harmful = ["force-new-cluster", "unsafe-no-fsync"].contains(&&*replacement.0);
+    (!is_harmful).then_some(replacement)
 }
 
-/// Finds the flag that a misspelt name probably means. Dangerous flags are never suggested.
-fn meant(server: &Server, name: &str, value: &str) -> Option<(String, String)> {
-    if is_flag(name) || name.starts_with('.') {
-        return None;
-    }
-    let flag = nearest(name, TABLE.iter().map(|flag| flag.name))?;
-    let is_harmful = ["force-new-cluster", "unsafe-no-fsync"].contains(&&*flag);
-    (has_flag(server, &flag, "") && !is_harmful).then(|| (flag, value.to_owned()))
-}
-
-/// The settings that have an effect on the first server, and none on the second.
-pub fn lost_in_upgrade(deployment: &Deployment, servers: &[Server]) -> Vec<Ineffective> {
-    let [old, new] = servers else { return Vec::new() };
-    let before = ineffective(deployment, old);
-    let mut after = ineffective(deployment, new);
-    after.retain(|new| {
-        before.iter().all(|old| (&old.setting, old.is_fatal) != (&new.setting, new.is_fatal))
+/// The settings that have an effect on the `current` server and none on the `next`, and those that
+/// only one of the two rejects.
+pub fn lost_in_upgrade(
+    deployment: &Deployment,
+    current: &Server,
+    next: &Server,
+) -> Vec<Ineffective> {
+    let before = ineffective(deployment, current);
+    let mut lost = ineffective(deployment, next);
+    lost.retain(|new| {
+        !before.iter().any(|old| old.setting == new.setting && old.severity == new.severity)
     });
-    after
+    for setting in &mut lost {
+        setting.severity = Severity::LostInUpgrade;
+    }
+    lost
 }
 
 /// The edits that replace settings by their successors, or else remove them. A member has one list
@@ -224,65 +244,73 @@ fn replacements(deployment: &Deployment, all: &[Ineffective]) -> Vec<Edit> {
 }
 
 /// Returns the deployment with only settings that both servers accept.
-pub fn upgradable(deployment: &Deployment, servers: &[Server]) -> Deployment {
-    let mut lost = lost_in_upgrade(deployment, servers);
+pub fn upgradable(deployment: &Deployment, current: &Server, next: &Server) -> Deployment {
+    let mut lost = lost_in_upgrade(deployment, current, next);
     for setting in &mut lost {
-        setting.successor.take_if(|(flag, value)| !has_flag(&servers[0], flag, value));
+        setting.successor.take_if(|(flag, value)| !has_flag(current, flag, value));
     }
     let edits = replacements(deployment, &lost);
     deployment.with(|member| edits.iter().for_each(|edit| member.apply(edit)))
 }
 
-/// The concerns about settings that have no effect, either now or after the upgrade. `servers` has
-/// the current release, which must be present, and then the one to upgrade to, if any.
-pub fn concerns(deployment: &Deployment, servers: &[Server]) -> Vec<Concern> {
-    let lost = lost_in_upgrade(deployment, servers)
-        .into_iter()
-        .map(|lost| Ineffective { is_fatal: true, ..lost });
-    let mut all = Vec::from_iter(lost.chain(ineffective(deployment, &servers[0])));
+/// The concerns about settings that have no effect, either now or after the upgrade to `next`.
+pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>) -> Vec<Concern> {
+    let lost = next.map_or(Vec::new(), |next| lost_in_upgrade(deployment, current, next));
     let mut concerns = Vec::new();
-    // A misspelt name is fixed by replacing only the name, which also works if detsim has hidden
-    // the value as a secret.
-    for ineffective in all.extract_if(.., |ineffective| {
-        ineffective.successor.is_some() && !is_flag(&ineffective.setting.flag())
-    }) {
-        let Setting { place, name, source, .. } = &ineffective.setting;
-        let meant = source.name_of(&ineffective.successor.as_ref().expect("it has one").0);
-        let edit = place.replace(name, &meant);
-        let remedy = Remedy::new(format!("Rename {name} to {meant}."), [edit]);
-        concerns.push(ineffective.concern(&remedy));
+    let mut deferred = Vec::new();
+    let mut replaced = Vec::new();
+    let mut unpatched = Vec::new();
+    for mut found in lost.into_iter().chain(ineffective(deployment, current)) {
+        // The cluster runs without an ignored setting, which its successor would turn on.
+        let is_ignored = found.severity == Severity::Ignored;
+        found.successor.take_if(|(flag, _)| is_ignored && !is_tuning(flag));
+        match &found.successor {
+            Some((flag, _)) if !is_flag(&found.setting.flag()) => {
+                concerns.push(found.concern(&renaming(&found.setting, flag)));
+            }
+            Some((flag, value)) if !has_flag(current, flag, value) => deferred.push(found),
+            // Removing the setting would only hide that it does not do what the user meant.
+            None if is_ignored => unpatched.push(found),
+            _ => replaced.push(found),
+        }
     }
-    // The current release lacks the successors of these settings, so a patch would turn them off
-    // until the upgrade.
-    let is_early = |ineffective: &mut Ineffective| {
-        ineffective
-            .successor
-            .as_ref()
-            .is_some_and(|(flag, value)| !has_flag(&servers[0], flag, value))
-    };
-    let early = Vec::from_iter(all.extract_if(.., is_early));
+    let review = Remedy::new("Correct or remove the settings without an effect.", []).then(CAUTION);
+    for (group, remedy) in [
+        (&deferred, replacing_at_upgrade(deployment, &deferred)),
+        (&replaced, replacing_now(deployment, &replaced)),
+        (&unpatched, review),
+    ] {
+        concerns.extend(group.iter().map(|found| found.concern(&remedy)));
+    }
+    concerns
+}
+
+/// The remedy for a misspelling of `flag`. It replaces only the name, which also works if detsim
+/// has hidden the value as a secret.
+fn renaming(Setting { place, name, source, .. }: &Setting, flag: &str) -> Remedy {
+    let correct = source.name_of(flag);
+    Remedy::new(format!("Rename {name} to {correct}."), [place.replace(name, &correct)])
+}
+
+/// The remedy for settings whose successors the current release lacks. It has no edits, because a
+/// patch would turn the settings off until the upgrade.
+fn replacing_at_upgrade(deployment: &Deployment, all: &[Ineffective]) -> Remedy {
     let mut remedy =
         Remedy::new("Replace these settings at the moment that you upgrade each member.", []);
     remedy.procedure =
-        replacements(deployment, &early).iter().filter_map(|edit| edit.words(deployment)).collect();
-    concerns.extend(early.iter().map(|it| it.concern(&remedy)));
-    // Only settings that are fatal or have a successor are patched. Removing any other would only
-    // hide that it does not do what the user meant.
-    let (replaced, others): (Vec<_>, Vec<_>) =
-        all.into_iter().partition(|setting| setting.is_fatal || setting.successor.is_some());
-    let mut remedy = Remedy::new(
-        "Replace the settings that etcd does not accept.",
-        replacements(deployment, &replaced),
-    );
-    let ended = replaced
-        .iter()
-        .filter(|setting| setting.successor.is_none())
-        .map(|ended| ended.setting.spelled());
-    remedy.procedure.extend(ended.map(|name| {
-        format!("Nothing replaces {name}. First make sure that no client or data needs it.").into()
-    }));
-    concerns.extend(replaced.iter().map(|it| it.concern(&remedy)));
-    let remedy = Remedy::new("Correct or remove the settings without an effect.", []);
-    concerns.extend(others.iter().map(|it| it.concern(&remedy)));
-    concerns
+        replacements(deployment, all).iter().filter_map(|edit| edit.words(deployment)).collect();
+    remedy
+}
+
+/// The remedy that patches settings, with a warning about each that it only removes.
+fn replacing_now(deployment: &Deployment, all: &[Ineffective]) -> Remedy {
+    let edits = replacements(deployment, all);
+    let mut remedy = Remedy::new("Replace the settings that etcd does not accept.", edits);
+    for removed in all.iter().filter(|found| found.successor.is_none()) {
+        let name = removed.setting.spelled();
+        remedy = remedy.then(format!(
+            "Nothing replaces {name}. First make sure that no client or data needs it."
+        ));
+    }
+    remedy
 }

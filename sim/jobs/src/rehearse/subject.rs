@@ -66,10 +66,9 @@ impl<'a> Subject<'a> {
     /// or a downgrade, these are the versions of the change that the step makes and then undoes.
     pub fn versions(&self, step: Step) -> [Version<'a>; 2] {
         let own = Version { deployment: self.deployment, server: self.server };
-        let is_upgrade = self.server + 1 < self.servers.len();
         match (step, self.running) {
             (Step::Upgrade, _) => [own, Version { server: 1, ..own }],
-            (Step::Rollback | Step::Downgrade, _) if is_upgrade => {
+            (Step::Rollback | Step::Downgrade, _) if self.next_server().is_some() => {
                 [own, Version { server: 1, ..own }]
             }
             (_, Some(running)) if step.is_change() => {
@@ -97,10 +96,9 @@ impl<'a> Subject<'a> {
         &self.servers[self.server]
     }
 
-    /// The release that runs with these files, followed by the release to upgrade to if that
-    /// upgrade is still ahead.
-    pub fn releases(&self) -> &'a [Server] {
-        &self.servers[self.server.min(self.servers.len())..]
+    /// The release to upgrade to, if that upgrade is still ahead.
+    pub fn next_server(&self) -> Option<&'a Server> {
+        self.servers.get(self.server + 1)
     }
 
     /// The minor version for `etcdctl downgrade enable`, if going from the server `from` to the
@@ -207,10 +205,12 @@ impl<'a> Subject<'a> {
 
     /// Returns the deployment as a step runs it. With a large backup, it has only one member.
     pub fn reduced(&self, step: Step, deployment: &Deployment) -> Deployment {
-        let mut deployment = match step {
+        let mut deployment = match (step, self.next_server()) {
             // A rollback or downgrade begins after a successful upgrade, so its settings must work
             // with both releases.
-            Step::Rollback | Step::Downgrade => settings::upgradable(deployment, self.releases()),
+            (Step::Rollback | Step::Downgrade, Some(next)) => {
+                settings::upgradable(deployment, self.server(), next)
+            }
             _ => deployment.clone(),
         };
         if self.data_size(step) > SHARED_BACKUP_MAX {
@@ -298,7 +298,12 @@ impl<'a> Subject<'a> {
                     .to_owned()
             }
             Step::Downgrade
-                if !settings::lost_in_upgrade(self.deployment, self.releases()).is_empty() =>
+                if !settings::lost_in_upgrade(
+                    self.deployment,
+                    self.server(),
+                    self.next_server()?,
+                )
+                .is_empty() =>
             {
                 "The step downgrade replaces the settings that the new release lacks.".to_owned()
             }

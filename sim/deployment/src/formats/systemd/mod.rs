@@ -17,7 +17,8 @@ use crate::container::Container;
 use crate::files::Text;
 use crate::launcher::EnvironmentFile;
 use crate::{
-    Launcher, LauncherKind, Member, Place, Problem, Remedy, Restart, Setting, Topic, Unreadable,
+    CAUTION, Launcher, LauncherKind, Member, Place, Problem, Remedy, Restart, Setting, Topic,
+    Unreadable, is_tuning,
 };
 
 /// The directories that hold drop-ins, from the lowest precedence to the highest.
@@ -276,18 +277,19 @@ fn specifiers(name: &str) -> SpecifierContext {
     specifiers
 }
 
-/// Reports each line of an environment file that exports an `ETCD_` variable.
+/// Reports each line of an environment file that exports an `ETCD_` variable. The remedy turns the
+/// variable on, so it has an edit only if the variable just tunes the member.
 fn ignored_exports(file: &Text) -> impl Iterator<Item = Problem> {
-    let lines = (1..).zip(file.text.lines()).filter(|(_, line)| line.starts_with("export ETCD_"));
-    lines.map(|(number, _)| file.at(number)).map(|place| {
-        let remedy = Remedy::new(
-            "Remove `export` from the environment file.",
-            [place.replace("export ", "")],
-        );
-        Problem {
+    (1..).zip(file.text.lines()).filter_map(|(number, line)| {
+        let name = line.strip_prefix("export ETCD_")?.split('=').next()?;
+        let place = file.at(number);
+        let flag = Setting::variable(place.clone(), name, "").flag();
+        let edit = is_tuning(&flag).then(|| place.replace("export ", ""));
+        let remedy = Remedy::new("Remove `export` from the environment file.", edit).then(CAUTION);
+        Some(Problem {
             topic: Topic::Settings,
             ..place.reject("systemd ignores a line that begins with `export`.", remedy)
-        }
+        })
     })
 }
 

@@ -122,13 +122,14 @@ impl Mutes {
     /// The reason for each muted failure, by the failure's name. If several lines name one failure,
     /// their reasons are joined, so that adding a line always changes the result.
     pub fn reasons(&self) -> BTreeMap<String, String> {
-        let mut reasons = BTreeMap::<String, Vec<&str>>::new();
+        let mut reasons = BTreeMap::<String, String>::new();
         for Line { text, reason, .. } in self.failures() {
             for name in names_of(text) {
-                reasons.entry(name).or_default().push(reason);
+                let entry = reasons.entry(name).and_modify(|earlier| *earlier += "; ");
+                *entry.or_default() += reason;
             }
         }
-        reasons.into_iter().map(|(name, reasons)| (name, reasons.join("; "))).collect()
+        reasons
     }
 
     /// Returns a warning for each line that mutes nothing, because its failure is unknown, is

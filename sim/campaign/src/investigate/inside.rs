@@ -2,7 +2,6 @@
 //! repeats the run up to that moment, so it cannot disturb the run whose verdict is reported.
 
 use std::io;
-use std::ops::ControlFlow;
 use std::path::{Component, Path};
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -70,13 +69,13 @@ pub fn time_of_finding(record: &RunRecord) -> Option<Time> {
     Some(record.primary().or(record.expected.first())?.at.min(record.history.ended))
 }
 
-/// Repeats a run, and calls `look` when the run reaches the time `at`. `look` decides whether the
-/// run continues. The errors are those of [`hosts_at`].
+/// Repeats a run, and calls `look` when the run reaches the time `at`. `look` returns whether the
+/// run should continue. The errors are those of [`hosts_at`].
 fn stop_at(
     job: &Job<'_>,
     choice: &Choice,
     at: Time,
-    look: impl FnOnce(&mut dyn World) -> ControlFlow<()>,
+    look: impl FnOnce(&mut dyn World) -> bool,
 ) -> Result<(), Usage> {
     choice.require_deterministic("--stop-at")?;
     let mut look = Some(look);
@@ -87,8 +86,10 @@ fn stop_at(
         if world.now() >= at
             && let Some(look) = look.take()
         {
-            // A supervisor abandons the run by returning `None`.
-            look(world).continue_value()?;
+            let should_continue = look(world);
+            if !should_continue {
+                return None;
+            }
         }
         // The runner asked to advance to `until`, and must not see the extra stop at `at`.
         if next < until && event == WorldEvent::Reached {
@@ -123,7 +124,7 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
             let dump = simulation.quit(index).unwrap_or_default();
             hosts.push(Host { name, stem, files, dump });
         }
-        ControlFlow::Break(())
+        false
     })?;
     Ok(hosts)
 }
@@ -165,7 +166,7 @@ pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(),
         if let Some(process) = index.and_then(|index| world.simulation()?.process(index)) {
             gdb = attach(&process);
         }
-        if gdb.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        gdb.is_ok()
     })?;
     gdb.and_then(|mut gdb| gdb.wait()).map(drop).about("--gdb")
 }

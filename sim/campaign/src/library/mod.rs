@@ -189,8 +189,9 @@ impl Library {
 
     /// Loads what one name selects. The order of the attempts decides what an ambiguous name means.
     fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
+        let path = Path::new(sought);
         // A directory of the user's takes precedence over a group with the same name.
-        let files = Library::in_directory(Path::new(sought), self.registry).files();
+        let files = Library::in_directory(path, self.registry).files();
         if !files.is_empty() {
             let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
             return files.into_iter().map(load).collect();
@@ -202,7 +203,6 @@ impl Library {
         if cluster::is_deployment(sought) {
             return Ok(vec![cluster::load(sought, self.registry)?]);
         }
-        let path = Path::new(sought);
         if path.is_file() {
             return Ok(vec![load_file(sought, path, self.registry)?]);
         }
@@ -214,12 +214,6 @@ impl Library {
         if path.is_dir() {
             return Err(Usage(format!("the directory {sought} has no file named *.scenario")));
         }
-        self.renamed_profile_or_advice(sought)
-    }
-
-    /// Handles a name that matches nothing: loads the profile that once had this name, or else
-    /// fails with advice.
-    fn renamed_profile_or_advice(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         // Earlier versions had profiles that have since been renamed or replaced.
         if let Some(stem) = name_of(sought).strip_prefix("profiles/") {
             if current_name(stem) != stem {

@@ -275,15 +275,12 @@ fn unwritable(directory: &Path, error: io::Error) -> Usage {
 /// and otherwise below `detsim-out` in the current directory.
 fn default_parent(command: &str) -> PathBuf {
     let here = std::env::current_dir().unwrap_or_default();
-    let root = repository_root(&here)
-        .map_or_else(|| here.join(DEFAULT_OUTPUT), |root| root.join("reports/out"));
-    root.join(command)
-}
-
-/// The root of detsim's own repository, if `here` is inside it.
-fn repository_root(here: &Path) -> Option<&Path> {
-    here.ancestors()
-        .find(|above| above.join("scenarios").is_dir() && above.join("reports/src").is_dir())
+    let is_repository =
+        |above: &&Path| above.join("scenarios").is_dir() && above.join("reports/src").is_dir();
+    match here.ancestors().find(is_repository) {
+        Some(root) => root.join("reports/out").join(command),
+        None => here.join(DEFAULT_OUTPUT).join(command),
+    }
 }
 
 /// The highest number among a command's directories.

@@ -297,7 +297,12 @@ struct Servers {
 pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
     match command.subcommand {
         None => return measure_cluster(context, command),
-        Some(BenchCommand::Process(servers)) => return measure_servers(context, servers),
+        Some(BenchCommand::Process(servers)) => {
+            let Servers { server, load, tls, members, time, seeds, report, csv } = servers;
+            let context = &Context { server, tls, ..configured(context, &[&report])? };
+            let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
+            return Ok(print(measured, &report.format, csv.as_deref()));
+        }
         Some(BenchCommand::Disk { file: None }) => {
             println!(
                 "# Run this in a directory on etcd's disk, while nothing else uses that disk.\n\
@@ -314,14 +319,6 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
         }
     }
     Ok(0)
-}
-
-/// Measures real servers, for `detsim bench process`.
-fn measure_servers(context: &Context, command: Servers) -> Result<u8, Usage> {
-    let Servers { server, load, tls, members, time, seeds, report, csv } = command;
-    let context = &Context { server, tls, ..configured(context, &[&report])? };
-    let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
-    Ok(print(measured, &report.format, csv.as_deref()))
 }
 
 /// Measures scenarios, a load, or outages.

@@ -1,6 +1,5 @@
 //! `detsim enumerate`: crashes a member at each disk operation of a scenario in turn.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -100,7 +99,7 @@ fn print(done: &Enumerated) {
     }
     print_totals(done);
     // The command to replay is that of the shortest run with the worst verdict.
-    if let Some(worst) = failed.min_by_key(|run| (Reverse(run.verdict), run.operations)) {
+    if let Some(worst) = failed.min_by_key(|run| (std::cmp::Reverse(run.verdict), run.operations)) {
         println!("{}\n{}", shown(&done.conclusion.directory), worst.command);
     }
 }

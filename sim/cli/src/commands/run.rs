@@ -150,10 +150,16 @@ fn print(done: &Runs, run_args: &RunArgs) {
             planted::COMMAND
         );
     }
+    let mut seed_counts = Vec::from_iter(done.counts().into_values());
+    seed_counts.sort_unstable();
     if interrupt::is_requested() {
         println!("{INTERRUPTED}");
-    } else if done.had_budget {
-        print_seed_counts(done);
+    } else if done.had_budget
+        && let [least, .., most] = seed_counts[..]
+    {
+        let each =
+            if least < most { format!("{least} to {most} seeds") } else { counted(least, "seeds") };
+        println!("each scenario ran with {each}; `--budget 10m` runs more");
     }
     let directory = shown(&done.conclusion.directory);
     print_demonstrations(done, &directory);
@@ -165,16 +171,6 @@ fn print(done: &Runs, run_args: &RunArgs) {
         }
         None => println!("\n{report}"),
     }
-}
-
-/// Prints how many seeds each scenario got within the budget, if there are several scenarios.
-fn print_seed_counts(done: &Runs) {
-    let mut counts = Vec::from_iter(done.counts().into_values());
-    counts.sort_unstable();
-    let [least, .., most] = counts[..] else { return };
-    let each =
-        if least < most { format!("{least} to {most} seeds") } else { counted(least, "seeds") };
-    println!("each scenario ran with {each}; `--budget 10m` runs more");
 }
 
 /// Prints the scenarios that passed by causing a violation, or only their number if there are too

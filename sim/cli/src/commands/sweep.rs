@@ -209,29 +209,19 @@ fn nemeses() -> PossibleValuesParser {
 impl SuiteArgs {
     fn options(self, seeds: Option<Seeds>, budget: Option<Duration>) -> Options {
         let SuiteArgs { scenarios, shard, faults, reproduce, diff, base, no_coverage, .. } = self;
-        let AppArgs {
-            app: commands,
-            copies,
-            files,
-            restart,
-            cores,
-            restore,
-            without,
-            kubernetes,
-            apply: manifests,
-        } = self.apps;
-        let copies = copies.unwrap_or(1);
+        let AppArgs { app, copies, files, restart, cores, restore, without, kubernetes, apply } =
+            self.apps;
         Options {
             scenarios,
             apps: Apps {
-                commands,
-                copies,
+                commands: app,
+                copies: copies.unwrap_or(1),
                 files,
                 restart,
                 cores,
                 restore,
                 kubernetes,
-                manifests,
+                manifests: apply,
                 without,
             },
             seeds,

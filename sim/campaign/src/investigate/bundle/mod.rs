@@ -63,13 +63,12 @@ pub fn save(
     }
     // Opening a snapshot records it among the inputs that the run has used.
     for name in imports(&mut plan) {
-        let missing = || {
+        choice.inputs.open(name).ok_or_else(|| {
             Usage(format!(
                 "no bundle was written, because the snapshot {name}, which the run imports, \
                  cannot be opened"
             ))
-        };
-        choice.inputs.open(name).ok_or_else(missing)?;
+        })?;
     }
     let archive = Archive {
         plan: run.plan.clone(),

@@ -172,8 +172,8 @@ impl Template {
                     let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
                     let first = numbering.first_of(decision, count);
                     let allowed = first..first + if is_forced { 1 } else { count };
-                    let equally_weighted = Vec::from_iter(allowed.map(|number| (number, 1)));
-                    pairs.choose(&equally_weighted) - first
+                    // All alternatives have the same weight.
+                    pairs.choose(&Vec::from_iter(allowed.map(|number| (number, 1)))) - first
                 }
                 _ => random.below(count as u64) as usize,
             };

@@ -9,7 +9,6 @@ use detsim_deployment::{Edit, LauncherKind, Member, Probe, Remedy, Topic, initia
 use detsim_record::words::{and, counted};
 use detsim_servers::Release;
 
-use super::backup::Backup;
 use super::change::JOIN;
 use super::concern::Concern;
 use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth, quota};
@@ -118,13 +117,9 @@ const HAZARDS: [Hazard; 8] = [
     ),
 ];
 
+/// Whether a member explicitly turns a flag off. A flag that is not set has its default.
 fn is_off(member: &Member, flag: &str) -> bool {
     member.get(flag).is_some_and(|value| value == "0" || value == "false")
-}
-
-/// A remedy that the operator applies by hand, because it changes no file.
-fn by_hand(title: &str) -> Remedy {
-    Remedy::new(title, [])
 }
 
 impl Subject<'_> {
@@ -197,20 +192,7 @@ impl Subject<'_> {
                 "This release cannot bump the revision, so clients see it go back.",
                 "Restart all clients after a restore.",
             )),
-            Step::Backup => {
-                if let Some(minor) = self.newer_backup() {
-                    let why = format!("The cluster that saved the backup had version 3.{minor}.");
-                    all.push(
-                        Concern::manual(why, format!("Restore this backup with etcd 3.{minor}."))
-                            .fatal(),
-                    );
-                }
-                let risks = self.backup.into_iter().flat_map(|backup| self.risks(backup));
-                all.extend(
-                    risks
-                        .map(|why| Concern::manual(why, "Look at your backup before you need it.")),
-                );
-            }
+            Step::Backup => all.extend(self.backup_concerns()),
             Step::Change | Step::Upgrade if self.versions(step)[1].server > 0 => {
                 all.extend(self.upgrade_requirements());
             }
@@ -262,51 +244,59 @@ impl Subject<'_> {
         Some(Concern::warning(why, Remedy::new("Set TimeoutStartSec to infinity.", edits)))
     }
 
-    /// Suggests a remedy for a step whose run failed, had an election, or had too long an outage.
-    /// The first cause that fits decides. The list is empty if no remedy is known.
+    /// Says what to change for a step whose run failed, had an election, or had too long an outage.
+    /// The list is empty if no remedy is known.
     pub fn remedies(&self, step: Step, observed: &Observed) -> Vec<Concern> {
-        let members = self.understood();
-        let heartbeat_ms = self.conditions.heartbeat_ms();
-        let election_ms = self.deployment.election().as_millis() as u64;
-        let is_slow = observed.exceeds(self.conditions.max_outage);
         if self.lost_data(step).is_some() {
             // The concern about the lost data already explains the failure.
             return Vec::new();
         }
-        let guard = self.guard();
-        let advised_ms = ELECTION_FACTOR * heartbeat_ms;
-        let is_election_too_long = is_slow && election_ms > advised_ms;
-        // Without `--rtt`, the links are only assumed, and are not blamed for a failure.
-        let is_election_too_short = election_ms < 3 * heartbeat_ms && self.conditions.rtt.is_some();
         let remedy = match step {
-            _ if observed.was_restarted_by_probe => self.tolerant_probes(step),
+            _ if observed.was_restarted_by_probe => Some(self.tolerant_probes(step)),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
                 let next = self.next_server().filter(|_| step == Step::Upgrade);
-                return settings::concerns(self.deployment, self.server(), next)
-                    .into_iter()
-                    .filter(|concern| concern.is_fatal)
-                    .collect();
+                let mut concerns = settings::concerns(self.deployment, self.server(), next);
+                concerns.retain(|concern| concern.is_fatal);
+                return concerns;
             }
+            _ => self.likely_remedy(step, observed),
+        };
+        Vec::from_iter(remedy.map(|remedy| Concern::warning("", remedy)))
+    }
+
+    /// Looks in the configuration for a cause of a step's failure, and returns the remedy for the
+    /// first that fits.
+    fn likely_remedy(&self, step: Step, observed: &Observed) -> Option<Remedy> {
+        let members = self.understood();
+        let heartbeat_ms = self.conditions.heartbeat_ms();
+        let election_ms = self.deployment.election().as_millis() as u64;
+        let is_slow = observed.exceeds(self.conditions.max_outage);
+        let guard = self.empty_start_guard();
+        let advised_ms = ELECTION_FACTOR * heartbeat_ms;
+        let is_election_too_long = is_slow && election_ms > advised_ms;
+        // The factor is a heuristic. Without `--rtt`, the links are only assumed, and are not
+        // blamed for a failure.
+        let is_election_too_short = election_ms < 3 * heartbeat_ms && self.conditions.rtt.is_some();
+        Some(match step {
             _ if members.iter().any(|member| member.is_on("force-new-cluster")) => {
                 self.removal("force-new-cluster")
             }
             Step::Crash if members.iter().any(|member| member.launcher.restart.is_none()) => {
-                let idle = members.iter().filter(|member| member.launcher.restart.is_none());
+                let unsupervised =
+                    members.iter().filter(|member| member.launcher.restart.is_none());
                 Remedy::new(
                     "Have etcd restarted when it fails.",
-                    idle.filter_map(|member| member.launcher.enable_restart.clone()),
+                    unsupervised.filter_map(|member| member.launcher.enable_restart.clone()),
                 )
             }
             Step::Crash
                 if members[0].launcher.restart_delay >= Some(self.conditions.max_outage) =>
             {
-                by_hand("Lower RestartSec to 5.")
+                Remedy::new("Lower RestartSec to 5.", [])
             }
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
-            Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => {
-                guard.expect("the condition has checked it")
-            }
+            Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
             Step::Partition
                 if members.iter().any(|member| is_off(member, "pre-vote"))
                     || self.is_older_than(5, 0) =>
@@ -317,12 +307,11 @@ impl Subject<'_> {
             Step::FullRestart | Step::PowerLoss
                 if is_slow && self.size() > 1 && members.iter().any(Member::checks_at_start) =>
             {
-                by_hand("Start the members a second apart.").then(STAGGER)
+                Remedy::new("Start the members a second apart.", []).then(STAGGER)
             }
             _ if is_election_too_long || is_election_too_short => self.timeouts(),
-            _ => return Vec::new(),
-        };
-        vec![Concern::warning("", remedy)]
+            _ => return None,
+        })
     }
 
     /// Returns sentences on what an operator can learn from a step that has passed.
@@ -381,7 +370,7 @@ impl Subject<'_> {
     /// that lacks writes. A systemd unit can test for the data before it starts etcd. Without a
     /// unit, `initial-cluster` lists only the member itself, so etcd exits for lack of a peer to
     /// ask.
-    fn guard(&self) -> Option<Remedy> {
+    fn empty_start_guard(&self) -> Option<Remedy> {
         let members = self.understood();
         let has_units = members.iter().all(|member| member.guard().is_some());
         let listed = if has_units { initial_cluster(members) } else { String::new() };
@@ -412,7 +401,8 @@ impl Subject<'_> {
     fn more_members(&self) -> Remedy {
         // The next odd size, because an even one survives no more failures.
         let size = (self.size() + 1) | 1;
-        let remedy = by_hand(&format!("Run {size} members, and save snapshots on another host."));
+        let remedy =
+            Remedy::new(format!("Run {size} members, and save snapshots on another host."), []);
         let first = &self.understood()[0];
         let remedy = if first.launcher.kind == LauncherKind::Pod {
             remedy.then("Use a StatefulSet, and raise its replicas by one at a time.")
@@ -442,6 +432,8 @@ impl Subject<'_> {
         )
     }
 
+    /// Warns if the election timeout is less than the ten round trips that etcd's guide "Tuning"
+    /// asks for.
     fn tight_timeouts(&self) -> Option<Concern> {
         let rtt = self.conditions.rtt.filter(|rtt| self.deployment.election() < *rtt * 10)?;
         let why =
@@ -477,7 +469,10 @@ impl Subject<'_> {
             "/livez"
         };
         if self.probes().all(|probe| probe.path == path) || step == Step::Defragmentation {
-            return by_hand("Raise the failureThreshold of the probes, or add a startupProbe.");
+            return Remedy::new(
+                "Raise the failureThreshold of the probes, or add a startupProbe.",
+                [],
+            );
         }
         let edits = self
             .probes()
@@ -528,8 +523,10 @@ impl Subject<'_> {
         Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
     }
 
-    /// Adds to a backup's own risks those that depend on this cluster's settings.
-    fn risks(&self, backup: &Backup) -> Vec<String> {
+    /// The concerns about the user's backup: its own risks, and those that depend on this cluster's
+    /// release and settings.
+    fn backup_concerns(&self) -> Vec<Concern> {
+        let Some(backup) = self.backup else { return Vec::new() };
         let quota = quota(&self.understood()[0]);
         let mut risks = backup.risks();
         if backup.content.size_bytes > quota / 10 * 9 {
@@ -543,6 +540,13 @@ impl Subject<'_> {
                     .to_owned(),
             );
         }
-        risks
+        let too_new = self.newer_backup().map(|minor| {
+            let why = format!("The cluster that saved the backup had version 3.{minor}.");
+            Concern::manual(why, format!("Restore this backup with etcd 3.{minor}.")).fatal()
+        });
+        let warnings = risks
+            .into_iter()
+            .map(|why| Concern::manual(why, "Look at your backup before you need it."));
+        too_new.into_iter().chain(warnings).collect()
     }
 }

@@ -125,7 +125,7 @@ impl Default for Options {
 
 impl Options {
     /// Whether `only` names this step.
-    fn names(&self, step: Step) -> bool {
+    fn is_named(&self, step: Step) -> bool {
         self.only.iter().any(|name| name == step.name())
     }
 
@@ -133,7 +133,9 @@ impl Options {
     /// are always included.
     fn steps(&self) -> Vec<Step> {
         let is_selected = |step: &Step| {
-            self.only.is_empty() || self.names(*step) || step.is_change() && !self.to.is_empty()
+            self.only.is_empty()
+                || self.is_named(*step)
+                || (step.is_change() && !self.to.is_empty())
         };
         let needs_ageing = |step: &Step| {
             is_selected(step) && ![Step::FirstStart, Step::Backup, Step::Settings].contains(step)
@@ -202,11 +204,18 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
         match Backup::open(path, &campaign.directory).in_file(path)? {
             Ok(usable) => backup = Some(usable),
             Err(flaw) => {
-                return Ok(conclude(context, options, &campaign, refused(flaw), BAD_BACKUP));
+                return Ok(conclude(
+                    context,
+                    options,
+                    &campaign,
+                    bad_backup_report(flaw),
+                    BAD_BACKUP,
+                ));
             }
         }
     }
-    let choice = choice(context, options, old.as_ref().unwrap_or(&deployment), &deployment)?;
+    let choice =
+        choose_servers(context, options, old.as_ref().unwrap_or(&deployment), &deployment)?;
     subject.servers = choice.servers();
     subject.backup = backup.as_ref();
     let shared = choice.with_checkpoints();
@@ -243,7 +252,7 @@ fn rounds<'a>(
     mut old: Option<Round<'a>>,
 ) -> Result<(Report, Verdict), Usage> {
     let Stage { context, options, campaign, .. } = stage;
-    for step in Step::ALL.iter().filter(|step| options.names(**step)) {
+    for step in Step::ALL.iter().filter(|step| options.is_named(**step)) {
         if let Some(why) = subject.why_skipped(*step) {
             return Err(Usage(format!("--only names `{}`, which cannot run. {why}", step.name())));
         }
@@ -256,7 +265,7 @@ fn rounds<'a>(
     merge(&mut changes, first.changes());
     merge(&mut changes, subject.backup.iter().flat_map(|backup| backup.changes.clone()));
     if let Some(old) = &mut old {
-        old.excuse(before.iter_mut().collect())?;
+        old.excuse(&mut before)?;
     }
     let change = [Step::Change, Step::Upgrade]
         .into_iter()
@@ -284,7 +293,7 @@ fn rounds<'a>(
         unseen: question.into_iter().chain(unseen(options, subject.deployment)).collect(),
         notes: forecast
             .into_iter()
-            .chain(enumeration(context, &subject, &before, campaign))
+            .chain(enumeration_hint(context, &subject, &before, campaign))
             .collect(),
         rows: before.into_iter().map(|step| step.row).collect(),
         changes,
@@ -334,67 +343,64 @@ fn advise<'a>(
 ) -> Result<Report, Usage> {
     let subject = first.subject;
     let running = subject.running.or(first.has_started().then_some(&subject));
-    let earlier = |step| outcome_of(before, step);
+    let unpatched_outcome = |step| outcome_of(before, step);
     let mut steps = Step::ALL.to_vec();
     // Rollbacks and downgrades of detsim's patch are rehearsed only if the user's own change had
     // them.
     steps.retain(|step| {
-        let is_asked = earlier(*step).is_some_and(|outcome| outcome != Outcome::Skipped);
+        let is_asked = unpatched_outcome(*step).is_some_and(|outcome| outcome != Outcome::Skipped);
         !step.is_change() || *step == Step::Change || is_asked
     });
     let mut decisions = Decisions::default();
     let mut edits = decisions.add(before, subject.deployment);
     let mut patched = subject.deployment.clone();
-    let mut made = 0;
+    let mut edit_count = 0;
     let mut after = Vec::new();
     for number in 1..=PATCHES_MAX {
         if edits.is_empty() || stage.options.no_patch || interrupt::is_requested() {
             break;
         }
         patched = patched.patched(&edits);
-        made += edits.len();
+        edit_count += edits.len();
         let next = Subject { deployment: &patched, running, is_aged: true, ..subject };
         after = Round::begin(stage, next, &format!("-patch{number}"), &steps)?.judge_all(&steps)?;
         // A step that the user did not select matters only if the patch makes it worse.
-        let mut unasked =
-            Vec::from_iter(after.iter_mut().filter(|judged| earlier(judged.step).is_none()));
-        if !first.has_aged() {
+        let unasked = after.iter_mut().filter(|judged| unpatched_outcome(judged.step).is_none());
+        if first.can_run_later_steps() {
+            first.excuse(unasked)?;
+        } else {
             // The unpatched files cannot run these steps, so there is nothing to compare with.
-            unasked
-                .drain(..)
-                .filter(|judged| judged.row.outcome >= Outcome::Warning && !judged.step.is_change())
-                .for_each(Judged::allow);
+            unasked.filter(|judged| judged.needs_excuse()).for_each(Judged::allow);
         }
-        first.excuse(unasked)?;
         if let Some(old) = &mut old {
-            old.excuse(after.iter_mut().collect())?;
+            old.excuse(&mut after)?;
         }
-        leave_out_guard(&mut after, earlier(Step::FirstStart), &patched);
+        leave_out_guard(&mut after, unpatched_outcome(Step::FirstStart), &patched);
         edits = decisions.add(&after, &patched);
     }
     let is_worse = |step: &&Judged| {
-        let was_better = earlier(step.step)
+        let was_better = unpatched_outcome(step.step)
             .is_none_or(|outcome| (Outcome::Passed..Outcome::Undecided).contains(&outcome));
         step.row.outcome == Outcome::Failed && !step.step.is_change() && was_better
     };
     let worse = Vec::from_iter(after.iter().filter(is_worse).map(|judged| judged.step));
     let last = Subject { deployment: &patched, running, ..subject };
     let rollout =
-        running.filter(|_| made > 0).map(|_| rollout(&last, Step::Change, &after, &worse));
-    let mut decisions = decisions.ranked(&patched, made);
+        running.filter(|_| edit_count > 0).map(|_| rollout(&last, Step::Change, &after, &worse));
+    let mut decisions = decisions.ranked(&patched, edit_count);
     // `restarts-only` fails without the extra steps of a change. The step `change` takes them, so
     // its success shows that the advice works.
     for decision in
         decisions.iter_mut().filter(|decision| decision.steps == [Step::RestartsOnly.name()])
     {
-        decision.is_fixed = earlier(Step::Change) == Some(Outcome::Passed);
+        decision.is_fixed = unpatched_outcome(Step::Change) == Some(Outcome::Passed);
     }
     // Recommend the patch only if it has fixed something, or may have.
     let may_help = |step: &Judged| {
         step.row.outcome == Outcome::Undecided
-            || earlier(step.step) > Some(step.row.outcome.max(Outcome::Passed))
+            || unpatched_outcome(step.step) > Some(step.row.outcome.max(Outcome::Passed))
     };
-    let is_advised = made > 0
+    let is_advised = edit_count > 0
         && (decisions.iter().any(|decision| decision.is_fixed) || after.iter().any(may_help));
     if !is_advised {
         decisions.iter_mut().for_each(withdraw_patch);
@@ -456,7 +462,7 @@ fn write_patch(
 
 /// If the user's scripts have passed, returns a sentence with the command that crashes them at each
 /// disk operation.
-fn enumeration(
+fn enumeration_hint(
     context: &Context,
     subject: &Subject<'_>,
     steps: &[Judged],
@@ -495,7 +501,7 @@ fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Us
 
 /// Selects the sandbox with the current release, and with the release to upgrade to if there is
 /// one.
-fn choice(
+fn choose_servers(
     context: &Context,
     options: &Options,
     old: &Deployment,
@@ -531,7 +537,7 @@ fn choice(
 }
 
 /// The report for a backup from which no cluster can be restored.
-fn refused(Flaw { kind, what, advice }: Flaw) -> Report {
+fn bad_backup_report(Flaw { kind, what, advice }: Flaw) -> Report {
     let seen =
         vec![format!("The backup is not usable: {kind}: {what}."), "No step was run.".to_owned()];
     let name = Step::Backup.name();

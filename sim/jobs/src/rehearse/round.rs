@@ -66,6 +66,12 @@ impl Judged {
         });
     }
 
+    /// Whether the step has a problem that other files may have too. That cannot hold for a step
+    /// that changes the files.
+    pub fn needs_excuse(&self) -> bool {
+        self.row.outcome >= Outcome::Warning && !self.step.is_change()
+    }
+
     /// Excuses the step, so that it affects neither the advice nor the exit code.
     pub fn allow(&mut self) {
         self.row.outcome = Outcome::Allowed;
@@ -74,7 +80,7 @@ impl Judged {
     }
 
     /// Worsens the outcome, and puts the sentence first in the step's row.
-    fn say(&mut self, outcome: Outcome, sentence: impl Into<String>) {
+    fn worsen_because(&mut self, outcome: Outcome, sentence: impl Into<String>) {
         self.worsen(outcome);
         self.row.seen.insert(0, sentence.into());
     }
@@ -139,16 +145,17 @@ impl<'a> Round<'a> {
 
     /// Excuses the steps of another round that go no better in this round. Their problems are then
     /// not caused by the other round's files. If this round has not run those steps, it runs them.
-    pub fn excuse(&mut self, others: Vec<&mut Judged>) -> Result<(), Usage> {
-        let is_due =
-            |other: &&mut Judged| other.row.outcome >= Outcome::Warning && !other.step.is_change();
-        let others = Vec::from_iter(others.into_iter().filter(is_due));
+    pub fn excuse<'j>(
+        &mut self,
+        others: impl IntoIterator<Item = &'j mut Judged>,
+    ) -> Result<(), Usage> {
+        let others = Vec::from_iter(others.into_iter().filter(|other| other.needs_excuse()));
         let steps = Vec::from_iter(others.iter().map(|other| other.step));
         for (own, other) in self.judge_all(&steps)?.into_iter().zip(others) {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
-                own.concerns
-                    .iter()
-                    .any(|(then, old)| then >= outcome && old.remedy.title == concern.remedy.title)
+                own.concerns.iter().any(|(old_outcome, old)| {
+                    old_outcome >= outcome && old.remedy.title == concern.remedy.title
+                })
             };
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
             // guess.
@@ -164,7 +171,7 @@ impl<'a> Round<'a> {
     }
 
     /// Whether the steps after `ageing` can run.
-    pub fn has_aged(&self) -> bool {
+    pub fn can_run_later_steps(&self) -> bool {
         self.has_started()
             && self.worst(Step::Ageing).is_none_or(|run| run.summary.verdict.is_green())
     }
@@ -262,7 +269,7 @@ impl<'a> Round<'a> {
         let row = Row { name: step.name(), story: step.story(), ..Row::default() };
         let mut judged = Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new() };
         if let Some(why) = self.subject.why_skipped(step) {
-            judged.say(Outcome::Skipped, why);
+            judged.worsen_because(Outcome::Skipped, why);
             return judged;
         }
         let guesses = self.subject.versions(step).map(|version| &version.deployment.guesses);
@@ -272,14 +279,16 @@ impl<'a> Round<'a> {
             Some(run) => {
                 self.describe(step, run, &mut judged.row);
                 if guesses.iter().any(|guess| makes_run_unreliable(guess, step)) {
-                    judged.say(Outcome::Undecided, UNRELIABLE);
+                    judged.worsen_because(Outcome::Undecided, UNRELIABLE);
                 } else {
                     self.judge_run(step, run, &mut judged);
                 }
             }
             None if step == Step::Settings => judged.worsen(Outcome::Passed),
-            None if interrupt::is_requested() => judged.say(Outcome::Undecided, INTERRUPTED),
-            None => judged.say(Outcome::Skipped, "The first start did not succeed."),
+            None if interrupt::is_requested() => {
+                judged.worsen_because(Outcome::Undecided, INTERRUPTED)
+            }
+            None => judged.worsen_because(Outcome::Skipped, "The first start did not succeed."),
         }
         let is_shown_by_run = judged.row.outcome == Outcome::Failed;
         let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
@@ -342,12 +351,12 @@ impl<'a> Round<'a> {
                 judged.verdict = failure;
             }
             _ if step.forbids_elections() && observed.has_election => {
-                judged.say(Outcome::Failed, "There was an election.")
+                judged.worsen_because(Outcome::Failed, "There was an election.")
             }
             _ if self.subject.limits_outages(step) && observed.exceeds(limit) => {
                 let limit = show_duration(limit);
                 let why = format!("An outage lasted longer than {limit}, or never ended.");
-                judged.say(Outcome::Failed, why);
+                judged.worsen_because(Outcome::Failed, why);
             }
             _ => self.judge_passed(step, observed, judged),
         }
@@ -384,9 +393,9 @@ impl<'a> Round<'a> {
         judged.worsen(Outcome::Passed);
         judged.row.note = self.subject.note(step, observed);
         if self.seeds(step).count() != Some(runs.len() as u64) {
-            judged.say(Outcome::Undecided, INTERRUPTED);
+            judged.worsen_because(Outcome::Undecided, INTERRUPTED);
         } else if let Some(run) = runs.iter().find(|run| run.overruled.is_some()) {
-            judged.say(Outcome::Undecided, &run.explanation);
+            judged.worsen_because(Outcome::Undecided, &run.explanation);
         }
     }
 

@@ -271,7 +271,7 @@ impl Member {
 
     /// The value of a numeric flag, or `default` if it is not set. Returns `None` if the value is
     /// not a whole number.
-    pub(crate) fn number(&self, flag: &str, default: u64) -> Option<u64> {
+    pub fn number(&self, flag: &str, default: u64) -> Option<u64> {
         match self.get(flag) {
             Some(value) => value.parse().ok(),
             None => Some(default),

@@ -19,11 +19,6 @@ pub struct Version<'a> {
 }
 
 impl Version<'_> {
-    /// Returns the same server binary with another configuration.
-    pub fn with(self, deployment: &Deployment) -> Version<'_> {
-        Version { deployment, server: self.server }
-    }
-
     fn setup(self, member: &Member) -> Setup {
         Setup { member: member.clone(), server: self.server }
     }
@@ -92,18 +87,20 @@ pub struct Change {
 }
 
 impl Change {
-    /// The naive change, which replaces each member's files and does nothing else.
+    /// The naive change, which replaces each member's files and does nothing else. An old and a
+    /// new member are the same one if they have the same name, or else the same peer URL.
     pub fn plain(old: Version<'_>, new: Version<'_>) -> Change {
-        let mut added = Vec::from_iter(new.deployment.hosts());
+        // The new members that no old member has been matched with yet.
+        let mut unmatched = Vec::from_iter(new.deployment.hosts());
         let mut main = Vec::new();
         for (host, member) in old.deployment.hosts() {
-            let by_name = added.iter().position(|(_, next)| next.name() == member.name());
-            let same =
-                by_name.or(added.iter().position(|(_, next)| next.peer_url() == member.peer_url()));
-            let to = same.map(|at| new.setup(added.remove(at).1));
+            let by_name = unmatched.iter().position(|(_, next)| next.name() == member.name());
+            let by_url =
+                unmatched.iter().position(|(_, next)| next.peer_url() == member.peer_url());
+            let to = by_name.or(by_url).map(|at| new.setup(unmatched.remove(at).1));
             main.push(Move { host, from: Some(old.setup(member)), to });
         }
-        for (host, member) in added {
+        for (host, member) in unmatched {
             let is_taken = main.iter().any(|planned| planned.host == host);
             let host = if is_taken { format!("new-{host}") } else { host };
             main.push(Move { host, from: None, to: Some(new.setup(member)) });
@@ -179,23 +176,7 @@ impl Change {
             let names =
                 group.iter().filter_map(|planned| planned.from.as_ref().or(planned.to.as_ref()));
             let names = and(names.map(|setup| setup.member.name()).collect());
-            let action = match group[0].kind() {
-                Kind::Add => JOIN.to_owned(),
-                Kind::Remove => "run `etcdctl member remove ID`, and stop it".to_owned(),
-                Kind::Replace if self.size == 1 => "stop the clients, run `etcdctl snapshot \
-                    save`, stop the member, run `etcdutl snapshot restore` into the new data \
-                    directory, and start it with the new files. A restart alone loses its data"
-                    .to_owned(),
-                Kind::Replace => format!(
-                    "run `etcdctl member remove ID`, stop it, install {files}, {JOIN}. A \
-                     restart alone loses its data"
-                ),
-                Kind::Announce => format!(
-                    "run `etcdctl member update ID --peer-urls NEW-URL`, and restart it with \
-                     {files}"
-                ),
-                Kind::Restart => format!("restart it with {files}"),
-            };
+            let action = self.instruction(group[0].kind(), files);
             let order =
                 if group.len() > 1 { ", each after the previous one is healthy" } else { "" };
             steps.push(format!("For {names}{order}: {action}."));
@@ -209,5 +190,27 @@ impl Change {
             steps.push("Meanwhile, keep the endpoints of your clients up to date.".to_owned());
         }
         steps
+    }
+
+    /// What the operator does for one kind of move, as the rest of a sentence. `files` names what
+    /// the member gets.
+    fn instruction(&self, kind: Kind, files: &str) -> String {
+        match kind {
+            Kind::Add => JOIN.to_owned(),
+            Kind::Remove => "run `etcdctl member remove ID`, and stop it".to_owned(),
+            Kind::Replace if self.size == 1 => "stop the clients, run `etcdctl snapshot \
+                save`, stop the member, run `etcdutl snapshot restore` into the new data \
+                directory, and start it with the new files. A restart alone loses its data"
+                .to_owned(),
+            Kind::Replace => format!(
+                "run `etcdctl member remove ID`, stop it, install {files}, {JOIN}. A \
+                 restart alone loses its data"
+            ),
+            Kind::Announce => format!(
+                "run `etcdctl member update ID --peer-urls NEW-URL`, and restart it with \
+                 {files}"
+            ),
+            Kind::Restart => format!("restart it with {files}"),
+        }
     }
 }

@@ -105,8 +105,8 @@ impl Decisions {
     /// Adds the concerns of one round of steps, and updates which earlier decisions are fixed.
     /// Returns the edits that no earlier round has tried.
     pub fn add(&mut self, steps: &[Judged], deployment: &Deployment) -> Vec<Edit> {
-        let known = self.all.len();
-        let mut new = Vec::new();
+        let earlier_count = self.all.len();
+        let mut untried = Vec::new();
         let settles =
             |name: &&str| steps.iter().any(|step| step.row.name == *name && is_settled(step));
         for decision in &mut self.all {
@@ -120,18 +120,19 @@ impl Decisions {
                 if found.is_none() {
                     self.all.push(Decision {
                         title: title.clone(),
-                        follows_patch: known > 0,
+                        follows_patch: earlier_count > 0,
                         ..Decision::default()
                     });
                 }
+                // A decision that is called for again has not been fixed.
                 self.all[at].is_fixed = false;
-                if at < known {
+                if at < earlier_count {
                     // An earlier round has already tried this decision's edits.
                     continue;
                 }
                 for edit in &concern.remedy.edits {
-                    if !new.iter().any(|other| conflict(edit, other)) {
-                        new.push(edit.clone());
+                    if !untried.iter().any(|other| conflict(edit, other)) {
+                        untried.push(edit.clone());
                         self.edits.push(Proposed {
                             words: edit.words(deployment),
                             edit: edit.clone(),
@@ -142,18 +143,18 @@ impl Decisions {
                 add_reasons(&mut self.all[at], judged, outcome, concern);
             }
         }
-        new
+        untried
     }
 
-    /// Returns the decisions, worst first. `patched` is the deployment after the first `count`
-    /// edits.
-    pub fn ranked(mut self, patched: &Deployment, count: usize) -> Vec<Decision> {
+    /// Returns the decisions, worst first. `patched` is the deployment after the first
+    /// `edit_count` edits.
+    pub fn ranked(mut self, patched: &Deployment, edit_count: usize) -> Vec<Decision> {
         for decision in &mut self.all {
             for (index, Proposed { edit, title, words }) in self.edits.iter().enumerate() {
                 if *title != decision.title {
                     continue;
                 }
-                let is_in_patch = index < count && !patched.by_hand.contains(edit);
+                let is_in_patch = index < edit_count && !patched.by_hand.contains(edit);
                 let list = if is_in_patch { &mut decision.patched } else { &mut decision.by_hand };
                 merge(list, words.clone());
             }

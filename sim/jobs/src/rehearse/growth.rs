@@ -168,8 +168,8 @@ impl<'a> Growth<'a> {
         );
         let client = self
             .client_interval
-            .map(|interval| format!(", with a client that compacts every {}", show_time(interval)));
-        let client = client.unwrap_or_default();
+            .map(|interval| format!(", with a client that compacts every {}", show_time(interval)))
+            .unwrap_or_default();
         let shown = show_size(quota);
         if peak < quota as f64 {
             format!(
@@ -188,12 +188,13 @@ impl<'a> Growth<'a> {
     pub fn concerns(&self) -> Vec<Concern> {
         let member = self.member;
         let quota = quota(member) as f64;
+        // The bytes that the database needs, after the remedies so far.
         let mut needed = self.peak(self.rate);
         let mut all = Vec::new();
         // If the write rate is only assumed, the step fails only if auto-compaction is on, and even
         // one write per second would fill the quota.
         let is_fatal = self.subject.conditions.write_rate.is_some()
-            || compacts(member) && self.peak(1.0) >= quota;
+            || (compacts(member) && self.peak(1.0) >= quota);
         // A quota below the default is raised before the history is shortened.
         let room = quota.max(DEFAULT_QUOTA as f64);
         // The history grows to twice its retention before a compaction shortens it.
@@ -203,7 +204,7 @@ impl<'a> Growth<'a> {
             let (retention, size) =
                 if after_1h < room { ("1h", after_1h) } else { ("5m", after_5m) };
             needed = size;
-            let why = format!("{} {}", self.retention(), self.forecast());
+            let why = format!("{} {}", self.describe_retention(), self.forecast());
             let why = member.place_of(RETENTION).locate(why);
             all.push(Concern { why, is_fatal, remedy: self.shorter_history(retention) });
         }
@@ -211,7 +212,7 @@ impl<'a> Growth<'a> {
             let why = member.place_of(QUOTA).locate(self.forecast());
             all.push(Concern { why, is_fatal, remedy: self.larger_quota(needed) });
         }
-        all.extend(self.volume().into_iter().chain(self.limits()));
+        all.extend(self.small_volume().into_iter().chain(self.exceeded_limit()));
         all
     }
 
@@ -237,7 +238,7 @@ impl<'a> Growth<'a> {
     }
 
     /// A sentence on how much history the member's settings keep.
-    fn retention(&self) -> String {
+    fn describe_retention(&self) -> String {
         let value = self.member.get(RETENTION).unwrap_or_default();
         // Without writes, only the mode `revision` keeps any revisions.
         match retained_by(self.member, 0.0) {
@@ -254,7 +255,7 @@ impl<'a> Growth<'a> {
 
     /// The concern about values that etcd refuses, which is fatal, or else about a quota that is
     /// larger than etcd recommends.
-    fn limits(&self) -> Option<Concern> {
+    fn exceeded_limit(&self) -> Option<Concern> {
         let value = self.subject.conditions.value_bytes;
         let request = number(self.member, "max-request-bytes", DEFAULT_REQUEST_BYTES);
         if value >= request {
@@ -273,7 +274,7 @@ impl<'a> Growth<'a> {
 
     /// Warns if the volume is too small. The quota must stop writes while the volume still has room
     /// for a defragmentation.
-    fn volume(&self) -> Option<Concern> {
+    fn small_volume(&self) -> Option<Concern> {
         let capacity = self.member.capacity()?;
         let quota = quota(self.member);
         let needed = quota.saturating_mul(2).saturating_add(WAL_BYTES);

@@ -59,7 +59,7 @@ pub struct Observed {
 
 impl Observed {
     pub fn of(run: &RunRecord) -> Observed {
-        let exit = first_exit(run);
+        let exit = describe_first_exit(run);
         let scripts = Scripts::of(run);
         let mut seen = Vec::new();
         if run.primary().is_some()
@@ -68,7 +68,7 @@ impl Observed {
             seen.push(failure);
         } else {
             let cause = exit.clone().or_else(|| connection_error(run));
-            let sentences = failure(run).into_iter().chain(cause);
+            let sentences = describe_failure(run).into_iter().chain(cause);
             seen.extend(sentences.reduce(|failure, cause| format!("{failure} {cause}")));
         }
         if run.execution.has_workloads && run.history.apps.is_empty() {
@@ -100,7 +100,7 @@ impl Observed {
 }
 
 fn has_election(run: &RunRecord) -> bool {
-    let began = began(run);
+    let began = step_began(run);
     let measured = run.history.operations.iter().filter(|operation| operation.invoked >= began);
     let terms = measured.filter_map(|operation| Some(operation.reply()?.header.raft_term));
     BTreeSet::from_iter(terms.filter(|term| *term > 0)).len() > 1
@@ -121,13 +121,13 @@ fn marker(run: &RunRecord) -> Marker {
 }
 
 /// The time at which the step itself began, after the cluster was created and aged.
-fn began(run: &RunRecord) -> Time {
+fn step_began(run: &RunRecord) -> Time {
     measure::period(&run.history, run.history.ended).start
 }
 
-/// A sentence on why the run did not pass. `None` if it passed, or if [`first_exit`] already
-/// explains the failure.
-fn failure(run: &RunRecord) -> Option<String> {
+/// A sentence on why the run did not pass. `None` if it passed, or if [`describe_first_exit`]
+/// already explains the failure.
+fn describe_failure(run: &RunRecord) -> Option<String> {
     let Some(primary) = run.primary() else {
         return (!run.reason.is_empty())
             .then(|| format!("The step has no verdict: {}.", run.reason));
@@ -135,7 +135,7 @@ fn failure(run: &RunRecord) -> Option<String> {
     if let Some(probe) = probe_restart(run) {
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
     }
-    if primary.severity == Severity::Crash && first_exit(run).is_some() {
+    if primary.severity == Severity::Crash && describe_first_exit(run).is_some() {
         return None;
     }
     match primary.known_rule() {
@@ -174,7 +174,7 @@ fn logged_errors<'a>(lines: impl Iterator<Item = &'a LogEvent>) -> impl Iterator
 }
 
 /// A sentence on the first member that exited by itself or script that failed, with the reason.
-fn first_exit(run: &RunRecord) -> Option<String> {
+fn describe_first_exit(run: &RunRecord) -> Option<String> {
     let is_done = |exit: &ProcessExit| exit.code == 0 && run.history.app_on(exit.member).is_some();
     let exit = run.history.exits.iter().find(|exit| !exit.requested && !is_done(exit))?;
     // If its peers have rejected a member, its last log line only says that it is stopping. The
@@ -191,12 +191,13 @@ fn connection_error(run: &RunRecord) -> Option<String> {
     if run.primary()?.severity == Severity::Safety {
         return None;
     }
-    let with = |text: &str| {
+    let most_frequent_with = |text: &str| {
         let errors = logged_errors(run.evidence.logs.iter().flat_map(|log| &log.lines));
         most_frequent(errors.filter(|error| error.contains(text)))
     };
     // The kinds are in the order of causes: a certificate error also causes TLS and dial errors.
-    let (_, error) = ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(with)?;
+    let (_, error) =
+        ["x509: ", "tls: ", "mismatch", "dial tcp"].into_iter().find_map(most_frequent_with)?;
     Some(format!("Members logged \"{}\".", cut(error, QUOTED_MAX)))
 }
 
@@ -212,7 +213,7 @@ fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a
 /// error.
 fn request_errors(run: &RunRecord) -> Option<String> {
     let history = &run.history;
-    let began = began(run);
+    let began = step_began(run);
     let mut samples = measure::samples(history, &[], history.ended);
     samples.retain(|sample| sample.due >= began);
     let mut errors = Vec::new();
@@ -283,11 +284,12 @@ fn lost(run: &RunRecord) -> Option<Lost> {
             .iter()
             .filter(|request| request.call.is_write() && request.reply().is_some())
     };
-    if let (Some(began), Some(restored)) =
-        (restore_began(run, began(run)), run.history.restored.last())
+    if let (Some(restored_at), Some(restored)) =
+        (restore_began(run, step_began(run)), run.history.restored.last())
     {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
-        let later = writes().filter(|write| (saved..began).contains(&write.completed)).count();
+        let later =
+            writes().filter(|write| (saved..restored_at).contains(&write.completed)).count();
         return Some(Lost::SinceBackup(later));
     }
     writes().next().map(|_| Lost::Nothing)

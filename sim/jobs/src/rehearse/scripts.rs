@@ -25,7 +25,7 @@ pub struct Scripts {
     /// A script has exited with an error.
     has_failed: bool,
     /// The first sign that a script needs something that a real host has and the sandbox lacks.
-    lack: Option<String>,
+    sandbox_limit: Option<String>,
     /// Whether the restore bumped the revision. `None` if no member started from the restored data.
     is_bumped: Option<bool>,
 }
@@ -59,7 +59,7 @@ fn suggests_sandbox_limit(line: &str) -> bool {
 
 /// Quotes the clearest sign that a script needs something that the sandbox lacks. `has_failed` says
 /// whether a script has exited with an error.
-fn lack(run: &RunRecord, has_failed: bool) -> Option<String> {
+fn sandbox_limit(run: &RunRecord, has_failed: bool) -> Option<String> {
     let history = &run.history;
     let commands = || history.apps.iter().flat_map(|app| &app.commands);
     let quote = |command: &ScriptCommand| format!("`{}`", command.line);
@@ -91,7 +91,7 @@ impl Scripts {
                 && command.line.contains(" snapshot ")
                 && command.line.contains(" restore")
         });
-        let last = failed_app.and_then(|app| {
+        let last_failed = failed_app.and_then(|app| {
             app.commands.iter().rfind(|command| command.has_failed && !command.error.is_empty())
         });
         // Only a restore after the first script's start is the scripts' work. The step `ageing` has
@@ -105,10 +105,10 @@ impl Scripts {
             restored.entered.iter().any(|(_, at)| began.is_some_and(|began| began < *at))
         });
         Scripts {
-            failed: restore.filter(|restore| restore.has_failed).or(last).cloned(),
+            failed: restore.filter(|restore| restore.has_failed).or(last_failed).cloned(),
             restore: restore.cloned(),
             has_failed: failed_app.is_some(),
-            lack: lack(run, failed_app.is_some()),
+            sandbox_limit: sandbox_limit(run, failed_app.is_some()),
             is_bumped: restored.map(|restored| restored.bumped > 0),
         }
     }
@@ -143,9 +143,9 @@ impl Scripts {
             // have needed something that the sandbox lacks.
             return None;
         }
-        let (why, action) = match (&self.restore, &self.lack, runbook.guessed_answer()) {
-            (_, Some(lack), _) => (
-                format!("The script needs something that the sandbox lacks: {lack}."),
+        let (why, action) = match (&self.restore, &self.sandbox_limit, runbook.guessed_answer()) {
+            (_, Some(limit), _) => (
+                format!("The script needs something that the sandbox lacks: {limit}."),
                 "Try the script on a real host, or without that part.",
             ),
             (None, _, Some(answer)) => (

@@ -92,6 +92,11 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// The release that runs with `deployment`.
+    ///
+    /// # Panics
+    ///
+    /// With `--dry-run`, which has no servers.
     pub fn server(&self) -> &'a Server {
         &self.servers[self.server]
     }
@@ -204,7 +209,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Returns the deployment as a step runs it. With a large backup, it has only one member.
-    pub fn reduced(&self, step: Step, deployment: &Deployment) -> Deployment {
+    pub fn as_run_in(&self, step: Step, deployment: &Deployment) -> Deployment {
         let mut deployment = match (step, self.next_server()) {
             // A rollback or downgrade begins after a successful upgrade, so its settings must work
             // with both releases.
@@ -228,7 +233,7 @@ impl<'a> Subject<'a> {
     }
 
     /// The user's backup, if a step runs on it.
-    pub fn data(&self, step: Step) -> Option<&Backup> {
+    pub fn backup_for(&self, step: Step) -> Option<&Backup> {
         let backup = self.backup?;
         let can_serve =
             self.can_log_in() && backup.held.downgrade.is_none() && self.newer_backup().is_none();
@@ -243,7 +248,7 @@ impl<'a> Subject<'a> {
     }
 
     fn data_size(&self, step: Step) -> u64 {
-        self.data(step).map_or(0, |backup| backup.content.size_bytes)
+        self.backup_for(step).map_or(0, |backup| backup.content.size_bytes)
     }
 
     /// Whether a step's data is so large that its runs must not take their memory at the same time.
@@ -285,7 +290,7 @@ impl<'a> Subject<'a> {
             Step::Ageing if !self.is_aged => {
                 "The step ageing failed, so the other steps begin with a new cluster.".to_owned()
             }
-            Step::Ageing if self.backup.is_some() && self.data(Step::Upgrade).is_none() => {
+            Step::Ageing if self.backup.is_some() && self.backup_for(Step::Upgrade).is_none() => {
                 "Your backup needs a login or another release, so only the step backup uses it."
                     .to_owned()
             }
@@ -315,9 +320,5 @@ impl<'a> Subject<'a> {
 /// The value of a numeric flag. If the flag is missing, zero or not a number, this returns
 /// `default`.
 pub fn number(member: &Member, flag: &str, default: u64) -> u64 {
-    member
-        .get(flag)
-        .and_then(|value| value.parse().ok())
-        .filter(|value| *value > 0)
-        .unwrap_or(default)
+    member.number(flag, default).filter(|value| *value > 0).unwrap_or(default)
 }

@@ -17,7 +17,7 @@ impl Writer<'_> {
         if self.step == Step::Backup {
             return;
         }
-        match self.subject.data(self.step) {
+        match self.subject.backup_for(self.step) {
             Some(backup) => self.restore_users_backup(backup),
             None => self.lines.extend(self.deployment.first_start(self.patience)),
         }
@@ -39,11 +39,11 @@ impl Writer<'_> {
     }
 
     pub(super) fn start_clients(&mut self) {
-        let manner = "whole=0% invalid=0%";
+        let options = "whole=0% invalid=0%";
         lines!(self:
                 "workload register clients=6 rate=16/s",
                 "workload set clients=3 rate=6/s prefix={KEYS}/",
-                "workload watch writers=1 watchers=3 rate=3/s prefix={KEYS}/watched/ {manner}",
+                "workload watch writers=1 watchers=3 rate=3/s prefix={KEYS}/watched/ {options}",
                 "workload lease clients=1 prefix={KEYS}-leased/",
                 "warm-up 500ms",
                 "wait 500ms",
@@ -90,6 +90,7 @@ impl Writer<'_> {
         self.lines.extend(self.subject.conditions.statements(&self.names));
     }
 
+    /// Restores the user's backup on all members, without starting them.
     pub(super) fn restore_users_backup(&mut self, backup: &Backup) {
         let file = quoted_if_needed(&backup.path.to_string_lossy());
         let skip = if backup.integrity == Integrity::Unhashed { " skip-hash-check" } else { "" };
@@ -102,7 +103,7 @@ impl Writer<'_> {
     /// longer begins with its creation.
     fn age(&mut self) {
         let first = self.names[0].clone();
-        let data = self.subject.data(self.step);
+        let data = self.subject.backup_for(self.step);
         if data.is_none() {
             lines!(self:
                 "put {KEYS}/past v via={first}",
@@ -123,6 +124,7 @@ impl Writer<'_> {
         }
         // More writes than `snapshot-count` make each member take a Raft snapshot.
         lines!(self: "repeat 12", "put {KEYS}/past v", "end");
+        // Only a cluster of three or more keeps its quorum while a member is replaced.
         if let Some((last, member)) = self.deployment.hosts().skip(2).last() {
             self.readd(&last);
             self.start_as_new_member(&last, member);

@@ -3,7 +3,7 @@
 use detsim::language::value::quoted_if_needed;
 use detsim_deployment::{Member, initial_cluster};
 
-use super::super::change::{Change, Kind, Move, Setup};
+use super::super::change::{Change, Kind, Move, Setup, Version};
 use super::super::steps::{Loss, Step};
 use super::{MARKER, Writer};
 
@@ -12,9 +12,10 @@ impl Writer<'_> {
     pub(super) fn change(&mut self) {
         let [old, new] = self.subject.versions(self.step);
         let [from, to] =
-            [old, new].map(|version| self.subject.reduced(self.step, version.deployment));
-        let old = old.with(&from);
-        let new = new.with(&to);
+            [old, new].map(|version| self.subject.as_run_in(self.step, version.deployment));
+        let old = Version { deployment: &from, ..old };
+        let new = Version { deployment: &to, ..new };
+        // The new list of authorities begins with the old one, which is already declared.
         self.lines.extend(to.authorities().into_iter().skip(from.authorities().len()));
         // Clients cannot present an old and a new certificate at once, so they switch now only if
         // they had none.
@@ -110,7 +111,8 @@ impl Writer<'_> {
             lines!(self: "settle", "save moved via={host}", "stop {host}");
             self.install(host, to);
             lines!(self: "restore {host} wipe from=moved", "start {host}");
-            return self.expect_soon(&format!("{host} ready"));
+            self.expect_soon(&format!("{host} ready"));
+            return;
         }
         if let Kind::Remove | Kind::Replace = kind {
             self.remove(host);

@@ -112,9 +112,11 @@ impl Writer<'_> {
     /// beside it, so a vote of the emptied member would lose the write.
     pub(super) fn disk_loss(&mut self) {
         let (first, member) = self.members[0].clone();
+        // A single member has no others, so it must run itself.
         let others = if self.names.len() > 1 { self.names[1..].join(" ") } else { first.clone() };
-        let [majority, lagging] = self.halves();
-        let [informed, lagging] = [&majority[1..], &lagging].map(|names| names.join(" "));
+        let [majority, minority] = self.halves();
+        let informed = majority[1..].join(" ");
+        let lagging = minority.join(" ");
         if self.names.len() > 1 {
             lines!(self: "move-leader {first}");
         }

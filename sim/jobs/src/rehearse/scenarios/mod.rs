@@ -38,7 +38,7 @@ impl Subject<'_> {
     /// For the step `settings`, which has no run, and for `backup` or `runbook` if the user has
     /// given no backup or no restore script.
     pub fn scenario(&self, step: Step) -> String {
-        let deployment = self.reduced(step, self.versions(step)[0].deployment);
+        let deployment = self.as_run_in(step, self.versions(step)[0].deployment);
         let mut writer = Writer::new(self, step, &deployment);
         writer.begin();
         match step {
@@ -93,7 +93,7 @@ impl<'a> Writer<'a> {
         let election = deployment.election().max(Duration::from_secs(1));
         let patience = deployment.patience().max(subject.deployment.patience());
         let copying_s = subject
-            .data(step)
+            .backup_for(step)
             .map_or(0, |backup| backup.content.size_bytes / subject.conditions.bandwidth());
         // The factor is a margin, because a member reads and writes its database more than once.
         let patience = patience + Duration::from_secs(3 * copying_s);

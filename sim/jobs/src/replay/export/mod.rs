@@ -89,14 +89,15 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     let finding = diagnosis.finding;
     let history = &record.history.operations;
     let cited = history.iter().filter(|operation| finding.operations.contains(&operation.id));
-    // The report ends with the finding, or with the last operation that the finding cites.
-    let last = cited.clone().map(|operation| operation.invoked).fold(finding.at, Time::max);
+    // The report has the operations that began until the finding, or until the last cited one did.
+    let last_start = cited.clone().map(|operation| operation.invoked).fold(finding.at, Time::max);
     let is_step = |operation: &&Operation| {
         let is_lookup = matches!(
             operation.call,
             Call::Status | Call::MemberList { .. } | Call::MoveLeader { .. }
         );
-        (operation.invoked <= last && !is_lookup) || finding.operations.contains(&operation.id)
+        (operation.invoked <= last_start && !is_lookup)
+            || finding.operations.contains(&operation.id)
     };
     let report = Report {
         record,
@@ -104,7 +105,7 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
         names: Names::of(record),
         end: cited
             .map(|operation| operation.completed.min(record.history.ended))
-            .fold(last, Time::max),
+            .fold(last_start, Time::max),
         operations: history.iter().filter(is_step).collect(),
         servers: named.choice.servers(),
         translates_flags: Options::of(&named.loaded.script, record.seed).translates_flags(),

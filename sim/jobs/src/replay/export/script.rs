@@ -101,7 +101,7 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     }
     let mut events = member_events(report)?;
     for operation in &report.operations {
-        events.extend(requests(report, operation, overlaps(report, &events, operation))?);
+        events.extend(requests(report, &events, operation)?);
     }
     events.retain(|event| event.at <= report.end);
     events.sort_by_key(|event| event.at);
@@ -277,15 +277,16 @@ fn overlaps(report: &Report<'_>, events: &[Event], operation: &Operation) -> boo
 }
 
 /// The commands that send an operation's request, and the commands that receive and check its
-/// response. A request that `overlaps` with other events is sent in the background.
+/// response. A request that overlaps with another, or with one of the `events`, is sent in the
+/// background.
 ///
 /// # Errors
 ///
 /// If curl cannot send the request, or cannot show a response that the finding needs.
 fn requests(
     report: &Report<'_>,
+    events: &[Event],
     operation: &Operation,
-    overlaps: bool,
 ) -> Result<Vec<Event>, Obstacle> {
     let Report { record, diagnosis, names, .. } = report;
     let Operation { id, member, invoked, completed, ref call, .. } = *operation;
@@ -302,11 +303,9 @@ fn requests(
     if (needs_response && summary.is_none()) || operation.login.is_some() {
         return Err(format!("curl cannot show the response to `{what}`"));
     }
-    let quoted = |text: &str| {
-        with_urls(record, &format!("'{text}'"), |variable| format!("'\"${variable}\"'"))
-    };
-    let expect = summary
-        .map(|words| format!("expect {}\n", quoted(&words.join(" ").replace('\'', "'\\''"))));
+    let expect = summary.map(|words| {
+        format!("expect {}\n", quoted(record, &words.join(" ").replace('\'', "'\\''")))
+    });
     let sent = |commands: String| Event {
         at: invoked,
         commands: format!("{say}\n{commands}\n"),
@@ -325,14 +324,14 @@ fn requests(
     let (path, body) = gateway_request(&convert::shape(call))
         .filter(|(_, body)| !with_urls(record, body, |_| String::new()).contains("://"))
         .ok_or_else(|| format!("curl cannot send `{what}`"))?;
-    let body = with_ids(record, &quoted(&body.replace('\'', "\\u0027")), &quoted);
+    let body = with_ids(record, &quoted(record, &body.replace('\'', "\\u0027")));
     let request = format!("{member} {} {body}", path.trim_start_matches("/v3/"));
     let number = id.0 + 1;
     Ok(if is_watch {
         // The watch must be open before the next step, and its events need time to arrive.
         let sent = sent(format!("send {number} {request}\nsleep 0.2"));
         vec![sent, Event { is_wait: false, ..awaited(format!("sleep 0.5\ncancel {number}\n")) }]
-    } else if is_unknown || overlaps {
+    } else if is_unknown || overlaps(report, events, operation) {
         let end = if is_unknown { "cancel" } else { "receive" };
         vec![
             sent(format!("send {number} {request}")),
@@ -343,16 +342,23 @@ fn requests(
     })
 }
 
+/// Puts `text` in single quotes, and replaces the members' URLs by their shell variables. The
+/// caller must have escaped any single quote in it.
+fn quoted(record: &RunRecord, text: &str) -> String {
+    with_urls(record, &format!("'{text}'"), |variable| format!("'\"${variable}\"'"))
+}
+
 /// In a quoted request body, replaces the IDs of simulated members by commands that look up the
 /// real IDs.
-fn with_ids(record: &RunRecord, body: &str, quoted: &impl Fn(&str) -> String) -> String {
+fn with_ids(record: &RunRecord, body: &str) -> String {
     let lists =
         record.history.operations.iter().filter_map(|operation| match operation.body()? {
             Body::Members { members, .. } => Some(members),
             _ => None,
         });
     lists.flatten().fold(body.to_owned(), |body, member| {
-        let url = quoted(member.peer_urls.first().map_or("", String::as_str)).replace("''", "");
+        let url =
+            quoted(record, member.peer_urls.first().map_or("", String::as_str)).replace("''", "");
         body.replace(&format!("\"{}\"", member.id), &format!("\"'\"$(id_of {url})\"'\""))
     })
 }

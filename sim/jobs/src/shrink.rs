@@ -133,7 +133,7 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     for text in &options.pin {
         pin(&mut loaded, text)?;
     }
-    let record = failing(&loaded, seed, &choice)?;
+    let record = failing_run(&loaded, seed, &choice)?;
     let RunRecord { seed, ref signature, .. } = record;
     context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
     interrupt::defer();
@@ -155,7 +155,7 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
 }
 
 /// The named run, or the scenario's first failing run.
-fn failing(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
+fn failing_run(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
     let name = &loaded.name;
     let has_failed = |record: &RunRecord| record.verdict >= Verdict::Unmet;
     let Some(seed) = seed else {

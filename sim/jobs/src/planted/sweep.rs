@@ -77,15 +77,15 @@ pub fn sweep(
     let mut turns = (0..defects.len()).cycle();
     let all = std::iter::from_fn(|| {
         let mut round = turns.by_ref().take(defects.len());
-        round.find_map(|defect| Some((defect, lock(&searches[defect]).next_seed()?)))
+        round.find_map(|index| Some((index, lock(&searches[index]).next_seed()?)))
     });
     let controls = Mutex::default();
     let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
-    let work = |(defect, seed): (usize, u64)| {
+    let work = |(index, seed): (usize, u64)| {
         let plain = Loaded::generated(swarm.draw(seed).script, context.registry);
-        let record = simulate(&with_bug(&defects[defect], &plain), seed);
+        let record = simulate(&with_bug(&defects[index], &plain), seed);
         let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
-        lock(&searches[defect]).observe(&defects[defect], &record, is_found)
+        lock(&searches[index]).observe(&defects[index], &record, is_found)
     };
     context.workers().begin(Goal::within(budget)).run(all, work, |row, _| {
         if let Some(row) = row {
@@ -106,8 +106,8 @@ fn defects(context: &Context, selected: &[String]) -> Result<Vec<String>, Usage>
 
 /// Whether a seed's scenario passes without any planted bug. `known` caches the results by seed.
 fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> bool {
-    if let Some(known) = lock(known).get(&seed) {
-        return *known;
+    if let Some(has_passed) = lock(known).get(&seed) {
+        return *has_passed;
     }
     let record = simulate(scenario, seed);
     *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)

@@ -169,13 +169,13 @@ fn changed_by(
     for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).in_file(diff)? {
         // Go's import paths contain `/v3/`, which most paths in etcd's repository do not.
         let end = format!("/{path}").replace("/v3/", "/");
-        let meant = files.iter().filter(|file| file.replace("/v3/", "/").ends_with(&end));
+        let candidates = files.iter().filter(|file| file.replace("/v3/", "/").ends_with(&end));
         // Several files may end like the path. The shortest has the fewest other directories.
-        let file = meant.min_by_key(|file| file.len());
+        let file = candidates.min_by_key(|file| file.len());
         let own =
             lines_where(code, |line| lines.contains(&line.number) && Some(&&*line.file) == file);
         let is_built =
-            path.ends_with("go.mod") || path.ends_with(".go") && !path.ends_with("_test.go");
+            path.ends_with("go.mod") || (path.ends_with(".go") && !path.ends_with("_test.go"));
         if own.is_empty() && is_built {
             unmatched.insert(path.to_owned());
         }
@@ -194,8 +194,8 @@ fn changed_path(header: &str) -> &str {
     }
 }
 
-/// The first line after the change in a hunk header such as `-3,4 +5,6 @@`. The limit leaves room
-/// for counting the hunk's lines.
+/// The number of a hunk's first line in the new file: 5 for the header `-3,4 +5,6 @@`. The limit
+/// leaves room for counting the hunk's lines without an overflow.
 fn hunk_start(header: &str) -> Option<u32> {
     let (_, new) = header.split_once('+')?;
     new.split([',', ' ']).next()?.parse().ok().filter(|start| *start < 1 << 31)

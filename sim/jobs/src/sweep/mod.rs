@@ -220,6 +220,7 @@ pub(crate) fn execute(
     let out = context.out.as_deref();
     let extent = options.extent();
     let key = format!("{extent}; {:?}", suite.demands);
+    // An unfinished sweep with the same key is resumed, with the time that it has already used.
     let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
     let mut recorder = if options.resume || spent.is_some() {
         let recorder = SweepRecorder::resume(head, out)?;
@@ -282,9 +283,9 @@ fn run(
     let goal = Goal { runs, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
     let given =
         own_seeds().map(|seed| suite.jobs_with_seed(seed)).take_while(|jobs| !jobs.is_empty());
-    let left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
-    let fixed = fixed.into_iter().filter(left).map(Task::Given);
-    let tasks = fixed.chain(interleave(given.flatten().filter(left), generated));
+    let is_job_left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
+    let fixed = fixed.into_iter().filter(is_job_left).map(Task::Given);
+    let tasks = fixed.chain(interleave(given.flatten().filter(is_job_left), generated));
     let profile = options.apps.save(&recorder.directory, context.registry);
     let work = |task| {
         let (swept, record) =
@@ -300,9 +301,9 @@ fn run(
         if options.announces_scenarios {
             context.monitor.announce(&swept.script);
         }
-        let again = recorder.add(context, swept, record.as_deref());
+        let replay_command = recorder.add(context, swept, record.as_deref());
         if let Some(record) = record {
-            campaign.show_run(&record, &suite.choice, again);
+            campaign.show_run(&record, &suite.choice, replay_command);
         }
         verdict
     });
@@ -349,7 +350,7 @@ fn sweep_one(
         }
     };
     let job = Job { scenario: &scenario, seed };
-    let choice = suite.choice.of(&job.scenario.name);
+    let choice = suite.choice.of(&scenario.name);
     // Only a generated script is saved. The criteria are written into it, so that it fails without
     // the sweep's options.
     let mut script = match scenario.form {
@@ -357,22 +358,21 @@ fn sweep_one(
         _ => String::new(),
     };
     let is_sampled = choice.is_deterministic()
-        && Streams::new(job.seed).stream("check-determinism").chance_per_10k(check_per_10k);
+        && Streams::new(seed).stream("check-determinism").chance_per_10k(check_per_10k);
     let choice = if is_sampled { &choice.hashing_memory() } else { choice };
-    let covered = suite.meter.as_ref().map(code::Meter::begin_run);
-    let covering = covered.clone().map(|coverage| choice.covering(coverage));
-    let measured = covering.as_ref().unwrap_or(choice);
-    let mut record = run_in(measured, job.scenario, job.seed);
+    let line_coverage = suite.meter.as_ref().map(code::Meter::begin_run);
+    let metered_choice = line_coverage.clone().map(|coverage| choice.covering(coverage));
+    let mut record = run_in(metered_choice.as_ref().unwrap_or(choice), &scenario, seed);
     // If the patch seems to cause an accepted bug, the run is repeated without accepting it.
     let regression =
         suite.base.as_ref().and_then(|base| base.regression(choice, job.scenario, &record));
     if let Some((why, strict)) = &regression {
-        record = run_in(choice, strict, job.seed);
+        record = run_in(choice, strict, seed);
         script = strict.text();
         record.remarks.push(why.clone());
     }
     apps::note_unconnected(&mut record);
-    let lines = covered.map(|coverage| coverage.lines()).unwrap_or_default();
+    let lines = line_coverage.map(|coverage| coverage.lines()).unwrap_or_default();
     let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
         check_determinism(context, &mut record, &job, choice);
@@ -392,15 +392,20 @@ fn sweep_one(
     };
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
     let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
-    swept.goals = goals::reached(&record).iter().map(|(name, _)| name.to_string()).collect();
-    swept.goals.extend(overlaps(&record));
-    swept.requests = requests::reached(&record).iter().map(ToString::to_string).collect();
-    swept.obligations = Counts::of(&record);
+    note_goals(&mut swept, &record);
     let reached = |(name, subject): (String, Subject)| {
         Some((name.replace(' ', "-"), has_reached(&subject, suite, &swept.goals, &lines)?))
     };
     swept.subjects = profiles.into_iter().filter_map(reached).collect();
     (swept, record)
+}
+
+/// Notes which coverage goals, states, requests and obligations a run has reached.
+fn note_goals(swept: &mut SeedResult, record: &RunRecord) {
+    swept.goals = goals::reached(record).iter().map(|(name, _)| name.to_string()).collect();
+    swept.goals.extend(overlaps(record));
+    swept.requests = requests::reached(record).iter().map(ToString::to_string).collect();
+    swept.obligations = Counts::of(record);
 }
 
 /// Summarizes a run. For a user's scenario, the summary also says which expectations failed, and

@@ -2,6 +2,7 @@
 //! replies allow, and optional operations, which may or may not have taken effect.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::{Body, Call, History, Moment, Operation, Reply, Time, UNRECORDED, words};
@@ -68,13 +69,19 @@ impl<'a> Items<'a> {
         self.required.get(number).unwrap_or_else(|| &self.optional[number - self.required.len()])
     }
 
+    /// The numbers of the optional items.
+    pub fn optional_numbers(&self) -> Range<usize> {
+        self.required.len()..self.required.len() + self.optional.len()
+    }
+
     /// Adds a granted lease's expiry, which may happen at any time but is expected at its deadline.
-    fn add_expiry(&mut self, operation: &Operation, kept: &BTreeMap<i64, Time>) {
+    /// Does nothing unless the operation is a grant whose lease ID is known.
+    fn add_expiry(&mut self, operation: &Operation, last_renewals: &BTreeMap<i64, Time>) {
         if let Some(Call::LeaseGrant { id, ttl_s }) = resolved(operation)
             && ttl_s != ENDLESS_TTL_S
         {
             let since =
-                kept.get(&id).map_or(operation.invoked, |kept| operation.invoked.max(*kept));
+                last_renewals.get(&id).map_or(operation.invoked, |at| operation.invoked.max(*at));
             let due = since.after(Duration::from_secs(ttl_s.max(0) as u64));
             let call = Call::LeaseRevoke { id };
             self.optional.push(Item { due, ..optional(None, call, operation.invocation()) });
@@ -86,7 +93,7 @@ impl<'a> Items<'a> {
 pub(super) fn items(history: &History) -> Items<'_> {
     let mut items = Items { required: Vec::new(), optional: Vec::new(), impossible: Vec::new() };
     let empty = Model::new(&history.settings);
-    let kept = kept_alive(history);
+    let renewals = last_renewals(history);
     for operation in &history.operations {
         if !operation.call.is_linearizable() {
             continue;
@@ -101,7 +108,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
                 items.impossible.extend(wrong.map(|wrong| Violation::of(operation, wrong)));
             }
             (claim @ Completion::Answered(reply), None) => {
-                items.add_expiry(operation, &kept);
+                items.add_expiry(operation, &renewals);
                 items.required.push(required(operation, claim, revisions_before(reply)));
             }
             (claim @ Completion::Refused(_), None) => {
@@ -109,7 +116,7 @@ pub(super) fn items(history: &History) -> Items<'_> {
             }
             (Completion::Unknown, None) => {
                 if let Some(call) = resolved(operation).filter(Call::is_mutation) {
-                    items.add_expiry(operation, &kept);
+                    items.add_expiry(operation, &renewals);
                     items.optional.push(optional(Some(operation), call, operation.invocation()));
                 }
             }
@@ -136,12 +143,14 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
     let cancellations = history.watched.iter().map(|it| it.message.compact_revision);
     let mut shown: BTreeSet<i64> = cancellations.collect();
     for operation in &history.operations {
-        match &operation.call {
-            _ if completion(operation) != Completion::Refused(Refusal::Compacted) => {}
-            Call::Compact { revision, .. } => {
-                shown.insert((*revision).max(1));
-            }
-            call => shown.extend(ranges(call).map(|it| it.revision.saturating_add(1))),
+        if completion(operation) != Completion::Refused(Refusal::Compacted) {
+            continue;
+        }
+        // A compaction is refused at the compact revision, but a read only below it.
+        if let Call::Compact { revision, .. } = operation.call {
+            shown.insert(revision.max(1));
+        } else {
+            shown.extend(ranges(&operation.call).map(|it| it.revision.saturating_add(1)));
         }
     }
     // Responses without a compaction have added revisions below 1.
@@ -149,17 +158,18 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
 }
 
 /// The invocation time of each lease's last answered keep-alive.
-fn kept_alive(history: &History) -> BTreeMap<i64, Time> {
-    let mut kept = BTreeMap::new();
+fn last_renewals(history: &History) -> BTreeMap<i64, Time> {
+    let mut renewals = BTreeMap::new();
     for operation in &history.operations {
         if let (&Call::LeaseKeepAlive { id }, Some(_)) = (&operation.call, operation.reply()) {
-            let last: &mut Time = kept.entry(id).or_default();
+            let last: &mut Time = renewals.entry(id).or_default();
             *last = operation.invoked.max(*last);
         }
     }
-    kept
+    renewals
 }
 
+/// An item for an operation whose outcome is known.
 fn required<'a>(
     operation: &'a Operation,
     claim: Completion<'a>,
@@ -177,6 +187,7 @@ fn required<'a>(
     }
 }
 
+/// An item that may take effect at any time after `invoked`, or never.
 fn optional(operation: Option<&Operation>, call: Call, invoked: Moment) -> Item<'_> {
     Item {
         operation,

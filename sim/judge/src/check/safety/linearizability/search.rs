@@ -57,9 +57,9 @@ pub(super) fn search(
     items: &Items<'_>,
     model: Model,
     observed: Option<&Observed>,
-    mut steps: u64,
+    steps: u64,
 ) -> Found {
-    Search::new(items, model, observed).run(&mut steps)
+    Search::new(items, model, observed, steps).run()
 }
 
 /// The longest partial order of items that have no complete order, as indexes like those of
@@ -68,13 +68,9 @@ pub(super) fn search(
 /// `search` backtracks before it passes a revision that a later operation needs, although the
 /// operations before that one may well have an order. This function continues until real time
 /// forces it to place that operation.
-pub(super) fn longest(
-    items: &Items<'_>,
-    model: Model,
-    mut steps: u64,
-) -> Option<LongestOrder<usize>> {
-    let mut search = Search { longest: Some(Vec::new()), ..Search::new(items, model, None) };
-    let is_proven = match search.run(&mut steps) {
+pub(super) fn longest(items: &Items<'_>, model: Model, steps: u64) -> Option<LongestOrder<usize>> {
+    let mut search = Search { longest: Some(Vec::new()), ..Search::new(items, model, None, steps) };
+    let is_proven = match search.run() {
         Found::Order(_) => return None,
         Found::Nothing(_) => true,
         Found::OutOfSteps => false,
@@ -111,6 +107,8 @@ struct Search<'a> {
     items: &'a Items<'a>,
     observed: Option<&'a Observed>,
     model: Model,
+    /// Each trial of an item costs one step.
+    steps_left: u64,
     /// Calls and returns of the unplaced required items.
     calls: Calls<Moment>,
     /// Required items, sorted by the highest revision at which they can run.
@@ -136,7 +134,12 @@ struct Search<'a> {
 }
 
 impl<'a> Search<'a> {
-    fn new(items: &'a Items<'a>, model: Model, observed: Option<&'a Observed>) -> Search<'a> {
+    fn new(
+        items: &'a Items<'a>,
+        model: Model,
+        observed: Option<&'a Observed>,
+        steps_left: u64,
+    ) -> Self {
         let count = items.required.len();
         assert!(items.required.iter().all(|item| !matches!(item.claim, Completion::Unknown)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
@@ -155,6 +158,7 @@ impl<'a> Search<'a> {
             items,
             observed,
             model,
+            steps_left,
             calls: Calls::new(intervals, Moment::NEVER),
             by_due,
             next_due: 0,
@@ -175,20 +179,26 @@ impl<'a> Search<'a> {
         self.items.get(item)
     }
 
-    /// Searches until an order is found, every choice has been tried, or `steps` reaches 0.
-    fn run(&mut self, steps: &mut u64) -> Found {
+    fn spend_step(&mut self) {
+        self.steps_left = self.steps_left.saturating_sub(1);
+    }
+
+    /// Searches until an order is found, every choice has been tried, or no step is left.
+    fn run(&mut self) -> Found {
         loop {
             let mut next = Vec::new();
-            if self.check_due_revision() {
-                self.place_all_without_effect(steps);
+            if self.due_revision() < self.model.revision() {
+                self.note_passed_over();
+            } else {
+                self.place_all_without_effect();
                 if self.is_done() {
                     return Found::Order(self.path.iter().map(|step| step.item).collect());
                 }
                 if self.visited.insert((self.sums, self.model.revision())) {
-                    next = self.continuations(steps);
+                    next = self.continuations();
                 }
             }
-            if *steps == 0 {
+            if self.steps_left == 0 {
                 return Found::OutOfSteps;
             }
             match next.pop() {
@@ -211,15 +221,13 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Returns false, and records the obstacle, if the state has passed a revision that an unplaced
-    /// operation needs.
-    fn check_due_revision(&mut self) -> bool {
-        let has_passed = self.due_revision() < self.model.revision();
-        if has_passed && self.is_deepest() {
+    /// Records an obstacle when the state has passed the revision that the next due item needs.
+    fn note_passed_over(&mut self) {
+        // The explanation reads the model, so it is built only if it will be kept.
+        if self.is_deepest() {
             let item = self.by_due[self.next_due];
             self.note_obstacle(Some(item), self.passed_over(item));
         }
-        !has_passed
     }
 
     /// Why a required item has no place, now that the state has passed its revision.
@@ -243,6 +251,7 @@ impl<'a> Search<'a> {
     }
 
     /// The highest revision that the state may reach before more required items are placed.
+    /// Advances `next_due` to the item that sets this limit.
     fn due_revision(&mut self) -> i64 {
         // The search for the longest order goes on past the operations whose revision it has
         // missed.
@@ -272,15 +281,15 @@ impl<'a> Search<'a> {
     }
 
     /// Places matching items that change nothing, until none is left.
-    fn place_all_without_effect(&mut self, steps: &mut u64) {
+    fn place_all_without_effect(&mut self) {
         loop {
-            let mut progress = false;
+            let mut has_placed_any = false;
             let (callable, _) = self.callable();
             for item in callable {
                 if !self.may_run_now(item) {
                     continue;
                 }
-                *steps = steps.saturating_sub(1);
+                self.spend_step();
                 let mark = self.model.mark();
                 let fits = self.try_apply(item).is_none();
                 let is_unchanged = self.model.mark() == mark;
@@ -288,10 +297,10 @@ impl<'a> Search<'a> {
                     self.model.undo(mark);
                 } else if fits {
                     self.note_placed(item, mark);
-                    progress = true;
+                    has_placed_any = true;
                 }
             }
-            if !progress {
+            if !has_placed_any {
                 return;
             }
         }
@@ -311,7 +320,7 @@ impl<'a> Search<'a> {
     }
 
     /// The state-changing items that can be placed next; the best is last.
-    fn continuations(&mut self, steps: &mut u64) -> Vec<usize> {
+    fn continuations(&mut self) -> Vec<usize> {
         let (callable, until) = self.callable();
         let mut without_revision = Vec::new();
         let mut with_revision = Vec::new();
@@ -320,7 +329,7 @@ impl<'a> Search<'a> {
             if !self.may_run_now(item) {
                 continue;
             }
-            *steps = steps.saturating_sub(1);
+            self.spend_step();
             match self.effect(item) {
                 Effect::Contradicts => mismatching.push(item),
                 Effect::Nothing => {}
@@ -350,7 +359,7 @@ impl<'a> Search<'a> {
         by_return(&mut without_revision);
         // The last item is tried first. So required items go before optional ones, and among them
         // those that take no revision, in the order of their returns.
-        let mut next = self.optional_continuations(&mismatching, until, steps);
+        let mut next = self.optional_continuations(&mismatching, until);
         next.append(&mut with_revision);
         next.append(&mut without_revision);
         next
@@ -376,30 +385,25 @@ impl<'a> Search<'a> {
 
     /// Optional items that can fill a missing revision or unblock one of the `mismatching` required
     /// items. The likeliest is last.
-    fn optional_continuations(
-        &mut self,
-        mismatching: &[usize],
-        until: Moment,
-        steps: &mut u64,
-    ) -> Vec<usize> {
+    fn optional_continuations(&mut self, mismatching: &[usize], until: Moment) -> Vec<usize> {
         let next_revision = self.model.revision() + 1;
+        // The revisions up to this limit may be missing.
         let limit = match self.unplaced {
             0 => self.observed.map_or(i64::MIN, |observed| observed.newest),
             _ => self.due_revision(),
         };
-        let is_missing = next_revision <= limit;
         let mut blocked = mismatching.to_vec();
         let mut with_revision = Vec::new();
-        if is_missing {
+        if next_revision <= limit {
             for item in self.may_take_revision(next_revision) {
-                match self.optional_effect(item, until, steps) {
+                match self.optional_effect(item, until) {
                     Effect::Contradicts => blocked.push(item),
                     Effect::Nothing | Effect::WithoutRevision => {}
                     Effect::Revision => with_revision.push(item),
                 }
             }
         }
-        let mut next = self.helpers_without_revision(&blocked, until, steps);
+        let mut next = self.unblocking_items(&blocked, until);
         with_revision.sort_by_key(|&item| self.likelihood(item, until));
         next.append(&mut with_revision);
         next
@@ -408,29 +412,22 @@ impl<'a> Search<'a> {
     /// Optional items that may explain a missing revision. If a put was observed there, only those
     /// that can put its key.
     fn may_take_revision(&self, revision: i64) -> Vec<usize> {
-        let count = self.items.required.len();
         match self.observed.and_then(|observed| observed.put_at(revision)) {
             Some(key) => self.putters.get(key).cloned().unwrap_or_default(),
-            None => (count..count + self.items.optional.len()).collect(),
+            None => self.items.optional_numbers().collect(),
         }
     }
 
     /// Optional items that take no revision and change a resource that a `blocked` item uses.
-    fn helpers_without_revision(
-        &mut self,
-        blocked: &[usize],
-        until: Moment,
-        steps: &mut u64,
-    ) -> Vec<usize> {
+    fn unblocking_items(&mut self, blocked: &[usize], until: Moment) -> Vec<usize> {
         if blocked.is_empty() {
             return Vec::new();
         }
-        let count = self.items.required.len();
         let mut without_revision = Vec::new();
-        for item in count..count + self.items.optional.len() {
+        for item in self.items.optional_numbers() {
             let Some(resource) = changed_resource(&self.item(item).call) else { continue };
             let is_needed = blocked.iter().any(|&other| touches(&self.item(other).call, resource));
-            if is_needed && self.optional_effect(item, until, steps) == Effect::WithoutRevision {
+            if is_needed && self.optional_effect(item, until) == Effect::WithoutRevision {
                 without_revision.push(item);
             }
         }
@@ -449,11 +446,11 @@ impl<'a> Search<'a> {
     }
 
     /// Like `effect`, but a refused item gives `Contradicts` and an unavailable one `Nothing`.
-    fn optional_effect(&mut self, item: usize, until: Moment, steps: &mut u64) -> Effect {
+    fn optional_effect(&mut self, item: usize, until: Moment) -> Effect {
         if self.is_placed[item] || self.item(item).invoked > until {
             return Effect::Nothing;
         }
-        *steps = steps.saturating_sub(1);
+        self.spend_step();
         if self.model.refusals(&self.item(item).call).is_empty() {
             self.effect(item)
         } else {

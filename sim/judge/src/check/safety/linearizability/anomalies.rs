@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{History, KeyValue, Operation, Rule, Time};
+use detsim_record::{Blob, History, KeyValue, Operation, Rule, Time};
 use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion, had_no_effect};
 use detsim_spec::requests::{Step, deletions, implied_mod_revision, taken};
@@ -14,9 +14,12 @@ use detsim_spec::requests::{Step, deletions, implied_mod_revision, taken};
 use crate::check::report::{Evidence, Violation};
 use crate::check::support::writes::Writes;
 
+/// The last operation that showed each key with each value.
+type LastShown<'a> = BTreeMap<(&'a Blob, &'a Blob), &'a Operation>;
+
 /// Returns one violation for each wrong response. If `found` says only that a response is wrong, a
-/// named anomaly of that response replaces it. With a log, a write counts as lost only if the log
-/// lacks it.
+/// named anomaly of that response replaces it. If the run `has_log`, only the pass over that log
+/// calls a write lost, so a read that misses a write is called stale here.
 pub(super) fn name(history: &History, has_log: bool, mut found: Vec<Violation>) -> Vec<Violation> {
     cite_suspect(history, &mut found);
     let (vague, exact): (Vec<_>, Vec<_>) = found.into_iter().partition(is_vague);
@@ -39,11 +42,10 @@ fn cite_suspect(history: &History, found: &mut [Violation]) {
         let clause = format!(". The wrong responses began after {refused} was refused");
         // The report's headline compares the first cited operation with the last, so insert the
         // refused write between them.
-        for violation in
-            found.iter_mut().filter(|it| is_vague(it) || it.evidence.operations.len() > 1)
-        {
+        for violation in found {
+            let takes_suspect = is_vague(violation) || violation.evidence.operations.len() > 1;
             let cited = &mut violation.evidence.operations;
-            if !cited.contains(&refused.id) {
+            if takes_suspect && !cited.contains(&refused.id) {
                 cited.insert(cited.len().saturating_sub(1), refused.id);
                 violation.explanation += &clause;
             }
@@ -75,30 +77,32 @@ fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation>
 /// Finds unwritten and aborted values, lost updates, lost writes and stale reads.
 fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let writes = Writes::of(history, |_| true);
-    let answered = history.operations.iter().filter(|it| it.call.is_linearizable());
-    let answered = answered.filter_map(|it| Some((it, taken(&it.call, it.reply()?))));
-    // The last operation that showed each value of each key.
-    let mut last_shown = BTreeMap::new();
+    let mut last_shown = LastShown::new();
     // The first transaction that changed each key on the condition of each mod revision.
     let mut updaters = BTreeMap::new();
     let mut found = Vec::new();
-    for (operation, taken) in answered.clone() {
+    for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
+        let Some(reply) = operation.reply() else { continue };
+        let taken = taken(&operation.call, reply);
         for step in &taken.steps {
             if step.omits_values() {
                 continue;
             }
             for kv in step.kvs() {
-                if last_shown.insert((&kv.key, &kv.value), operation).is_none() {
+                // Only the first response that shows a value is blamed for it.
+                let earlier = last_shown.insert((&kv.key, &kv.value), operation);
+                if earlier.is_none() {
                     found.extend(unsourced(history, &writes, operation, kv));
                 }
             }
             let Step::Put { put, .. } = step else { continue };
-            let own = taken.held.iter().filter(|compare| compare.key == put.key);
-            for version in own.filter_map(|it| implied_mod_revision(it)).filter(|it| *it > 0) {
-                let first = *updaters.entry((&put.key, version)).or_insert(operation);
+            for compare in taken.held.iter().filter(|compare| compare.key == put.key) {
+                // Mod revision 0 means that the key is absent, which it can be more than once.
+                let Some(revision @ 1..) = implied_mod_revision(compare) else { continue };
+                let first = *updaters.entry((&put.key, revision)).or_insert(operation);
                 if first.id != operation.id {
                     let fact = format!(
-                        "changed {:?} on the condition that its mod revision is {version}, and \
+                        "changed {:?} on the condition that its mod revision is {revision}, and \
                          so did",
                         put.key
                     );
@@ -107,21 +111,26 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
             }
         }
     }
-    // Find the reads that lack an acknowledged put. A key with a lease may simply have expired.
-    for (read, _) in answered {
-        let Some((write, put)) = writes.missed_by(read).into_iter().find(|(_, put)| put.lease == 0)
-        else {
-            continue;
-        };
-        let is_seen_later =
-            last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
-        let is_lost = !has_log && write.revision() <= read.revision() && !is_seen_later;
-        let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
-        let fact =
-            format!("does not show the value of {:?} that had already been written by", put.key);
-        found.push(with_cause(rule, read, &fact, write));
+    for read in &history.operations {
+        found.extend(missed_write(&writes, &last_shown, has_log, read));
     }
     found
+}
+
+/// Reports the first acknowledged put that a linearizable read lacks.
+fn missed_write(
+    writes: &Writes<'_>,
+    last_shown: &LastShown<'_>,
+    has_log: bool,
+    read: &Operation,
+) -> Option<Violation> {
+    // A key with a lease may simply have expired.
+    let (write, put) = writes.missed_by(read).into_iter().find(|(_, put)| put.lease == 0)?;
+    let is_seen_later = last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
+    let is_lost = !has_log && write.revision() <= read.revision() && !is_seen_later;
+    let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
+    let fact = format!("does not show the value of {:?} that had already been written by", put.key);
+    Some(with_cause(rule, read, &fact, write))
 }
 
 /// Reports a value that a read shows, if no request that may have taken effect has written it.
@@ -132,7 +141,8 @@ fn unsourced(
     kv: &KeyValue,
 ) -> Option<Violation> {
     let is_rewritten = writes.of_key(&kv.key).iter().any(|(_, put)| put.ignore_value);
-    if is_rewritten && history.preexisting() > 0 || kv.mod_revision <= history.preexisting() {
+    // The value may be older than the history, even if an `ignore_value` put has renumbered it.
+    if (is_rewritten && history.preexisting() > 0) || kv.mod_revision <= history.preexisting() {
         return None;
     }
     let mut sources = writes.of_key(&kv.key).iter().filter(|(_, put)| put.value == kv.value);

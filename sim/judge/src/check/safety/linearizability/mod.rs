@@ -58,7 +58,8 @@ pub(in crate::check) struct Outcome {
     pub without_log: Option<String>,
 }
 
-/// Checks a history, in the order of its log if there is one.
+/// Checks a history, in the order of its log if there is one. Otherwise a search may take up to
+/// `steps` steps.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -99,7 +100,8 @@ pub(in crate::check) fn check(
         violations = regressions::find(history, timeline.as_ref());
     }
     if timeline.is_none() || !violations.is_empty() {
-        for found in anomalies::name(history, without_log.is_none(), violations) {
+        let has_log = without_log.is_none();
+        for found in anomalies::name(history, has_log, violations) {
             report.violation(found);
         }
     }
@@ -161,11 +163,11 @@ fn by_search(
     match decision {
         Decision::Linearizable(timeline) => {
             report.checked(ORDER, count, "operations linearizable by search");
-            let what = format!(
-                "which of several possible linearizations the watches and serializable reads saw: \
-                 {steps} search steps were not enough to decide"
-            );
             if timeline.is_none() {
+                let what = format!(
+                    "which of several possible linearizations the watches and serializable reads \
+                     saw: {steps} search steps were not enough to decide"
+                );
                 report.unknown(Unknown::SearchLimit, what);
             }
             timeline.map(|timeline| *timeline)
@@ -193,18 +195,17 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
         return Decision::Violated(items.impossible.clone());
     }
     let observed = Observed::of(history);
-    let model = || Model::of(history);
-    let timeline = |order: &[usize]| Box::new(timeline(items, &observed, history, order));
+    let timeline_of = |order: &[usize]| Box::new(follow_order(items, &observed, history, order));
     // Each of the two searches gets half of the steps.
-    let is_contradicted = match search(items, model(), Some(&observed), steps / 2) {
-        Found::Order(order) => return Decision::Linearizable(Some(timeline(&order))),
+    let is_contradicted = match search(items, Model::of(history), Some(&observed), steps / 2) {
+        Found::Order(order) => return Decision::Linearizable(Some(timeline_of(&order))),
         // Some observation fits no order, so any linearization will expose it.
         Found::Nothing(_) => true,
         Found::OutOfSteps => false,
     };
-    match search(items, model(), None, steps / 2) {
+    match search(items, Model::of(history), None, steps / 2) {
         Found::Order(order) if is_contradicted => {
-            let mut timeline = timeline(&order);
+            let mut timeline = timeline_of(&order);
             // No other order explains the observations either, so a guessed revision must not
             // excuse a wrong event or read.
             timeline.forget_guesses();
@@ -219,13 +220,14 @@ fn decide(history: &History, items: &Items<'_>, steps: u64) -> Decision {
 /// The timeline of an order found by search. Other orders may explain the replies too, so time
 /// bounds are carried forward only from operations whose replies fix their revision. Refusals and
 /// unanswered operations could be placed elsewhere.
-fn timeline(
+fn follow_order(
     items: &Items<'_>,
     observed: &Observed,
     history: &History,
     order: &[usize],
 ) -> Timeline {
     let mut timeline = Timeline::new(Model::of(history), Basis::Search);
+    // The latest invocation among the items so far, and among those whose reply fixes their place.
     let mut earliest = Moment::default();
     let mut certain = Time::ZERO;
     for &index in order {

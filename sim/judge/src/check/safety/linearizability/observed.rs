@@ -1,7 +1,7 @@
 //! Observations that guide the search through operations of unknown outcome: the changes seen at
 //! each revision in replies and watch events, and the revisions at which a key cannot have changed,
-//! because a later read returned an older version or an unfiltered watch got no event. They do not
-//! affect the verdict: if no order fits them, the search is repeated without them.
+//! because a later read returned an older version or an unfiltered watch got no event. They never
+//! make a history non-linearizable: if no order fits them, the search is repeated without them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -64,6 +64,18 @@ struct Seen {
     is_stripped: bool,
 }
 
+/// Whether a change of a key is the put that was `seen`, or a delete if `seen` is `None`.
+fn explains(change: &Change, seen: Option<&Seen>) -> bool {
+    match seen {
+        None => change.is_delete,
+        Some(_) if change.is_delete => false,
+        Some(Seen { kv, is_stripped: false }) => is_consistent_with(&change.kv, kv),
+        Some(Seen { kv, is_stripped: true }) => {
+            is_consistent_with(&KeyValue { value: Blob::default(), ..change.kv.clone() }, kv)
+        }
+    }
+}
+
 impl Observed {
     /// Collects the observations of a history.
     pub fn of(history: &History) -> Observed {
@@ -85,25 +97,7 @@ impl Observed {
             }
         }
         for watched in &history.watched {
-            for event in &watched.message.events {
-                if event.is_delete {
-                    observed.note_change(event.kv.mod_revision, &event.kv.key, None);
-                } else {
-                    observed.note_key_value(&event.kv);
-                }
-                if let Some(previous) = &event.prev_kv {
-                    observed.note_key_value(previous);
-                    observed.note_unchanged(previous, event.kv.mod_revision - 1);
-                }
-            }
-            for [Event { kv: first, .. }, Event { kv: second, .. }] in
-                watched.message.events.array_windows()
-            {
-                if first.mod_revision == second.mod_revision {
-                    let order = observed.orders.entry(first.mod_revision).or_default();
-                    order.insert((first.key.clone(), second.key.clone()));
-                }
-            }
+            observed.note_events(&watched.message.events);
             observed.newest = observed.newest.max(watched.message.revision);
             if let Some((watch, next)) = watches.get_mut(&watched.op) {
                 observed.note_delivered(watch, next, &watched.message);
@@ -140,28 +134,15 @@ impl Observed {
         let position = |key: &Blob| changes.iter().position(|change| change.kv.key == *key);
         let mut orders = self.orders.get(&revision).into_iter().flatten();
         let mut reads = self.local_reads.get(&revision).into_iter().flatten();
-        if changes.iter().any(|change| self.rules_out(change, revision))
-            || reads.any(|(call, reply)| {
-                model.read_at(call, revision).disagreement(call, reply).is_some()
+        let mut seen = self.seen.get(&revision).into_iter().flatten();
+        !changes.iter().any(|change| self.rules_out(change, revision))
+            && reads.all(|(call, reply)| {
+                model.read_at(call, revision).disagreement(call, reply).is_none()
             })
-            || orders.any(|(first, second)| position(first) > position(second))
-        {
-            return false;
-        }
-        let Some(keys) = self.seen.get(&revision) else { return true };
-        keys.iter().all(|(key, seen)| {
-            let mut of_key = changes.iter().filter(|change| change.kv.key == *key);
-            of_key.any(|change| match seen {
-                None => change.is_delete,
-                Some(Seen { kv, is_stripped: false }) => {
-                    !change.is_delete && is_consistent_with(&change.kv, kv)
-                }
-                Some(Seen { kv, is_stripped: true }) => {
-                    let stripped = KeyValue { value: Blob::default(), ..change.kv.clone() };
-                    !change.is_delete && is_consistent_with(&stripped, kv)
-                }
+            && orders.all(|(first, second)| position(first) <= position(second))
+            && seen.all(|(key, seen)| {
+                changes.iter().any(|it| it.kv.key == *key && explains(it, seen.as_ref()))
             })
-        })
     }
 
     /// Whether this change cannot have come at this revision.
@@ -170,11 +151,13 @@ impl Observed {
         if self.seen.get(&revision).is_some_and(|keys| keys.contains_key(key)) {
             return false;
         }
+        // A watch on the key is past this revision, and got no event for the key.
         let is_undelivered = || {
             self.delivered.iter().any(|((start, end), delivered)| {
                 Span::new(start, end).holds(key) && delivered.holds(revision)
             })
         };
+        // The only put of this value was seen at another revision.
         let is_elsewhere = || {
             let known = self.values.get(key).and_then(|values| values.get(&change.kv.value));
             !change.is_delete && matches!(known, Some(Some(_))) && self.is_put_once(&change.kv)
@@ -200,7 +183,29 @@ impl Observed {
         self.unchanged.entry(kv.key.clone()).or_default().add(kv.mod_revision + 1, at);
     }
 
-    /// Records that a watch has received all events from `next` up to the end of this message.
+    /// Records the changes that the events of one response show, and their order in a revision.
+    fn note_events(&mut self, events: &[Event]) {
+        for Event { is_delete, kv, prev_kv } in events {
+            if *is_delete {
+                self.note_change(kv.mod_revision, &kv.key, None);
+            } else {
+                self.note_key_value(kv);
+            }
+            if let Some(previous) = prev_kv {
+                self.note_key_value(previous);
+                self.note_unchanged(previous, kv.mod_revision - 1);
+            }
+        }
+        for [Event { kv: first, .. }, Event { kv: second, .. }] in events.array_windows() {
+            if first.mod_revision == second.mod_revision {
+                let order = self.orders.entry(first.mod_revision).or_default();
+                order.insert((first.key.clone(), second.key.clone()));
+            }
+        }
+    }
+
+    /// Records that a watch has received all events from `next` up to the end of this message, and
+    /// advances `next`. It is 0 until a watch from the current revision has been created.
     fn note_delivered(&mut self, watch: &Watch, next: &mut i64, message: &WatchMessage) {
         if message.created && *next == 0 {
             *next = message.revision + 1;
@@ -261,23 +266,20 @@ impl Observed {
             *known = known.filter(|known| *known == revision);
         }
         let keys = self.seen.entry(revision).or_default();
-        match keys.get_mut(key) {
-            None => {
-                keys.insert(key.clone(), seen);
-            }
-            Some(known) => {
-                let (Some(known), Some(seen)) = (known, seen) else { return };
-                if known.is_stripped && !seen.is_stripped {
-                    known.kv.value = seen.kv.value;
-                    known.is_stripped = false;
-                }
-                if known.kv.version == UNRECORDED {
-                    known.kv.version = seen.kv.version;
-                }
-                if known.kv.create_revision == UNRECORDED {
-                    known.kv.create_revision = seen.kv.create_revision;
-                }
-            }
+        let Some(known) = keys.get_mut(key) else {
+            keys.insert(key.clone(), seen);
+            return;
+        };
+        let (Some(known), Some(seen)) = (known, seen) else { return };
+        if known.is_stripped && !seen.is_stripped {
+            known.kv.value = seen.kv.value;
+            known.is_stripped = false;
+        }
+        if known.kv.version == UNRECORDED {
+            known.kv.version = seen.kv.version;
+        }
+        if known.kv.create_revision == UNRECORDED {
+            known.kv.create_revision = seen.kv.create_revision;
         }
     }
 }

@@ -41,6 +41,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     let entries = usable(history, internals)?;
     let mut pass = Pass::new(history, entries, Replay::new(history, internals));
     pass.match_entries();
+    pass.report_missing_entries();
     pass.sort_unlogged();
     pass.fill_gap(0);
     for (position, entry) in entries.iter().enumerate() {
@@ -48,6 +49,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
         pass.fill_gap(position + 1);
     }
     pass.report_unplaced();
+    let placed = pass.order.len();
     pass.check_real_time();
     if pass.violations.is_empty() {
         pass.timeline.basis = Basis::VerifiedLog;
@@ -57,7 +59,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     Ok(WitnessResult {
         timeline: pass.timeline,
         violations: pass.violations,
-        placed: pass.order.len(),
+        placed,
         entries: entries.len(),
     })
 }
@@ -164,7 +166,7 @@ impl<'a> Pass<'a> {
         self.violations.push(Violation { rule, evidence: Evidence::of(operations), explanation });
     }
 
-    /// Matches writes to log entries, and reports duplicate, premature and missing entries.
+    /// Fills `entry_of`, and reports duplicate and premature entries.
     fn match_entries(&mut self) {
         for (position, entry) in self.entries.iter().enumerate() {
             let Some(op) = entry.op else { continue };
@@ -185,8 +187,17 @@ impl<'a> Pass<'a> {
                 self.violate(Rule::RealTimeOrder, &[operation], text);
             }
         }
+    }
+
+    /// Whether the operation has a log entry. `match_entries` must have run.
+    fn is_logged(&self, operation: &Operation) -> bool {
+        self.entry_of[operation.id.0 as usize].is_some()
+    }
+
+    /// Reports the acknowledged writes that have no entry.
+    fn report_missing_entries(&mut self) {
         for operation in &self.history.operations {
-            if self.entry_of[operation.id.0 as usize].is_none()
+            if !self.is_logged(operation)
                 && operation.call.is_mutation()
                 && operation.reply().is_some()
             {
@@ -206,10 +217,11 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Collects and sorts the operations to place in gaps.
+    /// Collects and sorts the operations to place in gaps. A refusal that does not depend on the
+    /// state needs no gap, and is checked here.
     fn sort_unlogged(&mut self) {
         for operation in &self.history.operations {
-            if self.entry_of[operation.id.0 as usize].is_some() {
+            if self.is_logged(operation) {
                 continue;
             }
             let is_read = operation.call.is_linearizable_read();
@@ -223,7 +235,7 @@ impl<'a> Pass<'a> {
                         self.refused.push(operation);
                         self.by_return.push(operation);
                     } else if !self.timeline.model.refusals(&operation.call).contains(&refusal) {
-                        self.give_up(operation, needless(operation));
+                        self.report_unplaceable(operation, needless_refusal(operation));
                     }
                 }
                 _ => {}
@@ -264,6 +276,7 @@ impl<'a> Pass<'a> {
             self.push(operation, position, Slot::Entry);
             self.check_outcome(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
+            // Members compact, and register for discovery, without any client of the history.
             && call.is_mutation()
             && !matches!(call, Call::Compact { .. })
             && !is_registration(self.history, call)
@@ -328,7 +341,7 @@ impl<'a> Pass<'a> {
         // An operation may go into this gap only if everything that returned before its invocation
         // is already placed.
         for (operation, mut mismatch) in std::mem::take(&mut self.open) {
-            if operation.invocation() <= gap_end.min(self.first_return()) {
+            if operation.invocation() <= gap_end.min(self.earliest_unsettled_return()) {
                 mismatch = self.mismatch(operation);
                 if mismatch.is_none() {
                     self.place_in_gap(operation, gap);
@@ -337,15 +350,15 @@ impl<'a> Pass<'a> {
             }
             match completion(operation) {
                 Completion::Refused(_) if operation.completion() < self.gap_start => {
-                    self.give_up(operation, needless(operation));
+                    self.report_unplaceable(operation, needless_refusal(operation));
                 }
                 _ => self.open.push((operation, mismatch)),
             }
         }
     }
 
-    /// The earliest return time among unsettled unlogged operations.
-    fn first_return(&mut self) -> Moment {
+    /// The earliest return time among unsettled unlogged operations. Advances `next_return`.
+    fn earliest_unsettled_return(&mut self) -> Moment {
         while let Some(operation) = self.by_return.get(self.next_return) {
             if !self.is_settled[operation.id.0 as usize] {
                 return operation.completion();
@@ -368,7 +381,7 @@ impl<'a> Pass<'a> {
         let call = &unlogged.call;
         let result = match model.refusals(call).first() {
             Some(refusal) => Err(*refusal),
-            None if call.is_mutation() => return Some(needless(unlogged)),
+            None if call.is_mutation() => return Some(needless_refusal(unlogged)),
             None => Ok(model.read_at(call, model.revision())),
         };
         model.disagreement(call, &result, completion(unlogged))
@@ -390,13 +403,13 @@ impl<'a> Pass<'a> {
             });
             match mismatch {
                 None => self.place_in_gap(unlogged, position),
-                Some(mismatch) => self.give_up(unlogged, mismatch),
+                Some(mismatch) => self.report_unplaceable(unlogged, mismatch),
             }
         }
     }
 
     /// Reports an unlogged operation that fits no gap.
-    fn give_up(&mut self, operation: &Operation, found: Disagreement) {
+    fn report_unplaceable(&mut self, operation: &Operation, found: Disagreement) {
         self.is_settled[operation.id.0 as usize] = true;
         self.violations.push(Violation::of(operation, found));
     }
@@ -405,17 +418,12 @@ impl<'a> Pass<'a> {
     fn report_unplaced(&mut self) {
         // A wrong reply blocks the operations after it, which may be correct. So remove the wrong
         // replies and try again.
-        loop {
-            let wrong: Vec<_> =
-                self.open.extract_if(.., |(_, mismatch)| mismatch.is_some()).collect();
-            if wrong.is_empty() {
-                break;
-            }
-            for (unlogged, mismatch) in wrong {
-                self.give_up(
-                    unlogged,
-                    mismatch.expect("only operations with a mismatch were extracted"),
-                );
+        while self.open.iter().any(|(_, mismatch)| mismatch.is_some()) {
+            for (unlogged, mismatch) in std::mem::take(&mut self.open) {
+                match mismatch {
+                    Some(mismatch) => self.report_unplaceable(unlogged, mismatch),
+                    None => self.open.push((unlogged, None)),
+                }
             }
             self.fill_gap(self.entries.len());
         }
@@ -424,7 +432,7 @@ impl<'a> Pass<'a> {
                 rule: Rule::RealTimeOrder,
                 text: "it must follow another operation that could not be linearized".to_owned(),
             };
-            self.give_up(unlogged, found);
+            self.report_unplaceable(unlogged, found);
         }
         let newest = self.timeline.model.revision();
         for unlogged in std::mem::take(&mut self.reads) {
@@ -436,14 +444,15 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Checks that no operation is ordered after one that was invoked after it returned.
+    /// Checks that no operation is ordered after one that was invoked after it returned. Empties
+    /// `order`.
     fn check_real_time(&mut self) {
         let mut order = std::mem::take(&mut self.order);
         order.sort_by_key(|placed| (placed.position, placed.slot, placed.invoked));
         // `last` is the operation with the latest invocation so far. It is reported at most once.
         let mut last: Option<Placed> = None;
         let mut blamed: Option<OpId> = None;
-        for &placed in &order {
+        for placed in order {
             if let Some(last) = last
                 && placed.returned < last.invoked
                 && blamed != Some(last.op)
@@ -455,7 +464,6 @@ impl<'a> Pass<'a> {
                 last = Some(placed);
             }
         }
-        self.order = order;
     }
 
     /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
@@ -463,8 +471,7 @@ impl<'a> Pass<'a> {
         let early = self.history.operation(first.op);
         let late = self.history.operation(second.op);
         let is_read = |operation: &Operation| {
-            self.entry_of[operation.id.0 as usize].is_none()
-                && operation.call.is_linearizable_read()
+            !self.is_logged(operation) && operation.call.is_linearizable_read()
         };
         let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
         let (rule, text) = match (is_read(early), is_read(late)) {
@@ -500,7 +507,7 @@ fn revision_of(operation: &Operation) -> i64 {
 }
 
 /// What is wrong with a refusal that no state explains.
-fn needless(refused: &Operation) -> Disagreement {
+fn needless_refusal(refused: &Operation) -> Disagreement {
     let text = format!(
         "it failed with an error that does not apply: {}",
         error_of(refused).expect("a refusal has a text")

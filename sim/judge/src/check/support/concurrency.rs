@@ -54,15 +54,17 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
         let Some(free) = contended(logged).and_then(|key| by_key.get_mut(key)) else {
             continue;
         };
-        let last_match = |fits: fn(&Call, &Call) -> bool| {
+        // An entry with a client belongs to that client's call. A withdrawal can belong to any
+        // earlier call.
+        let last_match = |call: &Call| {
             free.iter().rposition(|(operation, origin)| {
                 entry.op.map_or(operation.invoked <= entry.at, |op| op == **origin)
-                    && fits(logged, &operation.call)
+                    && operation.call == *call
             })
         };
         // Prefer an exact match, because a request for any create revision can still match a later
         // entry.
-        if let Some(found) = last_match(Call::eq).or_else(|| last_match(is_instance)) {
+        if let Some(found) = last_match(logged).or_else(|| last_match(&for_any_revision(logged)?)) {
             let (operation, _) = free.remove(found);
             operation.call = logged.clone();
             entry.op = Some(operation.id);
@@ -158,38 +160,37 @@ fn requests(
     let put = TxnOp::Put(Put { key: key.clone(), value, lease: contender.lease, ..Put::default() });
     let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
     let read_own = TxnOp::Range(get(&key));
-    let guarded = |guard, success, failure| txn(&key, guard, success, failure);
-    let leave = |guard| guarded(guard, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
     let mut requests = match *requested {
         ConcurrencyCall::Proclaim { create_revision, .. } => {
-            return vec![(guarded(Some(create_revision), vec![put], Vec::new()), put_reply())];
+            return vec![(txn(&key, Some(create_revision), vec![put], Vec::new()), put_reply())];
         }
         ConcurrencyCall::Resign { create_revision, .. } => {
-            return vec![(leave(Some(create_revision)), None)];
+            return vec![(deletion(&delete, Some(create_revision)), None)];
         }
         ConcurrencyCall::Unlock(_) => return vec![(Call::DeleteRange(delete), None)],
         ConcurrencyCall::Lock(_) => {
             let owner = TxnOp::Range(oldest(&contender.name));
-            vec![(guarded(Some(0), vec![put, owner.clone()], vec![read_own, owner]), None)]
+            vec![(txn(&key, Some(0), vec![put, owner.clone()], vec![read_own, owner]), None)]
         }
         // Only `Campaign` remains. A key that cannot exist yet is simply created.
         _ if entrants.is_first(origin, &key) => {
-            vec![(guarded(Some(0), vec![put], vec![read_own]), put_reply())]
+            vec![(txn(&key, Some(0), vec![put], vec![read_own]), put_reply())]
         }
         // A key that exists already is given the campaign's value.
         _ => vec![
-            (guarded(Some(0), vec![put.clone()], vec![read_own]), None),
-            (guarded(None, vec![put], Vec::new()), None),
+            (txn(&key, Some(0), vec![put.clone()], vec![read_own]), None),
+            (txn(&key, None, vec![put], Vec::new()), None),
         ],
     };
     // A member deletes the key of a contender that has stopped waiting.
     if reply.is_none() {
-        requests.push((leave(None), None));
+        requests.push((deletion(&delete, None), None));
     }
     requests
 }
 
-/// A transaction on the condition that a key has this create revision, or any for `None`.
+/// A transaction on the condition that a key has this create revision, or any for `None`. A key
+/// that does not exist has create revision 0.
 fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp>) -> Call {
     let operator = if created.is_some() { Operator::Equal } else { Operator::Greater };
     let target = Target::Create(created.unwrap_or(0));
@@ -197,20 +198,23 @@ fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp
     Call::Txn(Box::new(Txn { compare: vec![compare], success, failure }))
 }
 
-/// Whether a logged request equals `call`, or is `call` with a particular create revision in place
-/// of any.
-fn is_instance(logged: &Call, call: &Call) -> bool {
-    if let (Call::DeleteRange(delete), Call::Txn(_)) = (logged, call) {
+/// A transaction that deletes a key with this create revision, or with any for `None`.
+fn deletion(delete: &DeleteRange, created: Option<i64>) -> Call {
+    txn(&delete.key, created, vec![TxnOp::DeleteRange(delete.clone())], Vec::new())
+}
+
+/// A logged request with any create revision in place of its particular one. `requests` adds this
+/// form where the history does not show the revision. `None` if the request has no such form.
+fn for_any_revision(logged: &Call) -> Option<Call> {
+    if let Call::DeleteRange(delete) = logged {
         // etcd withdraws from a lock without a condition, which has the same effect.
-        return *call
-            == txn(&delete.key, None, vec![TxnOp::DeleteRange(delete.clone())], Vec::new());
+        return Some(deletion(delete, None));
     }
-    let Call::Txn(logged_txn) = logged else { return logged == call };
-    let Txn { compare, success, failure } = &**logged_txn;
-    let [Compare { key, target: Target::Create(1..), .. }] = compare.as_slice() else {
-        return logged == call;
+    let Call::Txn(logged) = logged else { return None };
+    let [Compare { key, target: Target::Create(1..), .. }] = logged.compare.as_slice() else {
+        return None;
     };
-    logged == call || *call == txn(key, None, success.clone(), failure.clone())
+    Some(txn(key, None, logged.success.clone(), logged.failure.clone()))
 }
 
 fn get(key: &Blob) -> Range {

@@ -40,15 +40,17 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
         logs.entry((entry.generation, entry.cluster)).or_default().push(entry);
     }
     let owners = Owners::of(history, Some(internals));
+    // The operations that have an entry in an earlier log.
     let mut taken = BTreeSet::new();
     for ((generation, cluster), mut log) in logs {
+        // Any member of the cluster tells which store the log belongs to.
         let host = internals.raft.iter().find(|state| state.cluster == cluster);
         let store =
             host.map_or(generation, |state| owners.store_of_generation(state.member, generation));
         let mut matching = Matching {
             replay: Replay::new(history, internals),
             model: Model::new(&history.settings),
-            is_guarded: uses_authentication(history),
+            may_deny_permission: uses_authentication(history),
             free: BTreeMap::new(),
         };
         matching.inherit(history, &owners, &internals.committed, generation);
@@ -64,7 +66,9 @@ pub fn attribute_entries(history: &History, internals: &mut Internals) {
             while let Some(invoked) = coming.next_if(|it| it.invoked <= entry.at) {
                 matching.free.entry(bucket(&invoked.call)).or_default().push(invoked);
             }
-            entry.op = matching.apply(entry).or(entry.op);
+            if let Some(op) = matching.apply(entry) {
+                entry.op = Some(op);
+            }
         }
         for entry in log.iter_mut().filter(|it| it.op.is_none()) {
             matching.link_leftover(entry);
@@ -89,12 +93,12 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
     let is_old =
         |process: &ServerProcess| process.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
-    let has_other_permissions = if internals.is_inferred {
+    let may_misjudge_permissions = if internals.is_inferred {
         history.preexisting() > 0 || history.processes.iter().any(is_old)
     } else {
         of_apps.clone().next().is_some()
     };
-    if has_other_permissions && uses_authentication(history) {
+    if may_misjudge_permissions && uses_authentication(history) {
         Some("the WAL does not show which entries were denied permission")
     } else if of_apps.any(|it| concurrency::requested(it).is_some()) {
         Some("the WAL does not show for which client the lock and election services wrote")
@@ -106,13 +110,12 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
 /// Whether authentication may be enabled at some time of a run.
 pub(in crate::check) fn uses_authentication(history: &History) -> bool {
     let enable = Call::Auth(Box::new(AuthCall::Enable));
-    let enables = |operation: &Operation| operation.call == enable;
     let is_guarded = |restored: &Restored| {
         restored.content.as_ref().map_or(history.imported > 0, |it| it.is_guarded)
     };
     history.external.is_some()
         || history.restored.iter().any(is_guarded)
-        || history.operations.iter().any(enables)
+        || history.operations.iter().any(|operation| operation.call == enable)
 }
 
 /// Whether the logged request equals the client's, except for a server-chosen lease id and a
@@ -162,7 +165,7 @@ struct Matching<'a> {
     replay: Replay<'a>,
     model: Model,
     /// Whether authentication may be enabled, so that entries may be denied permission.
-    is_guarded: bool,
+    may_deny_permission: bool,
     /// The operations that have been invoked and have no entry yet, by `bucket` and invocation.
     free: BTreeMap<Option<Blob>, Vec<&'a Operation>>,
 }
@@ -191,13 +194,15 @@ impl Matching<'_> {
     }
 
     /// Applies an entry, and matches it with the free operation that explains it best, if any does.
+    /// An entry that has an operation already is only applied.
     fn apply(&mut self, entry: &Committed) -> Option<OpId> {
         let mark = self.model.mark();
         // This must be predicted before the entry changes the users and roles.
-        let succeeds = match &entry.command {
+        let is_expected_to_succeed = match &entry.command {
             Command::Client(Call::Auth(it)) => {
                 self.replay.access.accepts(it, entry.caller.as_deref())
             }
+            // The model executes a mutation unless an alarm or a permission forbids it.
             Command::Client(call) => !call.is_mutation(),
             _ => true,
         };
@@ -215,7 +220,7 @@ impl Matching<'_> {
             // Prefer a grant that names this ID, because a grant that lets the server choose can
             // still match an entry with any ID.
             let is_server_chosen = operation.call != *call && !matches!(call, Call::Auth(_));
-            let fit = self.fit(operation, entry, call, result.as_ref(), succeeds)?;
+            let fit = self.fit(operation, entry, call, result.as_ref(), is_expected_to_succeed)?;
             Some((fit, is_server_chosen, operation.completed, at))
         };
         let (.., at) = equal.filter_map(rank).min()?;
@@ -232,24 +237,25 @@ impl Matching<'_> {
     }
 
     /// How well an operation's outcome matches its entry. `None` means no match. `result` is the
-    /// model's, if the model has executed the entry. Otherwise `succeeds` predicts the outcome.
+    /// model's, if the model has executed the entry. Only otherwise is `is_expected_to_succeed`
+    /// used.
     fn fit(
         &self,
         operation: &Operation,
         entry: &Committed,
         call: &Call,
         result: Option<&Result<Answer, Refusal>>,
-        succeeds: bool,
+        is_expected_to_succeed: bool,
     ) -> Option<Fit> {
         let is_in_time = entry.at <= operation.completed;
         match (completion(operation), result) {
             (got @ (Completion::Answered(_) | Completion::Refused(_)), Some(result)) => {
                 self.model.disagreement(call, result, got).is_none().then_some(Fit::Exact)
             }
-            (Completion::Answered(_), None) if succeeds => Some(Fit::Exact),
-            (Completion::Failed, None) if !succeeds && is_in_time => Some(Fit::Exact),
+            (Completion::Answered(_), None) if is_expected_to_succeed => Some(Fit::Exact),
+            (Completion::Failed, None) if !is_expected_to_succeed && is_in_time => Some(Fit::Exact),
             (Completion::Unknown, _) => Some(Fit::Unknown),
-            (Completion::Failed, _) if self.is_guarded && is_in_time => Some(Fit::Denied),
+            (Completion::Failed, _) if self.may_deny_permission && is_in_time => Some(Fit::Denied),
             _ => None,
         }
     }
@@ -259,14 +265,14 @@ impl Matching<'_> {
     /// may have no request.
     fn link_leftover(&mut self, entry: &mut Committed) {
         let Command::Client(call) = &entry.command else { return };
-        let is_of_clients = matches!(
+        let is_only_sent_by_clients = matches!(
             call,
             Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::LeaseGrant { .. }
         );
         let may_own = |operation: &&Operation| {
             operation.invoked <= entry.at
                 && is_same_request(call, &operation.call)
-                && (is_of_clients || operation.reply().is_some())
+                && (is_only_sent_by_clients || operation.reply().is_some())
         };
         let free = self.free.entry(bucket(call)).or_default();
         entry.op = free.iter().rposition(may_own).map(|at| free.remove(at).id);

@@ -62,7 +62,7 @@ impl<'a> Replay<'a> {
         model: &mut Model,
         entry: &Committed,
     ) -> Option<Result<Answer, Refusal>> {
-        self.note(entry);
+        self.follow_alarms_and_access(entry);
         if self.is_forbidden(entry) {
             return None;
         }
@@ -106,7 +106,7 @@ impl<'a> Replay<'a> {
     }
 
     /// Follows the state that the model lacks: alarms, users and roles.
-    fn note(&mut self, entry: &Committed) {
+    fn follow_alarms_and_access(&mut self, entry: &Committed) {
         match &entry.command {
             Command::Client(Call::AlarmRaise(alarm)) if !self.alarms.contains(alarm) => {
                 self.alarms.push(*alarm);
@@ -128,16 +128,21 @@ impl<'a> Replay<'a> {
         match &entry.command {
             Command::LeaseExpired { .. } => is_active(Alarm::Corrupt),
             Command::Client(call) => {
-                call.is_mutation() && is_active(Alarm::Corrupt)
-                    || takes_space(call) && is_active(Alarm::NoSpace)
+                (call.is_mutation() && is_active(Alarm::Corrupt))
+                    || (takes_space(call) && is_active(Alarm::NoSpace))
             }
             _ => false,
         }
     }
 
-    /// The revision that members reported after the entry. `None` in an inferred log.
+    /// The revision that the first member to apply the entry reported after it. `None` in an
+    /// inferred log.
     fn recorded_revision(&self, entry: &Committed) -> Option<i64> {
-        let revisions = self.revisions.get_or_init(|| revisions(self.internals));
+        let revisions = self.revisions.get_or_init(|| {
+            // A later item replaces an earlier one in the map, so the order is reversed.
+            let applied = self.internals.applied.iter().rev();
+            applied.map(|it| ((it.cluster, it.index), it.revision)).collect()
+        });
         revisions.get(&(entry.cluster, entry.index)).copied()
     }
 }
@@ -146,12 +151,6 @@ impl<'a> Replay<'a> {
 pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bool {
     let operation = entry.op.and_then(|op| history.operations.get(op.0 as usize));
     matches!(operation.map(|it| &it.call), Some(Call::Auth(call)) if **call == AuthCall::Enable)
-}
-
-/// The revision after each entry, as reported by the first member to apply it.
-fn revisions(internals: &Internals) -> BTreeMap<(u64, u64), i64> {
-    // A later item replaces an earlier one in the map, so the order is reversed.
-    internals.applied.iter().rev().map(|it| ((it.cluster, it.index), it.revision)).collect()
 }
 
 /// The committed entries of each cluster in order, by cluster ID.

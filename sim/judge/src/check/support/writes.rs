@@ -40,7 +40,7 @@ impl<'a> Writes<'a> {
 
     /// The puts that were acknowledged before a read began, and that it lacks although no request
     /// can have deleted or replaced them. The result includes puts with a lease, so the caller must
-    /// allow for their expiry.
+    /// allow for their expiry. It is empty unless `read` is an answered, linearizable call.
     pub fn missed_by(&self, read: &Operation) -> Vec<Write<'a>> {
         let Some(reply) = read.reply().filter(|_| read.call.is_linearizable()) else {
             return Vec::new();
@@ -78,13 +78,22 @@ impl<'a> Writes<'a> {
 
     /// Whether a request, or the end of another lease, may have deleted a put before a read.
     fn may_be_deleted(&self, (write, put): Write<'_>, read: &Operation) -> bool {
-        let is_between = |operation: &Operation| {
+        // An operation without a reply may take effect at any later time.
+        let may_be_between = |operation: &Operation| {
             !read.precedes(operation) && (operation.reply().is_none() || !operation.precedes(write))
         };
-        let is_leased = |other: &Put| other.lease != 0 && other.lease != put.lease;
+        let has_other_lease = |other: &Put| other.lease != 0 && other.lease != put.lease;
+        // With `ignore_lease`, the key keeps a lease that the request does not show.
         put.ignore_lease
-            || self.deletions.iter().rev().any(|(it, span)| is_between(it) && span.holds(&put.key))
-            || self.of_key(&put.key).iter().any(|(it, other)| is_leased(other) && is_between(it))
+            || self
+                .deletions
+                .iter()
+                .rev()
+                .any(|(it, span)| may_be_between(it) && span.holds(&put.key))
+            || self
+                .of_key(&put.key)
+                .iter()
+                .any(|(it, other)| has_other_lease(other) && may_be_between(it))
     }
 }
 

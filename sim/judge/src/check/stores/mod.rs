@@ -14,14 +14,15 @@ mod view;
 
 use std::borrow::Cow;
 
-use detsim_record::{CheckReport, Command, Internals, OpId, Outcome, Time};
+use detsim_record::{CheckReport, Command, History, Internals, OpId, Outcome, Time};
 use detsim_spec::describe;
 use detsim_spec::errors::ELSEWHERE;
 
 pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
 pub(crate) use self::owners::Owners;
-pub(in crate::check) use self::restored::{Origin, initial_revision, origin};
+pub(in crate::check) use self::owners::reported_cluster;
+pub(in crate::check) use self::restored::{Origin, initial_revision, origin, saved_revision};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
 pub(in crate::check) use self::view::View;
@@ -102,7 +103,21 @@ impl<'a> Store<'a> {
     }
 }
 
-/// The stores of a run, in the order in which [`Owners`] numbers them.
+/// The [`Store::suffix`] of the store with this number.
+fn suffix(history: &History, owners: &Owners<'_>, number: usize) -> String {
+    // The independent clusters are numbered after the original one and the restored ones.
+    match number.checked_sub(history.restored.len() + 1) {
+        Some(group) => {
+            let first = owners.independent[group].first().expect("a group has a host");
+            format!(", in the cluster of {}", describe::member(history, *first))
+        }
+        None if number > 0 => format!(", in restored cluster {number}"),
+        None => String::new(),
+    }
+}
+
+/// The stores of a run, in the order in which [`Owners`] numbers them. With `forced`, the stores
+/// lack the recorded log, and are adapted to the start with `--force-new-cluster`.
 pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) -> Vec<Store<'a>> {
     let history = &*run.history;
     let owners = Owners::of(history, run.internals.as_deref());
@@ -113,16 +128,8 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
         if forced.is_some() {
             calls.internals = calls.internals.map(|all| Cow::Owned(forced::without_log(&all)));
         }
-        let suffix = match number.checked_sub(history.restored.len() + 1) {
-            Some(group) => {
-                let first = owners.independent[group].first().expect("a group has a host");
-                format!(", in the cluster of {}", describe::member(history, *first))
-            }
-            None if number > 0 => format!(", in restored cluster {number}"),
-            None => String::new(),
-        };
         let mut store = Store {
-            suffix,
+            suffix: suffix(history, &owners, number),
             calls,
             effects: None,
             shift: 0,

@@ -70,14 +70,16 @@ impl<'a> Owners<'a> {
 
     /// The store of a member at a time.
     pub fn store_at(&self, member: MemberIndex, at: Time) -> usize {
-        let last = |entered: &[(MemberIndex, Time)]| {
+        // The member has the generation that it entered last, by a restore or by its return to the
+        // original data.
+        let last_entry = |entered: &[(MemberIndex, Time)]| {
             let times = entered.iter().filter(|(who, when)| *who == member && *when <= at);
             times.map(|(_, when)| *when).max()
         };
         let restored = self.history.restored.iter().map(|restored| &restored.entered);
         let generations = std::iter::once(&self.history.returned).chain(restored).enumerate();
-        let known =
-            generations.filter_map(|(generation, entered)| Some((last(entered)?, generation)));
+        let known = generations
+            .filter_map(|(generation, entered)| Some((last_entry(entered)?, generation)));
         self.store_of_generation(member, known.max().map_or(0, |(_, generation)| generation))
     }
 
@@ -91,7 +93,7 @@ impl<'a> Owners<'a> {
 }
 
 /// The cluster ID in the reply's header. `None` if there is no reply, or its header is empty.
-pub(super) fn reported_cluster(operation: &Operation) -> Option<u64> {
+pub(in crate::check) fn reported_cluster(operation: &Operation) -> Option<u64> {
     Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
 

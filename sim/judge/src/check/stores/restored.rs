@@ -63,8 +63,13 @@ pub(in crate::check) fn origin(
 pub(in crate::check) fn initial_revision(history: &History, store: usize) -> Option<i64> {
     let restored = history.restored.get(store.checked_sub(1)?)?;
     let saved = history.operations.get(restored.saved.0 as usize)?;
-    let Body::Snapshot { revision, .. } = saved.reply()?.body else { return None };
-    Some(bumped_revision(revision, restored.bumped))
+    Some(bumped_revision(saved_revision(saved)?, restored.bumped))
+}
+
+/// The revision that a snapshot claims. `None` unless the operation has saved a snapshot.
+pub(in crate::check) fn saved_revision(operation: &Operation) -> Option<i64> {
+    let Body::Snapshot { revision, .. } = operation.reply()?.body else { return None };
+    Some(revision)
 }
 
 /// Prepends the source cluster's log and writes, up to `index`, to those of a restored cluster. The
@@ -100,22 +105,42 @@ fn inherit(
         ));
     }
 
-    // Join the two logs. The inherited entries get the new cluster's ID, and the cluster's own
-    // indexes are shifted past them. Its first entry is replaced by the restore itself.
     let cluster = own.committed.first().map_or(0, |entry| entry.cluster);
-    let held = &source_log.committed[..shift as usize];
-    let mut committed: Vec<Committed> =
-        held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
     let restore = Command::Restored {
         bumped: restored.bumped,
         size_bytes: snapshot_bytes(history, restored),
     };
+    let internals = join_logs(source_log, shift, &restore, own, cluster);
+    let source = &source.effects().history;
+    let mut whole = History::clone(&store.calls.history);
+    add_writes(&mut whole, history, source, &source_log.committed[..shift as usize], cluster);
+    if source_log.is_inferred {
+        add_service_calls(&mut whole, source, restored);
+    }
+    store.effects = Some(View::owned(whole, Some(internals)));
+    store.shift = shift;
+    Ok(())
+}
+
+/// Puts the first `shift` entries of the `source` before a restored cluster's `own` internals. The
+/// inherited entries get the ID `cluster`, and the cluster's own indexes are shifted past them. Its
+/// first entry is replaced by `restore`.
+fn join_logs(
+    source: &Internals,
+    shift: u64,
+    restore: &Command,
+    own: &Internals,
+    cluster: u64,
+) -> Internals {
+    let held = &source.committed[..shift as usize];
+    let mut committed: Vec<Committed> =
+        held.iter().map(|entry| Committed { cluster, ..entry.clone() }).collect();
     committed.extend(own.committed.iter().map(|entry| Committed {
         index: shift + entry.index,
         command: if entry.index == 1 { restore.clone() } else { entry.command.clone() },
         ..entry.clone()
     }));
-    let old_states = source_log.applied.iter().filter(|applied| applied.index <= shift);
+    let old_states = source.applied.iter().filter(|applied| applied.index <= shift);
     let mut applied: Vec<Applied> =
         old_states.map(|applied| Applied { cluster, ..*applied }).collect();
     let shifted = |applied: &Applied| Applied { index: shift + applied.index, ..*applied };
@@ -126,18 +151,7 @@ fn inherit(
     let samples = samples.map(|it| Sample { index: shift + it.index, ..it.clone() }).collect();
     let statuses =
         own.statuses.iter().map(|it| StatusSample { applied: shift + it.applied, ..*it }).collect();
-
-    let mut whole = History::clone(&store.calls.history);
-    add_writes(&mut whole, history, &source.effects().history, held, cluster);
-    if source_log.is_inferred {
-        add_service_calls(&mut whole, &source.effects().history, restored);
-    }
-    store.effects = Some(View::owned(
-        whole,
-        Some(Internals { committed, applied, samples, statuses, ..own.clone() }),
-    ));
-    store.shift = shift;
-    Ok(())
+    Internals { committed, applied, samples, statuses, ..own.clone() }
 }
 
 /// Puts the operations of the `held` entries back in place of their placeholders, as responses of
@@ -204,12 +218,10 @@ fn from_content<'a>(
         // The snapshot certainly has a change only if its member had applied the change. Any other
         // change gets an unknown outcome.
         let is_applied = operation.completion() < applied
-            || operation.member == save.member && operation.precedes(save);
+            || (operation.member == save.member && operation.precedes(save));
         let outcome = match (&operation.call, operation.reply()) {
-            (Call::Auth(it), Some(_)) if !it.is_read() && !is_applied => {
-                Outcome::Unknown(ELSEWHERE.to_owned())
-            }
             (Call::Auth(it), _) if it.is_read() => continue,
+            (Call::Auth(_), Some(_)) if !is_applied => Outcome::Unknown(ELSEWHERE.to_owned()),
             (Call::Auth(_) | Call::Authenticate { .. }, Some(reply)) => Outcome::Ok(Reply {
                 header: Header { cluster_id, revision: 0, ..reply.header },
                 body: reply.body.clone(),
@@ -222,6 +234,7 @@ fn from_content<'a>(
         whole.operations[operation.id.0 as usize] =
             Operation { outcome: Some(outcome), ..operation.clone() };
     }
+    // Without a source, the users and roles are as unknown as those of an imported snapshot.
     if source.is_none() {
         whole.imported = whole.preexisting();
     }

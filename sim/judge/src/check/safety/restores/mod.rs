@@ -13,8 +13,8 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Body, CheckReport, ClientId, History, Imported, Internals, OpId, Operation, Restored, Rule,
-    ServerProcess, Time,
+    CheckReport, ClientId, History, Imported, Internals, Operation, Restored, Rule, ServerProcess,
+    Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
@@ -24,10 +24,11 @@ use detsim_spec::requests::{Step, taken};
 use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::stores::{Origin, Owners, Store, origin};
+use crate::check::stores::{Origin, Owners, Store, origin, reported_cluster, saved_revision};
 use crate::check::white_box::replicas::Hashed;
 
-/// Checks snapshots, and what clients carry from one cluster to the next.
+/// Checks snapshots, and what clients carry from one cluster to the next. `timelines` must have one
+/// element for each of the `stores`.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
@@ -49,9 +50,10 @@ pub(in crate::check) fn check(
         }
     }
     for restored in &history.restored {
-        let from = origin(history, restored, &owners);
-        check_revision_at_index(history, restored.saved, from, stores, timelines, &mut report);
-        if let Some(timeline) = from.and_then(|it| *timelines.get(it.store)?) {
+        let Some(Origin { store, index }) = origin(history, restored, &owners) else { continue };
+        let save = history.operation(restored.saved);
+        check_revision_at_index(save, index, &stores[store], timelines[store], &mut report);
+        if let Some(timeline) = timelines[store] {
             check_content(history, restored, timeline, &mut report);
         }
     }
@@ -63,12 +65,6 @@ pub(in crate::check) fn check(
         check_hashes(history, &owners, &mut report);
     }
     report.finish()
-}
-
-/// The revision that a snapshot claims. `None` unless the operation has saved a snapshot.
-fn saved_revision(operation: &Operation) -> Option<i64> {
-    let Body::Snapshot { revision, .. } = operation.reply()?.body else { return None };
-    Some(revision)
 }
 
 /// Checks that a snapshot includes every revision that its member returned before the snapshot was
@@ -127,13 +123,13 @@ fn check_stale_file(
             .max()
     };
     // A file with the revision of an earlier snapshot may be a copy of that snapshot.
-    let is_first = history.operations[..save.id.0 as usize]
+    let is_original = history.operations[..save.id.0 as usize]
         .iter()
         .filter_map(saved_revision)
         .all(|earlier| earlier != revision);
     // `None` sorts first, so there is no bound if some member has reported no revision.
     let least = history.processes.iter().filter(|it| it.started < began).map(newest).min();
-    let Some(least) = least.flatten().filter(|_| is_first) else {
+    let Some(least) = least.flatten().filter(|_| is_original) else {
         return report.not_checked(format!(
             "whether the snapshot from {save} is stale: a script saved it, so only its file was \
              seen"
@@ -151,14 +147,13 @@ fn check_stale_file(
 
 /// Checks that a snapshot has the keys that its source cluster had at the snapshot's revision.
 fn check_content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
-    let is_comparable = |content: &&Imported| {
-        content.revision > history.imported
-            && source.basis != Basis::ContradictedLog
-            && source.is_certain_at(content.revision)
-    };
-    let Some(&Imported { revision, .. }) = restored.content.as_ref().filter(is_comparable) else {
+    let Some(Imported { revision, .. }) = restored.content else { return };
+    let is_source_known = revision > history.imported
+        && source.basis != Basis::ContradictedLog
+        && source.is_certain_at(revision);
+    if !is_source_known {
         return;
-    };
+    }
     let model = Model::restored(&history.settings, restored).expect("its content is known");
     report.checked(
         &[Rule::WrongSnapshot],
@@ -192,20 +187,15 @@ fn reported_revision(operation: &Operation) -> Option<i64> {
 
 /// Checks that a snapshot's revision equals the model's revision at the snapshot's raft index.
 fn check_revision_at_index(
-    history: &History,
-    op: OpId,
-    from: Option<Origin>,
-    stores: &[Store<'_>],
-    timelines: &[Option<&Timeline>],
+    save: &Operation,
+    index: u64,
+    source: &Store<'_>,
+    timeline: Option<&Timeline>,
     report: &mut Report,
 ) {
-    let save = history.operation(op);
-    let Some((Origin { store: source, index }, revision)) = from.zip(saved_revision(save)) else {
-        return;
-    };
-    let log = timelines[source].filter(|_| stores[source].source_log(op).is_ok());
-    let entries =
-        log.and_then(|timeline| timeline.effects.get(..(stores[source].shift + index) as usize));
+    let Some(revision) = saved_revision(save) else { return };
+    let log = timeline.filter(|_| source.source_log(save.id).is_ok());
+    let entries = log.and_then(|log| log.effects.get(..(source.shift + index) as usize));
     let Some(logged) = entries.and_then(<[_]>::last) else {
         return report
             .not_checked(format!("the raft index of {save}: the log of its cluster is not known"));
@@ -227,23 +217,25 @@ fn check_revision_at_index(
 
 /// Checks that no member that was left out of a restore has the cluster ID of the restored cluster.
 fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report) {
-    let cluster =
-        |operation: &Operation| operation.reply().map_or(0, |reply| reply.header.cluster_id);
     let store = |operation: &Operation| owners.store_at(operation.member, operation.invoked);
     for (number, restored) in (1..).zip(&history.restored) {
         let begun = restored.entered.iter().map(|(_, when)| *when).min().unwrap_or(Time::NEVER);
-        let mut answered =
-            history.operations.iter().filter(|it| cluster(it) != 0 && begun < it.invoked);
-        let Some(new) = answered.clone().find(|it| store(it) == number) else { continue };
+        let mut later = history.operations.iter().filter(|it| begun < it.invoked);
+        let mut of_restored = later.clone().filter(|it| store(it) == number);
+        let Some((new, cluster)) = of_restored.find_map(|it| Some((it, reported_cluster(it)?)))
+        else {
+            continue;
+        };
         let what = "restored clusters checked against members that were not restored";
         report.checked(&[Rule::SharedCluster], 1, what);
-        if let Some(old) = answered.find(|it| store(it) < number && cluster(it) == cluster(new)) {
+        if let Some(old) =
+            later.find(|it| reported_cluster(it) == Some(cluster) && store(it) < number)
+        {
             let text = format!(
-                "{} was not restored and {} was, but both respond as members of cluster {:x}, so \
-                 they accept each other as peers",
+                "{} was not restored and {} was, but both respond as members of cluster \
+                 {cluster:x}, so they accept each other as peers",
                 describe::member(history, old.member),
-                describe::member(history, new.member),
-                cluster(new)
+                describe::member(history, new.member)
             );
             report.find_in(Rule::SharedCluster, &[new, old], text);
         }
@@ -305,18 +297,18 @@ struct ReportedRevision<'a> {
 /// Checks that a client that moves to a restored cluster never sees the revision decrease.
 fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let mut all: Vec<ReportedRevision<'_>> = Vec::new();
-    let reported = |operation, at, revision| {
+    let revision_in = |operation, at, revision| {
         let store = owners.store_of(operation);
         ReportedRevision { at, client: operation.client, store, revision, operation }
     };
     for operation in &history.operations {
         if let Some(revision) = reported_revision(operation) {
-            all.push(reported(operation, operation.completed, revision));
+            all.push(revision_in(operation, operation.completed, revision));
         }
     }
     for watched in history.watched.iter().filter(|watched| watched.message.revision > 0) {
         let operation = history.operation(watched.op);
-        all.push(reported(operation, watched.at, watched.message.revision));
+        all.push(revision_in(operation, watched.at, watched.message.revision));
     }
     // Independent clusters have unrelated revisions.
     all.retain(|reported| reported.store <= history.restored.len());
@@ -324,14 +316,15 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
     let mut newest: BTreeMap<ClientId, &ReportedRevision<'_>> = BTreeMap::new();
     // The clients that have moved to a restored cluster, and those of them that were reported.
     let mut carrying = BTreeSet::new();
-    let mut found = BTreeSet::new();
+    let mut blamed = BTreeSet::new();
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
         let is_carried = before.store < reported.store && before.at <= reported.operation.invoked;
         if is_carried {
             carrying.insert(reported.client);
         }
-        if is_carried && reported.revision < before.revision && found.insert(reported.client) {
+        if is_carried && reported.revision < before.revision && !blamed.contains(&reported.client) {
+            blamed.insert(reported.client);
             let text = format!(
                 "the revision decreased for client {}: {} returned revision {}, but the restored \
                  cluster returned revision {} in its response to {}",

@@ -11,7 +11,7 @@ use detsim_spec::outcomes::had_no_effect;
 
 use crate::check::health::{Health, Needs};
 use crate::check::safety::linearizability::Timeline;
-use crate::check::safety::monitoring::roles;
+use crate::check::safety::monitoring::possible_states;
 use crate::check::stores::may_have_ttl;
 use crate::check::support::floors::Floors;
 use crate::check::support::progress::Progress;
@@ -113,7 +113,7 @@ impl<'a> Known<'a> {
     pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
         let began = self.history.facts().processes.serving(operation);
         let Some((internals, began)) = self.health.internals.zip(began) else { return Vec::new() };
-        let mut all = roles(self.history, internals, began, operation);
+        let mut all = possible_states(self.history, internals, began, operation);
         // Once a process has served a linearizable request, it can no longer act on its states from
         // before that request.
         let current_at = self.floors.before(operation).current_at.at;

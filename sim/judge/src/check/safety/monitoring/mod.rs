@@ -12,8 +12,8 @@ mod tallies;
 mod tests;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, Metrics, Operation, PerMember, RaftRole,
-    RaftState, Rule, Time,
+    Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, PerMember,
+    RaftRole, RaftState, Rule, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 
@@ -31,51 +31,8 @@ type Scrape<'a> = (&'a Operation, &'a Metrics);
 /// Checks the metrics and health checks that members have served.
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Monitoring);
-    let is_simulated = internals.is_some_and(|it| !it.is_inferred);
-    let processes = &history.facts().processes;
     for member in history.members.indices() {
-        let own = || history.sent_to(member);
-        let mut requests = own().filter(|it| matches!(it.call, Call::Http { .. })).peekable();
-        if requests.peek().is_none() {
-            continue;
-        }
-        let calls = own().filter(|operation| has_revision(&operation.call));
-        let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
-        let tallies = Tallies::of(history, member);
-        let mut last: Option<Scrape<'_>> = None;
-        for request in requests {
-            check_exclusions(request, &mut report);
-            let (Some(reply), Some(began)) = (request.reply(), processes.serving(request)) else {
-                check_health(request, &[], &mut report);
-                continue;
-            };
-            let roles = internals.map(|it| roles(history, it, began, request)).unwrap_or_default();
-            let Body::Metrics(metrics) = &reply.body else {
-                check_health(request, &roles, &mut report);
-                continue;
-            };
-            let scrape = (request, &**metrics);
-            if let Some(last) = last.filter(|(it, _)| began <= it.invoked && it.precedes(request)) {
-                check_counters(last, scrape, &mut report);
-            }
-            last = Some(scrape);
-            tallies.check(scrape, began, is_simulated, &mut report);
-            if let Some(state) = roles.first().filter(|it| it.leader != 0) {
-                renewals::check(history, scrape, began, state.at, &mut report);
-            }
-            check_not_negative(scrape, &mut report);
-            let answered = calls.iter().filter(|(_, process)| *process == Some(began));
-            check_revision(scrape, answered.map(|(call, _)| *call), &mut report);
-            check_leadership(scrape, &roles, &mut report);
-            // A real server keeps running while it writes its metrics, so they need not agree with
-            // each other.
-            if is_simulated
-                && let Some(state) = roles.last()
-                && state.at < request.invoked
-            {
-                check_gauges(scrape, state, &mut report);
-            }
-        }
+        check_member(history, internals, member, &mut report);
     }
     report.summarize(Rule::CallsMiscounted, "scrapes of metrics");
     report.summarize(
@@ -89,6 +46,63 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         );
     }
     report.finish()
+}
+
+/// Checks each HTTP request that was sent to one member.
+fn check_member(
+    history: &History,
+    internals: Option<&Internals>,
+    member: MemberIndex,
+    report: &mut Report,
+) {
+    let is_simulated = internals.is_some_and(|it| !it.is_inferred);
+    let processes = &history.facts().processes;
+    let own = history.sent_to(member);
+    let mut requests = own.clone().filter(|it| matches!(it.call, Call::Http { .. })).peekable();
+    if requests.peek().is_none() {
+        return;
+    }
+    let calls = own.filter(|operation| has_revision(&operation.call));
+    let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
+    let tallies = Tallies::of(history, member);
+    let mut last_scrape: Option<Scrape<'_>> = None;
+    for request in requests {
+        check_exclusions(request, report);
+        let (Some(reply), Some(began)) = (request.reply(), processes.serving(request)) else {
+            check_health(request, &[], report);
+            continue;
+        };
+        let states =
+            internals.map(|it| possible_states(history, it, began, request)).unwrap_or_default();
+        let Body::Metrics(metrics) = &reply.body else {
+            check_health(request, &states, report);
+            continue;
+        };
+        let scrape = (request, &**metrics);
+        // Counters begin again with each process.
+        if let Some(earlier) =
+            last_scrape.filter(|(it, _)| began <= it.invoked && it.precedes(request))
+        {
+            check_counters(earlier, scrape, report);
+        }
+        last_scrape = Some(scrape);
+        tallies.check(scrape, began, is_simulated, report);
+        if let Some(state) = states.first().filter(|it| it.leader != 0) {
+            renewals::check(history, scrape, began, state.at, report);
+        }
+        check_not_negative(scrape, report);
+        let answered = calls.iter().filter(|(_, process)| *process == Some(began));
+        check_revision(scrape, answered.map(|(call, _)| *call), report);
+        check_leadership(scrape, &states, report);
+        // A real server keeps running while it writes its metrics, so they need not agree with
+        // each other.
+        if is_simulated
+            && let Some(state) = states.last()
+            && state.at < request.invoked
+        {
+            check_gauges(scrape, state, report);
+        }
+    }
 }
 
 /// Whether the header of a call's response has the member's own revision.
@@ -110,7 +124,7 @@ fn check_not_negative((request, metrics): Scrape<'_>, report: &mut Report) {
     }
 }
 
-/// Checks that no counter falls between two scrapes of one process.
+/// Checks that no counter falls between two scrapes of one process. Reports only the first.
 fn check_counters((first, before): Scrape<'_>, (second, after): Scrape<'_>, report: &mut Report) {
     report.count(&[Rule::CallsMiscounted], before.counters.len());
     for (series, was) in &before.counters {
@@ -156,7 +170,7 @@ fn check_revision<'a>(
 /// The raft states that a process can have acted on during an operation, newest first. `began` is
 /// when the process started. A real server acts on a state some time after it has logged the state,
 /// and much later if a fault delays it.
-pub(super) fn roles<'a>(
+pub(super) fn possible_states<'a>(
     history: &History,
     internals: &'a Internals,
     began: Time,
@@ -179,22 +193,23 @@ pub(super) fn roles<'a>(
     // instant at which this one starts.
     let ended = before.iter().rfind(|it| it.member == member).map(|it| it.incarnation);
     let own = since.iter().rev().filter(|it| it.member == member && Some(it.incarnation) != ended);
+    // The state before the first one of the operation was in effect when the operation began.
     let during = own.clone().take_while(|it| it.at >= from).count();
     own.take(during + 1).collect()
 }
 
 /// Checks the gauges about the leader against the raft states that the member can have had.
-fn check_leadership((request, metrics): Scrape<'_>, roles: &[&RaftState], report: &mut Report) {
+fn check_leadership((request, metrics): Scrape<'_>, states: &[&RaftState], report: &mut Report) {
     type Holds = fn(&RaftState) -> bool;
     let gauges: [(&str, Holds); 2] = [
         ("etcd_server_has_leader", |it| it.leader != 0),
         ("etcd_server_is_leader", |it| it.role == RaftRole::Leader),
     ];
-    let Some(RaftState { role, leader, term, .. }) = roles.first() else { return };
+    let Some(RaftState { role, leader, term, .. }) = states.first() else { return };
     for (name, holds) in gauges {
         report.count(&[Rule::WrongGauge], 1);
         let shown = metrics.sum(name);
-        if roles.iter().all(|it| shown != Some(holds(it).into())) {
+        if states.iter().all(|it| shown != Some(holds(it).into())) {
             let shown = shown.map_or("missing".to_owned(), |value| value.to_string());
             let text = format!(
                 "{name} is {shown}, but the member has the role {role:?} in term {term} with \

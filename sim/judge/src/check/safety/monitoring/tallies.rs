@@ -63,9 +63,8 @@ const TALLIES: [Tally; 24] = [
     at_least("etcd_server_client_requests_total{type=unary}", |it| PUTS(it) + RANGES(it)),
     at_least("etcd_mvcc_put_total", PUTS),
     at_least("etcd_mvcc_range_total", RANGES),
-    at_least("etcd_mvcc_delete_total", |it| match it.body() {
-        Some(Body::DeleteRange { deleted: 1.., .. }) => 1,
-        _ => 0,
+    at_least("etcd_mvcc_delete_total", |operation| {
+        usize::from(matches!(operation.body(), Some(Body::DeleteRange { deleted: 1.., .. })))
     }),
     at_least("etcd_debugging_mvcc_total_put_size_in_bytes", written_bytes),
     at_least("etcd_network_client_grpc_received_bytes_total", written_bytes),
@@ -117,7 +116,8 @@ impl<'a> Tallies<'a> {
     }
 
     /// Checks a scrape of a process that started at `began`. Releases add and drop series whose
-    /// names begin with `etcd_`, so those series are required only if `has_all_series`.
+    /// names begin with `etcd_`, so those series are required only if `has_all_series`. A required
+    /// series that is missing counts as 0. Reports only the first sum that is out of bounds.
     pub fn check(
         &self,
         (scrape, metrics): Scrape<'_>,
@@ -159,10 +159,14 @@ impl<'a> Tallies<'a> {
                 None if has_all_series || selector.starts_with("grpc_") => 0,
                 None => continue,
             };
-            let text = match most {
-                _ if counted < least as i64 => format!("clients had already seen at least {least}"),
-                Some(most) if counted > most as i64 => format!("clients had requested only {most}"),
-                _ => continue,
+            let text = if counted < least as i64 {
+                format!("clients had already seen at least {least}")
+            } else if let Some(most) = most
+                && counted > most as i64
+            {
+                format!("clients had requested only {most}")
+            } else {
+                continue;
             };
             let text = format!("{selector} is {counted}, but {text}");
             return report.find_in(Rule::CallsMiscounted, &[scrape], text);

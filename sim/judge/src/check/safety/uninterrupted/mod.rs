@@ -15,8 +15,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Finding, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule, RunRecord, Time,
-    words,
+    Applied, Finding, History, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule,
+    RunRecord, Time, words,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
@@ -48,96 +48,40 @@ impl<'a> Uninterrupted<'a> {
             applied.entry(place(&owners, application)).or_insert(*application);
         }
         let run = View::of(history, Some(internals));
-        let known = |store: &Store<'_>| match &store.effects().internals {
+        let model_of = |store: &Store<'_>| match &store.effects().internals {
             Some(log) if store.unknown.is_none() => model(record, log),
             _ => None,
         };
-        let models = stores::split(&run, None).iter().map(known).collect();
+        let models = stores::split(&run, None).iter().map(model_of).collect();
         Uninterrupted { record, models, applied }
     }
 
-    /// Compares the reference with a run that crashed at `until`.
-    pub fn compare(&self, other: &RunRecord, until: Time) -> Vec<Finding> {
-        let before = self.difference_before(other, until).map(|what| {
+    /// Compares the reference with a run that crashed at `crash`.
+    pub fn compare(&self, other: &RunRecord, crash: Time) -> Vec<Finding> {
+        let ours = &self.record.history;
+        let difference = differing_operation(ours, &other.history, crash)
+            .or_else(|| differing_watch_response(ours, &other.history, crash))
+            .or_else(|| differing_entry(&self.record.internals, &other.internals, crash));
+        let before = difference.map(|what| {
             let what = format!("{what}; the two runs must be identical until the crash");
-            finding(Rule::AnotherRun, what, Vec::new(), until)
+            finding(Rule::AnotherRun, what, Vec::new(), crash)
         });
         let findings = [
             before,
-            self.differing_states(other, until),
-            self.differing_keys(other, until),
-            self.differing_members(other, until),
+            self.differing_states(other, crash),
+            self.differing_keys(other, crash),
+            self.differing_members(other, crash),
         ];
         findings.into_iter().flatten().collect()
     }
 
-    /// The first difference before the crash.
-    fn difference_before(&self, other: &RunRecord, until: Time) -> Option<String> {
-        let ours = &self.record.history;
-        let theirs = &other.history;
-        let requested = |operation: &&Operation| operation.invoked < until;
-        let mut others = theirs.operations.iter().take_while(requested);
-        for operation in ours.operations.iter().take_while(requested) {
-            let Some(same) = others.next() else {
-                return Some(format!("{operation} was invoked only in the run without the crash"));
-            };
-            if !is_alike(operation, same, until) {
-                return Some(format!(
-                    "{operation} ended as `{}` without the crash, but with the crash {same} \
-                     ended as `{}`",
-                    words::outcome(operation),
-                    words::outcome(same)
-                ));
-            }
-        }
-        if let Some(more) = others.next() {
-            return Some(format!("{more} was invoked only in the run with the crash"));
-        }
-        let mut watched = theirs.watched.iter().filter(|it| it.at < until);
-        let expected = ours.watched.iter().filter(|it| it.at < until);
-        for message in expected {
-            if watched.next() != Some(message) {
-                return Some(format!(
-                    "the watch op {} received different events in the two runs",
-                    message.op.0
-                ));
-            }
-        }
-        if let Some(extra) = watched.next() {
-            return Some(format!(
-                "the watch op {} received additional responses in the run with the crash",
-                extra.op.0
-            ));
-        }
-        // An inferred log also has entries that were only written, and that a crash may discard.
-        if other.internals.is_inferred {
-            return None;
-        }
-        let mut committed = other.internals.committed.iter().filter(|it| it.at < until);
-        for entry in self.record.internals.committed.iter().filter(|it| it.at < until) {
-            if committed.next() != Some(entry) {
-                return Some(format!(
-                    "entry {} ({}) was committed only in the run without the crash",
-                    entry.index,
-                    describe::command(&entry.command)
-                ));
-            }
-        }
-        let extra = committed.next()?;
-        let command = describe::command(&extra.command);
-        Some(format!(
-            "entry {} ({command}) was committed only in the run with the crash",
-            extra.index
-        ))
-    }
-
     /// Finds a member that applies an entry from before the crash and reaches a different state.
-    fn differing_states(&self, other: &RunRecord, until: Time) -> Option<Finding> {
+    fn differing_states(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
         let owners = Owners::of(&other.history, Some(&other.internals));
-        let again = other.internals.applied.iter().filter(|it| it.at >= until);
-        for application in again {
+        let reapplied = other.internals.applied.iter().filter(|it| it.at >= crash);
+        for application in reapplied {
             let Some(first) =
-                self.applied.get(&place(&owners, application)).filter(|first| first.at < until)
+                self.applied.get(&place(&owners, application)).filter(|first| first.at < crash)
             else {
                 continue;
             };
@@ -163,12 +107,12 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// Finds a key that differs at the end although no later request touched it.
-    fn differing_keys(&self, other: &RunRecord, until: Time) -> Option<Finding> {
+    fn differing_keys(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
         let last = self.record.history.restored.len();
         if other.history.restored.len() != last {
             return None;
         }
-        let (generation, revision) = self.preserved_revision(other, last, until)?;
+        let (generation, revision) = self.preserved_revision(other, last, crash)?;
         let model = self.models[generation].as_ref()?;
         let touched = Touched::after(&other.history, revision);
         for sample in keys::last_of_each(other, last) {
@@ -197,16 +141,16 @@ impl<'a> Uninterrupted<'a> {
     }
 
     /// The highest revision that cluster `generation` must preserve because it was reached before
-    /// `until`. Also returns the generation whose history has that revision: the cluster itself, or
+    /// `crash`. Also returns the generation whose history has that revision: the cluster itself, or
     /// the source of its snapshot. `None` if no such revision is known.
     fn preserved_revision(
         &self,
         other: &RunRecord,
         generation: usize,
-        until: Time,
+        crash: Time,
     ) -> Option<(usize, i64)> {
         let of_this =
-            self.applied.iter().filter(|((store, ..), it)| *store == generation && it.at < until);
+            self.applied.iter().filter(|((store, ..), it)| *store == generation && it.at < crash);
         let reached = of_this.map(|(_, it)| it.revision).max();
         let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
         let begun = stores::initial_revision(&self.record.history, generation);
@@ -223,20 +167,20 @@ impl<'a> Uninterrupted<'a> {
             return None;
         }
         let saved = begun?.min(stores::initial_revision(&other.history, generation)?);
-        let (parent, reached) = self.preserved_revision(other, before, until)?;
+        let (parent, reached) = self.preserved_revision(other, before, crash)?;
         Some((parent, reached.min(saved)))
     }
 
     /// Compares the final membership, unless a request may have changed it after the crash.
-    fn differing_members(&self, other: &RunRecord, until: Time) -> Option<Finding> {
+    fn differing_members(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
         let last = self.record.history.restored.len();
-        let changes = |record: &RunRecord| {
+        let may_change = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
-                let is_over = operation.completed < until && is_certain(operation);
+                let is_over = operation.completed < crash && is_certain(operation);
                 operation.call.is_membership_change() && !is_over
             })
         };
-        if other.history.restored.len() != last || changes(self.record) || changes(other) {
+        if other.history.restored.len() != last || may_change(self.record) || may_change(other) {
             return None;
         }
         let ours = configuration(self.record, last)?;
@@ -250,6 +194,65 @@ impl<'a> Uninterrupted<'a> {
     }
 }
 
+/// The first operation before the crash that differs between the reference, which is `ours`, and
+/// the run with the crash.
+fn differing_operation(ours: &History, theirs: &History, crash: Time) -> Option<String> {
+    let requested = |operation: &&Operation| operation.invoked < crash;
+    let mut others = theirs.operations.iter().take_while(requested);
+    for operation in ours.operations.iter().take_while(requested) {
+        let Some(same) = others.next() else {
+            return Some(format!("{operation} was invoked only in the run without the crash"));
+        };
+        if !is_alike(operation, same, crash) {
+            return Some(format!(
+                "{operation} ended as `{}` without the crash, but with the crash {same} \
+                     ended as `{}`",
+                words::outcome(operation),
+                words::outcome(same)
+            ));
+        }
+    }
+    Some(format!("{} was invoked only in the run with the crash", others.next()?))
+}
+
+/// The first response to a watch before the crash that differs between the runs.
+fn differing_watch_response(ours: &History, theirs: &History, crash: Time) -> Option<String> {
+    let mut watched = theirs.watched.iter().filter(|it| it.at < crash);
+    for message in ours.watched.iter().filter(|it| it.at < crash) {
+        if watched.next() != Some(message) {
+            return Some(format!(
+                "the watch op {} received different events in the two runs",
+                message.op.0
+            ));
+        }
+    }
+    Some(format!(
+        "the watch op {} received additional responses in the run with the crash",
+        watched.next()?.op.0
+    ))
+}
+
+/// The first entry that only one of the runs has committed before the crash.
+fn differing_entry(ours: &Internals, theirs: &Internals, crash: Time) -> Option<String> {
+    // An inferred log also has entries that were only written, and that a crash may discard.
+    if theirs.is_inferred {
+        return None;
+    }
+    let mut committed = theirs.committed.iter().filter(|it| it.at < crash);
+    for entry in ours.committed.iter().filter(|it| it.at < crash) {
+        if committed.next() != Some(entry) {
+            return Some(format!(
+                "entry {} ({}) was committed only in the run without the crash",
+                entry.index,
+                describe::command(&entry.command)
+            ));
+        }
+    }
+    let extra = committed.next()?;
+    let command = describe::command(&extra.command);
+    Some(format!("entry {} ({command}) was committed only in the run with the crash", extra.index))
+}
+
 /// The generation, the cluster ID and the index of an applied entry.
 fn place(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
     (owners.store_at(applied.member, applied.at), applied.cluster, applied.index)
@@ -260,9 +263,9 @@ fn finding(rule: Rule, explanation: String, members: Vec<MemberIndex>, at: Time)
 }
 
 /// Whether two operations have the same request, and also the same outcome if either ended before
-/// `until`.
-fn is_alike(one: &Operation, other: &Operation, until: Time) -> bool {
-    let has_ended = |operation: &Operation| operation.completed < until;
+/// `crash`.
+fn is_alike(one: &Operation, other: &Operation, crash: Time) -> bool {
+    let has_ended = |operation: &Operation| operation.completed < crash;
     if has_ended(one) || has_ended(other) {
         return one == other;
     }

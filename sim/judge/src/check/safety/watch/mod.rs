@@ -25,6 +25,15 @@ use crate::check::health::Health;
 use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::{Report, Violation};
 
+/// The rules that apply to a watch even if it gets no event.
+const RULES_OF_EACH_WATCH: &[Rule] = &[
+    Rule::CreatedFirst,
+    Rule::AfterCancel,
+    Rule::NotRefused,
+    Rule::CancelReason,
+    Rule::WatchHeader,
+];
+
 /// Checks every watch.
 pub(in crate::check) fn check(
     history: &History,
@@ -39,7 +48,8 @@ pub(in crate::check) fn check(
     }
     let messages = responses(history);
     let mut events = 0;
-    let mut ended = 0;
+    let mut ended_without_leader = 0;
+    // On an external cluster, the first unexcused silence of each watch.
     let mut silent = Vec::new();
     let mut has_undelivered = false;
     let leaders = internals.map(|internals| Leaders::of(history, internals, health));
@@ -78,29 +88,24 @@ pub(in crate::check) fn check(
         if let Some(leaders) = &leaders {
             let slow = slow_reader(health, operation);
             if has_lost_leader(operation) {
-                ended += 1;
+                ended_without_leader += 1;
                 leaders.check_ended(operation, watch, slow, &mut report);
             } else if watch.require_leader {
                 leaders.check_kept(operation, received, slow, &mut report);
             }
         }
     }
-    report.checked(
-        &[
-            Rule::CreatedFirst,
-            Rule::AfterCancel,
-            Rule::NotRefused,
-            Rule::CancelReason,
-            Rule::WatchHeader,
-        ],
-        watches.len(),
-        "watches",
-    );
+    report.checked(RULES_OF_EACH_WATCH, watches.len(), "watches");
     count_events(events, timeline, &mut report);
     report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
-    report.note(ended, "watches ended for lack of a leader");
+    report.note(ended_without_leader, "watches ended for lack of a leader");
     if history.external.is_some() {
-        report_external(history, &silent, events, has_undelivered, &mut report);
+        remark_on_silences(history, &silent, &mut report);
+        // Watches without any event prove nothing if events were due, or if watches could not be
+        // kept open.
+        if events == 0 && (has_undelivered || !were_kept_open(history)) {
+            report.unknown(Unknown::NoAnswers, "the watches, because none of them got an event");
+        }
     }
     report.finish()
 }
@@ -130,26 +135,19 @@ fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
     })
 }
 
-/// Adds remarks for an external cluster. Its faults are not recorded, so a silent watch does not
+/// Adds a remark for an external cluster. Its faults are not recorded, so a silent watch does not
 /// fail the run.
-fn report_external(
-    history: &History,
-    silent: &[Obligation<'_>],
-    events: usize,
-    has_undelivered: bool,
-    report: &mut Report,
-) {
+fn remark_on_silences(history: &History, silent: &[Obligation<'_>], report: &mut Report) {
     if let Some(first) = silent.first().map(|overdue| overdue.describe(history)) {
         report.remark(format!(
             "{} got no response for too long, for no known reason; for example, {first}",
             counted(silent.len(), "watches")
         ));
     }
-    // Watches without any event prove nothing if events were due, or if watches could not be kept
-    // open.
-    let was_opened = history.watched.iter().any(|it| it.message.created && !it.message.canceled);
-    let was_cancelled = history.watched.iter().any(|it| it.message.canceled);
-    if events == 0 && (has_undelivered || !was_opened || was_cancelled) {
-        report.unknown(Unknown::NoAnswers, "the watches, because none of them got an event");
-    }
+}
+
+/// Whether some watch was created, and none was cancelled.
+fn were_kept_open(history: &History) -> bool {
+    history.watched.iter().any(|it| it.message.created)
+        && !history.watched.iter().any(|it| it.message.canceled)
 }

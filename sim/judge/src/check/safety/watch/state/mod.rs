@@ -20,7 +20,7 @@ use crate::check::safety::linearizability::{Basis, Timeline};
 const KEYS_WIDTH_MAX: usize = 70;
 
 /// The lifecycle phase of a watch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum WatchPhase {
     /// Nothing was received.
     Requested,
@@ -47,23 +47,23 @@ pub(in crate::check) struct WatchState<'a> {
     now: Time,
     phase: WatchPhase,
     /// The revision in the header of `created`.
-    created: i64,
+    created_revision: i64,
     /// The first revision to deliver, once it is known.
-    first: i64,
+    start_revision: i64,
     /// All required events before this revision have been delivered.
     next: i64,
     /// The number of events of revision `next` that have been delivered.
     delivered_of_next: usize,
     /// The last header's revision.
-    header: i64,
+    header_revision: i64,
     /// The revision up to which progress was reported.
-    progress: i64,
+    progress_revision: i64,
     /// The last event's revision.
-    last: Option<i64>,
+    last_revision: Option<i64>,
     /// Whether more events of that revision may follow, because its response has not ended.
     is_unfinished: bool,
     /// The key of each event of the last revision, and whether the event was a delete.
-    of_last: BTreeSet<(Blob, bool)>,
+    keys_of_last_revision: BTreeSet<(Blob, bool)>,
     /// How many events the watch has received.
     pub events: usize,
     /// Set at the first mismatch. Content is no longer compared, since the rest would differ too.
@@ -122,15 +122,15 @@ impl<'a> WatchState<'a> {
             missed: None,
             now: operation.invoked,
             phase: WatchPhase::Requested,
-            created: 0,
-            first: watch.start_revision,
+            created_revision: 0,
+            start_revision: watch.start_revision,
             next: watch.start_revision,
             delivered_of_next: 0,
-            header: 0,
-            progress: 0,
-            last: None,
+            header_revision: 0,
+            progress_revision: 0,
+            last_revision: None,
             is_unfinished: false,
-            of_last: BTreeSet::new(),
+            keys_of_last_revision: BTreeSet::new(),
             events: 0,
             has_diverged: false,
         }
@@ -178,7 +178,8 @@ impl<'a> WatchState<'a> {
             }
         }
         // All fragments of a response have its header, and nothing comes between them.
-        let is_continuation = !message.events.is_empty() && message.revision == self.header;
+        let is_continuation =
+            !message.events.is_empty() && message.revision == self.header_revision;
         if self.is_unfinished && !is_continuation {
             self.violate(Rule::Atomic, "the rest of a fragmented response is missing");
         }
@@ -217,7 +218,7 @@ impl<'a> WatchState<'a> {
 
     fn receive_creation(&mut self, message: &WatchMessage) {
         self.phase = WatchPhase::Open;
-        self.created = message.revision;
+        self.created_revision = message.revision;
         if self.watch.start_revision < 0 && !message.canceled {
             self.violate(
                 Rule::NotRefused,
@@ -231,8 +232,8 @@ impl<'a> WatchState<'a> {
             );
         }
         if self.watch.start_revision == 0 {
-            self.first = message.revision + 1;
-            self.next = self.first;
+            self.start_revision = message.revision + 1;
+            self.next = self.start_revision;
         }
     }
 
@@ -241,9 +242,9 @@ impl<'a> WatchState<'a> {
     /// events from before that response's revision. It may not get revisions that its member had
     /// already returned.
     fn move_start_back(&mut self, revision: i64) {
-        let is_first = self.watch.start_revision == 0 && self.last.is_none();
-        if is_first && revision < self.first && revision > self.known_before() {
-            self.first = revision;
+        let is_first = self.watch.start_revision == 0 && self.last_revision.is_none();
+        if is_first && revision < self.start_revision && revision > self.known_before() {
+            self.start_revision = revision;
             self.next = revision;
         }
     }
@@ -256,7 +257,8 @@ impl<'a> WatchState<'a> {
     }
 
     /// Checks that a header's revision exists and covers the response's events. It may decrease
-    /// only when a watcher catches up in batches.
+    /// only when a watcher catches up in batches. A cancellation for a compaction must have
+    /// revision 0 and no events instead.
     fn check_header(&mut self, message: &WatchMessage) {
         if message.canceled && message.compact_revision != 0 {
             if message.revision != 0 || !message.events.is_empty() {
@@ -279,21 +281,21 @@ impl<'a> WatchState<'a> {
         // A watcher that is far behind gets its events in batches. If a batch had to wait for room
         // in the stream, its header has the last revision of the batch. Other batches have the
         // store's revision.
-        let delivered = self.last.unwrap_or(self.first - 1);
+        let delivered = self.last_revision.unwrap_or(self.start_revision - 1);
         let batch = self.history.settings.watch_batch_revisions as i64;
         let is_batch = newest_event.is_some() && message.revision - delivered >= batch;
-        if message.revision < self.header && !message.created && !is_batch {
+        if message.revision < self.header_revision && !message.created && !is_batch {
             let text = format!(
                 "the revision in the headers of the responses fell to {} from {}",
-                message.revision, self.header
+                message.revision, self.header_revision
             );
             self.violate(Rule::WatchHeader, text);
         }
         // The `created` revision is read concurrently with the events, whose headers may be older.
         if is_batch {
-            self.header = message.revision;
+            self.header_revision = message.revision;
         } else if !message.created {
-            self.header = self.header.max(message.revision);
+            self.header_revision = self.header_revision.max(message.revision);
         }
         if self.timeline.is_some_and(|it| !it.may_exist_by(message.revision, self.now)) {
             let text = format!(
@@ -308,8 +310,10 @@ impl<'a> WatchState<'a> {
     fn check_event(&mut self, event: &Event) {
         self.events += 1;
         let revision = event.kv.mod_revision;
-        let is_outside = !Span::new(&self.watch.key, &self.watch.range_end).holds(&event.kv.key);
-        if is_outside || (if event.is_delete { self.watch.no_delete } else { self.watch.no_put }) {
+        let Watch { key, range_end, no_put, no_delete, .. } = self.watch;
+        let is_outside = !Span::new(key, range_end).holds(&event.kv.key);
+        let is_excluded = if event.is_delete { *no_delete } else { *no_put };
+        if is_outside || is_excluded {
             let why = if is_outside {
                 "whose key is outside its range"
             } else {
@@ -322,16 +326,18 @@ impl<'a> WatchState<'a> {
         self.move_start_back(revision);
         self.check_position(event);
         self.check_shape(event);
-        if self.last != Some(revision) {
-            self.of_last.clear();
+        if self.last_revision != Some(revision) {
+            self.keys_of_last_revision.clear();
         }
-        self.of_last.insert((event.kv.key.clone(), event.is_delete));
-        self.last = Some(revision);
+        self.keys_of_last_revision.insert((event.kv.key.clone(), event.is_delete));
+        self.last_revision = Some(revision);
         self.is_unfinished = true;
         if !self.has_diverged
             && let Some(timeline) = self.timeline
         {
+            self.check_not_skipping(event);
             self.check_content(event, timeline);
+            self.check_previous(event, timeline);
         }
     }
 
@@ -339,19 +345,19 @@ impl<'a> WatchState<'a> {
     /// not covered by an earlier progress notification.
     fn check_position(&mut self, event: &Event) {
         let revision = event.kv.mod_revision;
-        let (rule, instead) = if revision < self.first {
-            (Rule::Resumable, format!("although it starts at revision {}", self.first))
-        } else if revision <= self.progress {
+        let (rule, instead) = if revision < self.start_revision {
+            (Rule::Resumable, format!("although it starts at revision {}", self.start_revision))
+        } else if revision <= self.progress_revision {
             (
                 Rule::Bookmarkable,
-                format!("after a progress notification for revision {}", self.progress),
+                format!("after a progress notification for revision {}", self.progress_revision),
             )
         } else {
-            let Some(last) = self.last else { return };
+            let Some(last) = self.last_revision else { return };
             if revision < last {
                 (Rule::Ordered, format!("after revision {last}"))
             } else if revision == last
-                && self.of_last.contains(&(event.kv.key.clone(), event.is_delete))
+                && self.keys_of_last_revision.contains(&(event.kv.key.clone(), event.is_delete))
             {
                 (Rule::Unique, "twice".to_owned())
             } else if revision == last && !self.is_unfinished {
@@ -401,8 +407,8 @@ impl<'a> WatchState<'a> {
         change.is_none_or(|change| (change.kv.version == 1) == (event.kv.version == 1))
     }
 
-    /// Checks that the event is the watch's next change in the timeline.
-    fn check_content(&mut self, event: &Event, timeline: &Timeline) {
+    /// Checks that no earlier change is undelivered, and advances `next` to the event's revision.
+    fn check_not_skipping(&mut self, event: &Event) {
         let revision = event.kv.mod_revision;
         if let Some(skipped) = self.undelivered_before(revision) {
             let text = format!(
@@ -419,11 +425,13 @@ impl<'a> WatchState<'a> {
             self.next = revision;
             self.delivered_of_next = 0;
         }
-        let mut pending = timeline
-            .model
-            .changes_at(revision)
-            .iter()
-            .filter(|change| concerns(self.watch, change));
+    }
+
+    /// Checks that the event is the next change of its revision in the timeline.
+    fn check_content(&mut self, event: &Event, timeline: &Timeline) {
+        let revision = event.kv.mod_revision;
+        let changes = timeline.model.changes_at(revision);
+        let mut pending = changes.iter().filter(|change| concerns(self.watch, change));
         let expected = match timeline.basis {
             Basis::Revisions => pending.find(|change| change.kv.key == event.kv.key),
             _ => pending.nth(self.delivered_of_next),
@@ -432,13 +440,10 @@ impl<'a> WatchState<'a> {
         let is_same = |change: &Change| {
             change.is_delete == event.is_delete && is_consistent_with(&change.kv, &event.kv)
         };
-        let is_like =
-            |change: &Change| is_same(change) || differs_by_guess(timeline, event, change);
-        if !expected.is_some_and(is_like) {
+        if !expected.is_some_and(|it| is_same(it) || differs_by_guess(timeline, event, it)) {
             self.has_diverged = true;
-            let all = timeline.model.changes_at(revision);
             let instead = expected.map_or_else(|| "nothing".to_owned(), Change::to_string);
-            let (rule, relation) = if all.iter().any(is_same) {
+            let (rule, relation) = if changes.iter().any(is_same) {
                 (Rule::Ordered, "before")
             } else {
                 (Rule::WrongEvent, "instead of")
@@ -453,7 +458,6 @@ impl<'a> WatchState<'a> {
                 format!("the watch received {} before that write happened", describe_event(event));
             self.violate(Rule::WrongEvent, text);
         }
-        self.check_previous(event, timeline);
     }
 
     /// The first undelivered change below `revision`. Changes that the search has only guessed are
@@ -476,7 +480,7 @@ impl<'a> WatchState<'a> {
 
     /// Checks that a response that is not a fragment completes its last revision.
     fn check_batch_end(&mut self, message: &WatchMessage) {
-        let Some(revision) = self.last else { return };
+        let Some(revision) = self.last_revision else { return };
         self.is_unfinished = message.fragment;
         if message.fragment || self.has_diverged {
             return;
@@ -484,7 +488,7 @@ impl<'a> WatchState<'a> {
         if self.undelivered_before(revision + 1).is_some() {
             self.has_diverged = true;
             self.missed.get_or_insert(revision);
-            let keys = Vec::from_iter(self.of_last.iter().map(|(key, _)| key));
+            let keys = Vec::from_iter(self.keys_of_last_revision.iter().map(|(key, _)| key));
             let text = format!(
                 "a response ended in the middle of revision {revision}, with only the changes of \
                  {}",
@@ -500,7 +504,7 @@ impl<'a> WatchState<'a> {
         if !message.events.is_empty() {
             self.violate(Rule::Bookmarkable, "a progress notification contains events");
         }
-        if self.last.is_some_and(|last| reported < last) {
+        if self.last_revision.is_some_and(|last| reported < last) {
             let text = format!(
                 "a progress notification for revision {reported} arrived after an event of a \
                  later revision"
@@ -509,19 +513,19 @@ impl<'a> WatchState<'a> {
         }
         // The notification may have been meant for the stream's older watches (contract-api.md,
         // section 3.8).
-        let may_be_overtaken = self.watch.stream != 0 && reported <= self.created;
+        let may_be_overtaken = self.watch.stream != 0 && reported <= self.created_revision;
         if !may_be_overtaken {
             self.move_start_back(reported + 1);
         }
-        if reported + 1 < self.first && !may_be_overtaken {
+        if reported + 1 < self.start_revision && !may_be_overtaken {
             let text = format!(
                 "a progress notification has revision {reported}, but the watch starts at revision \
                  {}",
-                self.first
+                self.start_revision
             );
             self.violate(Rule::Bookmarkable, text);
         }
-        let may_be_premature = may_be_overtaken && self.last.is_none();
+        let may_be_premature = may_be_overtaken && self.last_revision.is_none();
         if !self.has_diverged
             && let Some(missing) = self.undelivered_before(reported + 1)
         {
@@ -537,7 +541,7 @@ impl<'a> WatchState<'a> {
             self.has_diverged = true;
             self.violate(Rule::Bookmarkable, text);
         }
-        self.progress = self.progress.max(reported);
+        self.progress_revision = self.progress_revision.max(reported);
         // The member may not have looked at this watch yet, and may still find it compacted.
         if reported >= self.next && !may_be_premature {
             self.next = reported + 1;

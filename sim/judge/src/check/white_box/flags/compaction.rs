@@ -24,6 +24,18 @@ fn compacted_revision(entry: &Committed) -> Option<i64> {
     }
 }
 
+/// The highest revision of an automatic compaction, or of a client's successful one, up to a time.
+/// It is 0 if there is none.
+fn compacted_by(log: &Progress<'_>, time: Time) -> i64 {
+    log.own()
+        .iter()
+        .take_while(|entry| entry.at <= time)
+        .filter(|entry| entry.op.is_none() || log.effect(entry.index).has_succeeded)
+        .filter_map(compacted_revision)
+        .max()
+        .unwrap_or(0)
+}
+
 impl FlagChecker<'_> {
     /// Checks that automatic compactions come neither too early nor too late.
     pub(super) fn check_auto_compaction(&self, log: Option<&Progress<'_>>, report: &mut Report) {
@@ -57,6 +69,7 @@ impl FlagChecker<'_> {
         log: &Progress<'_>,
         report: &mut Report,
     ) {
+        // The leader measures the retention from `since`, and may compact up to `allowed`.
         let (since, allowed) = match retention {
             Retention::All => (at, 0),
             Retention::Period(ms) => {
@@ -71,7 +84,7 @@ impl FlagChecker<'_> {
             let text = format!(
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
                  compact only up to {allowed}",
-                at.0 / 1_000_000,
+                at.since(Time::ZERO).as_millis(),
                 describe_retention(retention)
             );
             report.find_at(Rule::CompactedEarly, at, text);
@@ -87,15 +100,13 @@ impl FlagChecker<'_> {
             for span in self.health.spans_from(member, Time::ZERO) {
                 let end = span.until.min(self.history.ended);
                 let due = revision_at(log, log.committed(end.before(lag))) - kept;
+                // Nothing is owed if the span is too short, or if nothing new is old enough.
                 if end < span.since.after(bounds.request_timeout() + lag)
                     || due <= revision_at(log, 0)
                 {
                     continue;
                 }
-                let by_then = log.own().iter().take_while(|entry| entry.at <= end);
-                let by_then =
-                    by_then.filter(|it| it.op.is_none() || log.effect(it.index).has_succeeded);
-                let compacted = by_then.filter_map(compacted_revision).max().unwrap_or(0);
+                let compacted = compacted_by(log, end);
                 if report.is_required(Rule::CompactionMissed, span.term.err()) && compacted < due {
                     let text = format!(
                         "has had a working leader for {} ms, but history is compacted only up to \

@@ -12,8 +12,8 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberIndex, Operation, Outcome, ProcessFlags,
-    RaftRole, Reply, ResourceSample, Rule, Time, Watch,
+    Body, Call, CheckReport, History, Internals, MemberIndex, Operation, ProcessFlags, RaftRole,
+    ResourceSample, Rule, Time, Watch, Watched,
 };
 use detsim_spec::deadlines::REDIAL;
 use detsim_spec::requests::payloads;
@@ -77,9 +77,8 @@ struct FlagChecker<'a> {
 impl FlagChecker<'_> {
     /// The flags of the member's process at this time.
     fn flags(&self, member: MemberIndex, at: Time) -> Option<&ProcessFlags> {
-        let started =
-            &self.internals.flags[..self.internals.flags.partition_point(|it| it.at <= at)];
-        started.iter().rfind(|it| it.member == member)
+        let all = &self.internals.flags;
+        all[..all.partition_point(|it| it.at <= at)].iter().rfind(|it| it.member == member)
     }
 
     /// Whether the member may have started or installed a snapshot in `from..=to`.
@@ -90,9 +89,11 @@ impl FlagChecker<'_> {
     }
 
     /// Checks `--snapshot-count`: a member must take a snapshot soon after it has applied that many
-    /// entries since its last snapshot.
+    /// entries since its last snapshot. `samples` are those of one process. Reports only the first
+    /// miss.
     fn check_snapshot_count(&self, samples: &[&ResourceSample], report: &mut Report) {
         for now in samples {
+            // `then` is the last sample that is old enough for its snapshot to have been taken.
             let due =
                 samples.partition_point(|it| it.at.after(self.health.bounds.round()) <= now.at);
             let (Some(then), Some(flags)) = (samples[..due].last(), self.flags(now.member, now.at))
@@ -126,7 +127,7 @@ impl FlagChecker<'_> {
     }
 
     /// Checks `--snapshot-catchup-entries`: a member must keep that many entries when it compacts
-    /// its log.
+    /// its log. `samples` are those of one process. Reports only the first violation.
     fn check_catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
         for [then, now] in samples.array_windows() {
             if now.log.base <= then.log.base.max(1) || self.has_loaded(now.member, then.at, now.at)
@@ -205,8 +206,8 @@ impl FlagChecker<'_> {
     fn check_strict_reconfig(&self, operation: &Operation, report: &mut Report) {
         let (
             Call::MemberAdd { is_learner: false, .. } | Call::MemberRemove { .. },
-            Some(Outcome::Ok(Reply { body: Body::Members { added, members }, .. })),
-        ) = (&operation.call, &operation.outcome)
+            Some(Body::Members { added, members }),
+        ) = (&operation.call, operation.body())
         else {
             return;
         };
@@ -245,10 +246,9 @@ impl FlagChecker<'_> {
     /// When the first response after `since` shows that the member has reached the revision;
     /// `Time::NEVER` if none does.
     fn first_seen_at_revision(&self, member: MemberIndex, revision: i64, since: Time) -> Time {
-        let operations = self.history.operations.iter();
-        operations
-            .filter(|it| it.member == member && since <= it.completed)
-            .filter(|it| it.reply().is_some_and(|reply| reply.header.revision >= revision))
+        self.history
+            .sent_to(member)
+            .filter(|it| since <= it.completed && it.revision() >= Some(revision))
             .fold(Time::NEVER, |first, operation| first.min(operation.completed))
     }
 
@@ -257,49 +257,56 @@ impl FlagChecker<'_> {
     fn check_progress_interval(&self, report: &mut Report) {
         for (op, received) in responses(self.history) {
             let operation = self.history.operation(op);
-            let Call::Watch(watch @ Watch { progress_notify: true, .. }) = &operation.call else {
-                continue;
-            };
-            let Some(flags) = self.flags(operation.member, received[0].at) else {
-                continue;
-            };
-            if self.history.app_of(operation.client).is_some() {
+            // An application reads at its own pace.
+            if let Call::Watch(watch) = &operation.call
+                && watch.progress_notify
+                && self.history.app_of(operation.client).is_none()
+            {
+                self.check_notified(operation, watch, &received, report);
+            }
+        }
+    }
+
+    /// Checks the silence after each response that a watch has `received`. There must be at least
+    /// one response.
+    fn check_notified(
+        &self,
+        operation: &Operation,
+        watch: &Watch,
+        received: &[&Watched],
+        report: &mut Report,
+    ) {
+        let Some(flags) = self.flags(operation.member, received[0].at) else { return };
+        // Two intervals with their jitter are 2.2 intervals.
+        let bound = Duration::from_millis(flags.progress_interval_ms) * 22 / 10
+            + self.health.bounds.round();
+        let ends = received[1..]
+            .iter()
+            .map(|it| it.at)
+            .chain([operation.completed.min(self.history.ended)]);
+        for (last, end) in received.iter().zip(ends) {
+            let mut due = last.at.after(bound);
+            // A member sends no notification before it has reached the start revision.
+            if due < end && last.message.revision < watch.start_revision {
+                let reached =
+                    self.first_seen_at_revision(operation.member, watch.start_revision, last.at);
+                due = reached.after(bound);
+            }
+            if end <= due || last.message.canceled {
+                report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
                 continue;
             }
-            // Two intervals with their jitter are 2.2 intervals.
-            let bound = Duration::from_millis(flags.progress_interval_ms) * 22 / 10
-                + self.health.bounds.round();
-            let ends = received[1..]
-                .iter()
-                .map(|it| it.at)
-                .chain([operation.completed.min(self.history.ended)]);
-            for (last, end) in received.iter().zip(ends) {
-                let mut due = last.at.after(bound);
-                // A member sends no notification before it has reached the start revision.
-                if due < end && last.message.revision < watch.start_revision {
-                    let reached = self.first_seen_at_revision(
-                        operation.member,
-                        watch.start_revision,
-                        last.at,
-                    );
-                    due = reached.after(bound);
-                }
-                if end <= due || last.message.canceled {
-                    report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
-                    continue;
-                }
-                let exemption = (self.health.impairment(operation.member, last.at, due))
-                    .or_else(|| self.health.dead_connection(operation, due))
-                    .or_else(|| slow_reader(self.health, operation));
-                if report.is_required(Rule::ProgressMissed, exemption) {
-                    let text = format!(
-                        "{operation} has received nothing for {} ms; \
+            let exemption = (self.health.impairment(operation.member, last.at, due))
+                .or_else(|| self.health.dead_connection(operation, due))
+                .or_else(|| slow_reader(self.health, operation));
+            if report.is_required(Rule::ProgressMissed, exemption) {
+                let text = format!(
+                    "{operation} has received nothing for {} ms; \
                          --watch-progress-notify-interval is {} ms",
-                        end.since(last.at).as_millis(),
-                        flags.progress_interval_ms
-                    );
-                    report.find_timed(Rule::ProgressMissed, operation, due, text);
-                }
+                    end.since(last.at).as_millis(),
+                    flags.progress_interval_ms
+                );
+                report.find_timed(Rule::ProgressMissed, operation, due, text);
             }
         }
     }

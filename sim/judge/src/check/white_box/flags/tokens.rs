@@ -13,13 +13,10 @@ use super::FlagChecker;
 use crate::check::report::Report;
 
 /// Whether the operation's outcome shows that the member accepted its token. A member checks the
-/// token before it denies permission.
+/// token before it denies permission. Watches never count.
 fn is_served(operation: &Operation) -> bool {
-    match &operation.outcome {
-        _ if matches!(operation.call, Call::Watch(_)) => false,
-        Some(Outcome::Fail(text)) => text == DENIED,
-        outcome => matches!(outcome, Some(Outcome::Ok(_))),
-    }
+    let is_denied = matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == DENIED);
+    !matches!(operation.call, Call::Watch(_)) && (is_denied || operation.reply().is_some())
 }
 
 impl FlagChecker<'_> {
@@ -27,10 +24,12 @@ impl FlagChecker<'_> {
     /// disabled authentication, the tokens are only reported as not checked.
     pub(super) fn check_token_ttl(&self, report: &mut Report) {
         let operations = &self.history.operations;
-        let may_have_effect =
-            |operation: &&Operation| !matches!(operation.outcome, Some(Outcome::Fail(_)));
-        let changes = operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
-        let changes: Vec<&Operation> = changes.filter(may_have_effect).collect();
+        // The calls about users and roles that may have taken effect.
+        let changes: Vec<&Operation> = operations
+            .iter()
+            .filter(|it| matches!(it.call, Call::Auth(_)))
+            .filter(|it| !matches!(it.outcome, Some(Outcome::Fail(_))))
+            .collect();
         let disable = Call::Auth(Box::new(AuthCall::Disable));
         let may_be_disabled = changes.iter().any(|it| it.call == disable);
         let mut last_uses = BTreeMap::new();
@@ -49,7 +48,7 @@ impl FlagChecker<'_> {
                      then ignore tokens",
                 );
             }
-            let login = &operations[login.0 as usize];
+            let login = self.history.operation(login);
             if is_served(operation) {
                 self.check_not_expired(operation, login, last, ttl, report);
             }
@@ -73,6 +72,7 @@ impl FlagChecker<'_> {
         report: &mut Report,
     ) {
         let bounds = &self.health.bounds;
+        // The token's TTL began at the latest at `used`. It has expired if that is before `oldest`.
         let used =
             login.completed.after(bounds.round()).max(last.map_or(Time::ZERO, |it| it.completed));
         let oldest = operation.invoked.before(ttl + TIMER_DELAY);

@@ -31,7 +31,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                 "whether clients requested the changes of members after a start with \
                  --force-new-cluster",
             );
-        } else if let Some(Reason { holds, otherwise }) = reasons.judge(entry) {
+        } else if let Some(Reason { holds, otherwise }) = reasons.take_reason(entry) {
             report.count(&[Rule::UnowedEntry], 1);
             if !holds {
                 let text = format!(
@@ -74,8 +74,9 @@ struct Reasons<'a> {
 }
 
 impl<'a> Reasons<'a> {
-    /// Looks for the reason of an entry. `None` if other rules check the entry.
-    fn judge(&mut self, entry: &Committed) -> Option<Reason> {
+    /// Looks for the reason of an entry, and uses up the request if that is the reason. `None` if
+    /// this rule does not cover the entry.
+    fn take_reason(&mut self, entry: &Committed) -> Option<Reason> {
         Some(match &entry.command {
             // The initial members are added in term 1, without any request.
             Command::ConfChange { .. } if entry.term == 1 => return None,
@@ -89,6 +90,7 @@ impl<'a> Reasons<'a> {
                 // A restored cluster may have inherited its downgrade.
                 let is_done =
                     self.target.is_none_or(|it| self.have_all_run(entry, |minor| minor == it));
+                // A downgrade that is done ends by itself, and uses up no cancellation.
                 Reason {
                     holds: is_done || self.take_request(entry),
                     otherwise: "no client had cancelled the downgrade, and a member had not been \
@@ -156,7 +158,8 @@ impl<'a> Reasons<'a> {
         started.filter(move |it| it.flag("name").is_none_or(|own| own == name))
     }
 
-    /// Whether each member has run a minor version that satisfies `test`.
+    /// Whether each member had run a minor version that satisfies `test` by the time of the entry.
+    /// An unknown version satisfies any test.
     fn have_all_run(&self, entry: &Committed, test: impl Fn(u32) -> bool) -> bool {
         self.names
             .values()

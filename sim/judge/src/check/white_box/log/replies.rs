@@ -52,21 +52,26 @@ fn claim<'a>(rule: Rule, from: u64, holds: impl Fn(&State<'_>) -> bool + 'a) -> 
     Some(Claim { rule, from, holds: Box::new(holds) })
 }
 
+/// A claim that no state has satisfied yet.
+struct Pending<'a> {
+    claim: Claim<'a>,
+    operation: &'a Operation,
+    /// The last index whose state the response may show.
+    last: u64,
+}
+
 /// Checks all claims in one pass over the log.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
     let leaders = history.facts().leaderships(&internals.raft);
     let claims = Claims { log, leaders: leaders.iter().map(|led| led.member).collect() };
-    // Each claim, with its operation and the last index whose state the response may show.
-    let mut coming: Vec<_> = history
-        .operations
-        .iter()
-        .filter_map(|it| Some((claims.of(it)?, it, log.written(it.completed))))
-        .collect();
-    coming.sort_by_key(|(claim, ..)| Reverse(claim.from));
-    for (claim, ..) in &coming {
+    let mut coming = Vec::new();
+    for operation in &history.operations {
+        let Some(claim) = claims.of(operation) else { continue };
         report.count(&[claim.rule], 1);
+        coming.push(Pending { claim, operation, last: log.written(operation.completed) });
     }
+    coming.sort_by_key(|it| Reverse(it.claim.from));
     if coming.is_empty() {
         return;
     }
@@ -80,17 +85,18 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
         is_downgrading: Some(false),
     };
     // Replay the log. A claim stays open from its first index until a state satisfies it, and is
-    // reported if its last index passes first.
+    // reported if its last index passes first. A claim whose first index is beyond the known log
+    // is never opened.
     let mut open = Vec::new();
     for index in 0.. {
         let next = log.entry(index + 1);
         state.next = next.map(|it| &it.command);
-        while let Some(due) = coming.pop_if(|(claim, ..)| claim.from <= index) {
+        while let Some(due) = coming.pop_if(|it| it.claim.from <= index) {
             open.push(due);
         }
-        open.retain(|(claim, ..)| !(claim.holds)(&state));
-        for (Claim { rule, from, .. }, operation, _) in
-            open.extract_if(.., |(.., last)| *last <= index)
+        open.retain(|it| !(it.claim.holds)(&state));
+        for Pending { claim: Claim { rule, from, .. }, operation, .. } in
+            open.extract_if(.., |it| it.last <= index)
         {
             let text = format!(
                 "the response to {operation} matches none of the states after the log entries \
@@ -122,6 +128,7 @@ struct Claims<'a> {
 impl<'a> Claims<'a> {
     /// `None` if the operation's outcome says nothing about the state that is checked here.
     fn of(&self, operation: &'a Operation) -> Option<Claim<'a>> {
+        // Most operations make no claim, so this bound is computed only on demand.
         let local = || self.log.reached(operation.member, operation);
         match (&operation.call, operation.outcome.as_ref()?) {
             (Call::Http { .. }, _) => {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{Command, Committed, MemberEntry, MembershipChange, OpId, StatusSample, Time};
 
 /// A member's attributes; `None` where unknown.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 struct Attributes {
     name: Option<String>,
     peer_urls: Option<Vec<String>>,
@@ -20,7 +20,7 @@ struct Attributes {
 }
 
 /// The member list after an entry.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Default)]
 pub struct Members {
     members: BTreeMap<u64, Attributes>,
     removed: BTreeSet<u64>,
@@ -29,7 +29,7 @@ pub struct Members {
 }
 
 /// The change that an entry made.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub enum Change {
     Add(u64),
     Promote(u64),
@@ -39,7 +39,6 @@ pub enum Change {
 }
 
 /// The member list in effect from one entry on.
-#[derive(Clone, Debug)]
 pub struct Configuration {
     /// The entry's index; 0 for the empty list before all entries.
     pub index: u64,
@@ -54,8 +53,8 @@ pub struct Configuration {
 }
 
 /// The successive states of one cluster's member list.
-#[derive(Clone, Debug)]
 pub struct Log {
+    /// In the order of their indexes. The first is the empty list at index 0.
     states: Vec<Configuration>,
     /// The log index of each operation's configuration change.
     entries: BTreeMap<OpId, u64>,
@@ -70,10 +69,9 @@ pub struct Context<'a> {
     pub max_learners: usize,
     /// Indexes of changes that members report as effective. Trusted where the model cannot decide.
     pub configured: &'a BTreeSet<u64>,
-    /// Whether the log was inferred from WALs, so that its entries have the times of their writing.
-    pub is_inferred: bool,
-    /// The responses to Status, which show by when the entries of an inferred log were applied.
-    pub statuses: &'a [StatusSample],
+    /// The responses to Status, if the log was inferred from WALs. Its entries then have the times
+    /// of their writing, and only these responses show by when they were applied.
+    pub statuses: Option<&'a [StatusSample]>,
     /// The peer URLs that the cluster was restored with. Empty if they are not known.
     pub founder_urls: &'a [String],
 }
@@ -81,7 +79,7 @@ pub struct Context<'a> {
 impl Log {
     /// Replays a log. `Err` describes a gap or an entry that the model does not understand.
     pub(crate) fn replay(entries: &[&Committed], context: &Context<'_>) -> Result<Log, String> {
-        let is_inferred = context.is_inferred;
+        let is_inferred = context.statuses.is_some();
         let first = Configuration {
             index: 0,
             at: Time::ZERO,
@@ -114,8 +112,7 @@ impl Log {
             };
             if change.is_some() {
                 let Committed { index, at, .. } = **entry;
-                let applied_by =
-                    if is_inferred { first_confirmation(entry, context.statuses) } else { at };
+                let applied_by = context.statuses.map_or(at, |it| first_confirmation(entry, it));
                 log.states.push(Configuration {
                     index,
                     at,
@@ -164,7 +161,8 @@ impl Log {
 }
 
 impl Members {
-    /// Applies a change if it is valid.
+    /// Applies the change of the entry at `index`. Returns `None`, and changes nothing, if the
+    /// change is invalid.
     fn configure(
         &mut self,
         index: u64,

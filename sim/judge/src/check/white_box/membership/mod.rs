@@ -80,7 +80,7 @@ pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec
     voters
 }
 
-/// Replays every complete log.
+/// Replays every complete log, and notes the others as not checked.
 pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report) -> Logs {
     let mut logs = Logs::new();
     for (cluster, entries) in logs_by_cluster(internals) {
@@ -94,11 +94,10 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
             })
             .collect();
         let max_learners = history.settings.max_learners;
-        let &Internals { is_inferred, ref statuses, .. } = internals;
+        let statuses = internals.is_inferred.then_some(&*internals.statuses);
         let restored = entries[0].generation.checked_sub(1).and_then(|it| history.restored.get(it));
         let founder_urls = restored.map_or(&[][..], |it| &it.peer_urls);
-        let context =
-            Context { max_learners, configured: &configured, is_inferred, statuses, founder_urls };
+        let context = Context { max_learners, configured: &configured, statuses, founder_urls };
         match Log::replay(&entries, &context) {
             Ok(log) => {
                 logs.insert(cluster, log);
@@ -283,17 +282,21 @@ impl<'a> Responses<'a> {
             .history
             .process_at(member, operation.completed)
             .map_or(Time::ZERO, |it| it.started);
-        let before = &statuses[..statuses.partition_point(|it| it.at <= operation.invoked)];
-        let reported = before.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
+        // The process's last status, or else its last applied entry, shows what it had reached.
+        let statuses = &statuses[..statuses.partition_point(|it| it.at <= operation.invoked)];
+        let reported = statuses.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
         let applied = &applied[..applied.partition_point(|it| it.at < operation.invoked)];
         let applied = applied.iter().rfind(|it| it.member == member).filter(|it| it.at > started);
-        let reached = reported.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
-        let own = self.acknowledged.iter().filter(|(it, _)| {
-            it.member == member && started <= it.invoked && it.precedes(operation)
-        });
-        let made = own
-            .filter_map(|(_, change)| log.changes().find(|it| it.change.as_ref() == Some(change)));
-        let reached = made.map(|it| it.index).fold(reached, u64::max);
+        let mut reached = reported.map(|it| it.applied).or(applied.map(|it| it.index)).unwrap_or(0);
+        for (earlier, change) in &self.acknowledged {
+            if earlier.member == member
+                && started <= earlier.invoked
+                && earlier.precedes(operation)
+                && let Some(state) = log.changes().find(|it| it.change.as_ref() == Some(change))
+            {
+                reached = reached.max(state.index);
+            }
+        }
         let states = log.between(Time::ZERO, operation.completed);
         &states[states.partition_point(|it| it.index <= reached) - 1..]
     }
@@ -345,14 +348,15 @@ fn check_list(
     members: &[MemberEntry],
     report: &mut Report,
 ) {
-    let is_own = match (&operation.call, added) {
+    // The response to an addition must name a member that the log added.
+    let has_right_id = match (&operation.call, added) {
         (Call::MemberAdd { .. }, Some(id)) => {
             states.iter().any(|state| state.change == Some(Change::Add(id)))
         }
         (Call::MemberAdd { .. }, None) => false,
         _ => true,
     };
-    if is_own && states.iter().any(|state| state.members.matches(members)) {
+    if has_right_id && states.iter().any(|state| state.members.matches(members)) {
         return;
     }
     let by_the_log = match states {

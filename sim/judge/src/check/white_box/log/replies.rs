@@ -377,8 +377,8 @@ impl State<'_> {
                 )
             }
             Call::Downgrade { .. } => format!(
-                "the cluster version is 3.{} and a downgrade is {}",
-                self.version.unwrap_or(0),
+                "the cluster version is {} and a downgrade is {}",
+                self.version.map_or("unknown".to_owned(), |minor| format!("3.{minor}")),
                 switch(self.is_downgrading == Some(true))
             ),
             _ => format!(

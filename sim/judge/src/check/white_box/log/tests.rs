@@ -119,6 +119,17 @@ fn report(checker: &str, write: impl FnOnce(&mut Server)) -> CheckReport {
 }
 
 #[test]
+fn a_finding_does_not_invent_a_cluster_version() {
+    let found = report("log", |server| {
+        server.logs(Command::Downgrade(Some(6)));
+        let call = Call::Downgrade { action: DowngradeAction::Validate, version: "3.6".into() };
+        server.answers(call, Body::Downgrade { version: "3.7".into() });
+    });
+    let mut texts = found.findings.iter().map(|finding| &finding.explanation);
+    assert!(texts.any(|it| it.contains("the cluster version is unknown")), "{found:?}");
+}
+
+#[test]
 fn skipped_entries_are_listed_once_as_not_checked() {
     let forced = report("log", |server| {
         let member = MemberIndex(0);

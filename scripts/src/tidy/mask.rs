@@ -108,7 +108,7 @@ fn raw_string_hashes(text: &str, before: &str) -> Option<usize> {
     if before.ends_with(is_in_word) {
         return None;
     }
-    let text = text.strip_prefix('b').or_else(|| text.strip_prefix('c')).unwrap_or(text);
+    let text = text.strip_prefix(['b', 'c']).unwrap_or(text);
     let after = text.strip_prefix('r')?;
     let hashes = after.len() - after.trim_start_matches('#').len();
     after[hashes..].starts_with('"').then_some(hashes)

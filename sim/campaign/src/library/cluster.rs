@@ -102,9 +102,8 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
         election: deployment.election(),
         recovery: deployment.patience(),
     };
-    let benchmark = format!("{setup}\n{LOAD}");
     Ok(Loaded {
         form: Form::Cluster(Arc::new(cluster)),
-        ..Loaded::read(&name, &benchmark, registry)?
+        ..Loaded::read(&name, &format!("{setup}\n{LOAD}"), registry)?
     })
 }

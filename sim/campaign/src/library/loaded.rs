@@ -243,8 +243,7 @@ fn extract_plan(path: &Path, text: String) -> Result<String, Usage> {
         Some('<') => ("report", run_report::plan_of(&text)),
         _ => return Ok(text),
     };
-    let plan = plan.filter(|plan| !plan.is_empty());
-    plan.ok_or_else(|| {
+    plan.filter(|plan| !plan.is_empty()).ok_or_else(|| {
         Usage(format!(
             "{}: this {what} contains no plan to replay; name the `.plan` or `.bundle` file of a \
              run",

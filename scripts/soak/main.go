@@ -1,7 +1,8 @@
 // soak keeps three members under the load of a Kubernetes API server, over mutual TLS and through
 // etcd's own client. Every minute it kills one, compacts, and compares hashes; every five it
 // defragments one. It fails if an acknowledged write is lost, a watcher misses or alters an event,
-// hashes differ, or memory or descriptors grow after the first ten minutes. Linux only.
+// hashes differ, or memory or descriptors grow in the second half of a run of 20 minutes or more.
+// It runs only on Linux.
 //
 //	soak -server target/release/detcd -dir /tmp/soak [-minutes 60]
 //
@@ -48,9 +49,9 @@ var (
 const (
 	prefix  = "/registry/"
 	writers = 32
-	// Samples before this minute are not compared.
+	// Memory and files have reached their full size by this minute.
 	warmMinutes = 10
-	// How much the median of the last third of the samples may exceed that of the first third.
+	// How much the peak of the run's second half may exceed that of its first half.
 	growthMax = 1.1
 )
 
@@ -292,19 +293,16 @@ func disturb(members []*member, revisions []int64) int64 {
 	return revision
 }
 
+// requireFlat compares the peaks of the two halves of the run. Single samples say little, because
+// memory rises and falls by a third as the Raft log grows and is truncated.
 func requireFlat(what string, samples []int) {
-	samples = samples[min(warmMinutes, len(samples)):]
-	third := len(samples) / 3
-	if third == 0 {
+	half := len(samples) / 2
+	if half < warmMinutes {
 		return
 	}
-	median := func(part []int) int { return slices.Sorted(slices.Values(part))[third/2] }
-	early, late := median(samples[:third]), median(samples[len(samples)-third:])
-	fmt.Printf("%s: %d, then %d\n", what, early, late)
-	// Compactions make a sawtooth of more than that height. A leak also raises its low points.
-	grows := func(from, to int) bool { return float64(to) > float64(from)*growthMax }
-	half := len(samples) / 2
-	if grows(early, late) && grows(slices.Min(samples[:half]), slices.Min(samples[half:])) {
+	early, late := slices.Max(samples[:half]), slices.Max(samples[half:])
+	fmt.Printf("%s: at most %d, then %d\n", what, early, late)
+	if float64(late) > float64(early)*growthMax {
 		fail("%s grows", what)
 	}
 }

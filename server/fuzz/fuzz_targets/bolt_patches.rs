@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use detcd::storage::bolt::{Bolt, BoltOptions, check};
+use detcd::storage::bolt::{Bolt, BoltError, BoltOptions, check};
 use detcd::storage::database::BucketChange;
 use detcd::storage::memory::MemoryDisk;
 
@@ -67,9 +67,11 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     disk.put(PATH, patched(input));
     let open = || Bolt::open(Arc::new(disk.clone()), PATH, OPTIONS);
     let findings = check(&disk, PATH);
-    let Ok(mut bolt) = open() else {
-        assert!(findings.is_err() || findings.is_ok_and(|findings| !findings.is_empty()));
-        return;
+    let mut bolt = match open() {
+        Ok(bolt) => bolt,
+        // Only the sum of the pages' checksums shows this damage, and `check` does not read it.
+        Err(BoltError::Unverified { .. }) => return,
+        Err(_) => return assert!(!findings.is_ok_and(|findings| findings.is_empty())),
     };
     let tx = bolt.read();
     for bucket in tx.buckets().expect("it was looked at when it was opened") {

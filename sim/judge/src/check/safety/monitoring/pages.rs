@@ -20,19 +20,19 @@ pub(super) fn check_exclusions(request: &Operation, report: &mut Report) {
 fn is_passing(target: &str, body: &str) -> bool {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let has = |setting: &str| query.split('&').any(|it| it == setting);
+    // As in etcd, the value of this parameter does not matter.
+    let is_verbose = has("verbose") || query.contains("verbose=");
     let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
     match path {
         "/health" => body.starts_with(r#"{"health":"true""#),
-        "/readyz" if has("verbose") => ["data_corruption", "serializable_read"]
+        "/readyz" if is_verbose => ["data_corruption", "serializable_read"]
             .into_iter()
             .all(|check| lists(check) != has(&format!("exclude={check}"))),
         "/debug/vars" => body.starts_with('{') && body.contains(r#""raft.status""#),
         "/version" => body.starts_with(r#"{"etcdserver":"3."#),
-        _ if has("verbose") => {
-            body.lines().all(|line| line.ends_with("ok") || line.starts_with("warn"))
-        }
-        _ if path.starts_with("/readyz") || path.starts_with("/livez") => body == "ok",
-        _ => true,
+        _ if !path.starts_with("/readyz") && !path.starts_with("/livez") => true,
+        _ if is_verbose => body.lines().all(|it| it.ends_with("ok") || it.starts_with("warn")),
+        _ => body == "ok",
     }
 }
 
@@ -68,5 +68,18 @@ fn needs_leader(target: &str) -> bool {
         "/health" => lacks("serializable=true"),
         "/readyz" | "/readyz/linearizable_read" => lacks("exclude=linearizable_read"),
         _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_passing;
+
+    #[test]
+    fn any_value_of_verbose_asks_for_the_list_of_checks() {
+        let list = "[+]serializable_read ok\nok";
+        assert!(is_passing("/livez?verbose=true", list));
+        assert!(!is_passing("/livez", list));
+        assert!(!is_passing("/readyz?verbose=1", "ok"));
     }
 }

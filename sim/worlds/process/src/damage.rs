@@ -20,8 +20,8 @@ pub(crate) fn tear_tail(log: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Flips a bit in the middle record of the newest segment. The bit is in the record's last byte,
-/// which is payload, so only the checksum detects it. Returns false if there is no such record.
+/// Changes the last byte of the middle record of the newest segment. That byte is payload, so only
+/// the checksum detects the change. Returns false if there is no such record.
 pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
     let Some((file, used)) = open_newest_segment(log)? else { return Ok(false) };
     let mut at = 0;
@@ -29,7 +29,8 @@ pub(crate) fn corrupt_middle(log: &Path) -> io::Result<bool> {
         if next > used / 2 {
             let mut byte = [0];
             file.read_exact_at(&mut byte, last)?;
-            byte[0] ^= 1;
+            // Flipping a bit would repair the record if this fault came twice.
+            byte[0] = byte[0].wrapping_add(1);
             file.write_all_at(&byte, last)?;
             return Ok(true);
         }
@@ -141,7 +142,7 @@ mod tests {
 
         assert!(corrupt_middle(&log).unwrap());
         let mut expected = content;
-        expected[607] = 0;
+        expected[607] = 2;
         assert!(fs::read(&new).unwrap() == expected, "the last byte of the first record");
         assert!(tear_tail(&log).unwrap());
         expected[512..1013].fill(0);

@@ -290,7 +290,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",
         member.name()
     );
-    let is_public = |it: &String| it.starts_with("http") && !url::has_loopback_host(it);
+    let is_public = |text: &String| text.starts_with("http") && !url::has_loopback_host(text);
     let Some(listening) = member.list(listen).into_iter().find(is_public) else {
         // A wildcard address includes the loopback address, so it replaces the existing URLs.
         let added = listener(member, wrong);

@@ -61,19 +61,12 @@ pub fn spoil_value(history: &mut History) {
 }
 
 #[test]
-fn a_streamed_range_can_read_at_the_compacted_revision() {
-    let run = passing("put k a\nput k b\ncompact\nget k rev=3 streamed");
-    for run in judged(&run, fails("mvcc: required revision has been compacted")) {
-        assert_eq!(run.verdict, Verdict::Safety);
-    }
-}
-
-#[test]
 fn an_error_that_asserts_something_must_be_true() {
     let future = "mvcc: required revision is a future revision";
     let compacted = "mvcc: required revision has been compacted";
     is_found("put k a\nput k b\nget k rev=2 serializable", "wrong-refusal", fails(future));
     is_found("put k a\ncompact\nget k serializable", "wrong-refusal", fails(compacted));
+    is_found("put k a\nput k b\ncompact\nget k rev=3 streamed", "wrong-refusal", fails(compacted));
     for text in [
         future,
         compacted,

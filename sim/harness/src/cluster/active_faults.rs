@@ -27,7 +27,7 @@ pub struct ActiveFault {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lifetime {
     /// The fault has no duration.
-    Instant,
+    Momentary,
     /// The fault lasts until it is ended, or until the same fault hits the same target again.
     UntilReplaced,
     /// The fault lasts until it is ended. Repetitions on the same target add up.
@@ -84,7 +84,7 @@ impl ActiveFault {
 
     /// A fault without a duration.
     pub const fn instant(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
-        ActiveFault { lifetime: Lifetime::Instant, ..ActiveFault::permanent(kind, effects) }
+        ActiveFault { lifetime: Lifetime::Momentary, ..ActiveFault::permanent(kind, effects) }
     }
 
     pub const fn impairing(self, impairs: Impairs) -> ActiveFault {
@@ -284,7 +284,7 @@ impl ActiveFaults {
 impl Tracked {
     /// Takes the fault's change since the last nemesis event, if there is one.
     fn take_change(&mut self, world: &dyn World) -> Option<FaultEvent> {
-        if self.what.lifetime == Lifetime::Instant {
+        if self.what.lifetime == Lifetime::Momentary {
             self.just_ended.append(&mut self.affected);
         }
         // `collect_effects` empties `just_ended`, so that is read first.

@@ -168,8 +168,8 @@ impl<'a> Case<'a> {
             own.filter(|it| it.call == Call::Defragment && is_in_progress(it, at)).any(
                 |defragmentation| {
                     let writes = self.writes_at(defragmentation.invoked);
-                    self.follows_from(&writes, at, |it| {
-                        it.ahead == member && it.revisions <= writes.len()
+                    self.follows_from(&writes, at, |regression| {
+                        regression.ahead == member && regression.revisions <= writes.len()
                     })
                 },
             )

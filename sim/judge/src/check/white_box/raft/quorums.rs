@@ -182,7 +182,7 @@ impl Raft<'_> {
     }
 
     /// Checks that a new leader is a voter, and that a majority of the voters had voted for it by
-    /// then. `votes` has the voter and the time of each vote for it in this term.
+    /// then. `votes` has the voter and the time of each vote that it got in this term.
     fn check_elected(
         &mut self,
         configured: Configuration<'_>,

@@ -77,7 +77,7 @@ pub trait Disk: fmt::Debug + Send + Sync {
     fn create_dir_all(&self, path: &Path) -> io::Result<()>;
     /// Renames a file or directory, replacing a file at `to`.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
-    /// Removes a file.
+    /// Removes a file. For a directory, the error must not be `NotFound`.
     fn remove(&self, path: &Path) -> io::Result<()>;
     /// Removes a directory and all below it; a missing one is fine.
     fn remove_dir_all(&self, path: &Path) -> io::Result<()>;

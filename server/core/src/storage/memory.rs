@@ -136,7 +136,11 @@ impl Disk for MemoryDisk {
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        lock(&self.tree).files.remove(path).ok_or(ErrorKind::NotFound)?;
+        let mut tree = lock(&self.tree);
+        if tree.dirs.contains(path) {
+            return Err(ErrorKind::IsADirectory.into());
+        }
+        tree.files.remove(path).ok_or(ErrorKind::NotFound)?;
         Ok(())
     }
 
@@ -225,5 +229,18 @@ impl Drop for MemoryFile {
         if self.has_lock {
             lock(&self.inode).is_locked = false;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_directory_can_be_discarded() {
+        let disk = MemoryDisk::new();
+        disk.create_dir_all("member/wal").unwrap();
+        disk.discard("member");
+        assert!(!disk.exists("member").unwrap());
     }
 }

@@ -153,7 +153,7 @@ exemptions! {
         "at once after a reset; otherwise when the streams have timed out and are dialed again";
     /// A client that only receives never notices that its peer is gone (RFC 9293, section 3.5.1).
     DeadConnection "dead-connection",
-        "a member lost power or dropped its connections, and its clients were not notified",
+        "a member lost power or dropped its connections, and no TCP reset reached its clients",
         "requests and watches that were open on the lost connections may hang forever",
         "at once: later requests use new connections";
     /// Raft is unavailable for about an election timeout (Raft paper, section 5.6).
@@ -239,7 +239,7 @@ exemptions! {
     /// finding.
     BitRot "bit-rot",
         "a bit of a value was flipped in a member's database",
-        "the corrupted member may differ from the others in its hashes and in one bit of one value",
+        "the member whose bit was flipped is allowed to differ in that bit and in its hashes",
         "when its disk is wiped or restored";
     /// `--force-new-cluster` keeps only the entries that its member's disk knows to be committed.
     /// A client's write that is lost in this way is still a finding, unless the scenario has

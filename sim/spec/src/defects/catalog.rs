@@ -67,7 +67,7 @@ pub const DEFECTS: &[Defect] = &[
         what: "a leader that was paused, or whose disk stalled, revokes leases that its successor \
              has kept alive (etcd-io/etcd#15247)",
         releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
-        fix: "#17465 and #17425, only for leaders whose raft timer has not ticked again",
+        fix: "#17465 and #17425 fix only the case in which the raft timer has not ticked again",
         workaround: None,
     },
     Defect {

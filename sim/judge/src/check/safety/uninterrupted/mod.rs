@@ -157,8 +157,9 @@ impl<'a> Uninterrupted<'a> {
         if let Some(reached) = reached {
             return Some((generation, reached.max(begun?)));
         }
-        // The restored cluster had applied nothing before the crash, so it must preserve what both
-        // runs' snapshots had of its source.
+        // The restored cluster had applied nothing before the crash, so only the history of the
+        // old cluster can be compared. The runs with and without the crash may have saved their
+        // snapshots at different revisions, so the comparison ends at the lower one.
         let ours = &self.record.history.restored[before];
         let theirs = &other.history.restored[before];
         // A bump renumbers the revisions. After several restores, the source need not be the

@@ -43,7 +43,7 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     }
     replace_ipv6(deployment);
     drop_unsupported_urls(deployment);
-    share_loopback(deployment);
+    replace_loopback(deployment);
     assign_addresses(deployment);
     Ok(())
 }
@@ -211,20 +211,28 @@ fn replace_ipv6(deployment: &mut Deployment) {
     }
 }
 
-/// If the peer URLs are different ports of the loopback address, the members run on one machine.
-/// The sandbox gives each member its own host, so this replaces the loopback address with one that
-/// all hosts share.
-fn share_loopback(deployment: &mut Deployment) {
+/// If there are several peer URLs on loopback, the members run on one machine. The sandbox gives
+/// each member its own host, so this replaces each of those addresses with one that all hosts
+/// reach. Members that differ only in their ports share the new address.
+fn replace_loopback(deployment: &mut Deployment) {
+    const LOCALHOST: &str = "127.0.0.1";
     let urls = deployment.members.iter().flat_map(|member| member.peer_urls());
     let local = BTreeSet::from_iter(urls.filter(|address| url::has_loopback_host(address)));
-    if local.len() > 1 {
+    if local.len() < 2 {
+        return;
+    }
+    let hosts = local.iter().map(|address| url::host(address).replace("localhost", LOCALHOST));
+    for host in BTreeSet::from_iter(hosts) {
         let address = free_address(deployment).to_string();
-        let pairs = ["127.0.0.1", "localhost"].map(|old| (old.to_owned(), address.clone()));
-        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, Scope::All));
         deployment.changes.push(format!(
-            "The loopback address is replaced by {address}. The members share it, but each has its \
-             own disk and power supply."
+            "The loopback address {host} is replaced by {address}. Each member has its own disk \
+             and power supply."
         ));
+        let mut pairs = vec![(host.clone(), address.clone())];
+        if host == LOCALHOST {
+            pairs.push(("localhost".to_owned(), address));
+        }
+        deployment.members.iter_mut().for_each(|member| member.replace(&pairs, Scope::All));
     }
 }
 

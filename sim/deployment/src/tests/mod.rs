@@ -333,3 +333,20 @@ fn a_certificate_for_clients_is_not_judged_by_the_flags_for_peers() {
     assert_has(&printed, &["is signed by no authority in the trusted-ca-file of a"]);
     assert!(!printed.contains("peer-cert-allowed-cn does not list"), "{printed}");
 }
+
+#[test]
+fn members_on_different_loopback_addresses_get_an_address_each() {
+    let unit = |name: &str, host: &str| {
+        format!(
+            "[Service]\nExecStart=/usr/bin/etcd --name {name} --listen-peer-urls http://{host}:2380 \
+             --initial-advertise-peer-urls http://{host}:2380 \
+             --initial-cluster a=http://127.0.0.11:2380,b=http://127.0.0.12:2380\n"
+        )
+    };
+    let first = unit("a", "127.0.0.11");
+    let second = unit("b", "127.0.0.12");
+    assert_has(
+        &of_files(2, &[("a.service", &first), ("b.service", &second)]),
+        &["host a address=10.0.0.1", "a=http://10.0.0.1:2380,b=http://10.0.0.2:2380"],
+    );
+}

@@ -97,7 +97,7 @@ struct ClusterArgs {
     /// `a=1,b=1,c=1`.
     #[arg(long, value_name = "ZONE=N", value_delimiter = ',', value_parser = zone)]
     zones: Vec<(String, usize)>,
-    /// Round-trip times: `2ms` or `a-b=2ms,a-c=12ms`.
+    /// Round-trip times: `2ms`, or `a-b=2ms,a-c=12ms,b-c=12ms` for each pair of zones.
     ///
     /// A time without zones applies to all pairs of zones that have no time of their own.
     /// `local=1ms` is the time within a zone, and between clients and members. By default, all

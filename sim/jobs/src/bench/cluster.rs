@@ -118,8 +118,8 @@ impl Cluster {
     ///
     /// # Errors
     ///
-    /// If a zone is unknown or named twice, the clients' zone lacks a distance, a file cannot be
-    /// used, or the speed of the processor has not been fitted.
+    /// If a zone is unknown or named twice, a round-trip time is missing, a file cannot be used,
+    /// or the speed of the processor has not been fitted.
     pub fn of(options: &ClusterOptions) -> Result<Cluster, Usage> {
         let zones = zones(options)?;
         // The places are the zones with the clients added. Links are made between places.
@@ -151,9 +151,18 @@ impl Cluster {
             )));
         }
 
+        // A missing time would be that of a local link, and so make the cluster look too fast.
+        let between_members = links.iter().filter(|link| !link.ends.contains(&clients)).count();
+        if between_members > 0 && between_members < zones.len() * (zones.len() - 1) / 2 {
+            return Err(Usage(
+                "--rtt: some pairs of zones have no round-trip time; name each pair, or add a \
+                 time for all others, as in `a-b=2ms,12ms`"
+                    .to_owned(),
+            ));
+        }
+
         let is_spread = !links.is_empty() && zones.len() > 1;
         let is_symmetric = options.client_zone.is_none()
-            && links.len() == zones.len() * (zones.len() - 1) / 2
             && links.iter().all(|link| link.rtt == links[0].rtt)
             && zones.iter().all(|zone| zone.hosts.len() == zones[0].hosts.len());
         setup.extend(usual_disks(options.disk.model(options.tail)?));

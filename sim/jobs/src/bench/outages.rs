@@ -345,12 +345,14 @@ mod tests {
             ..ClusterOptions::default()
         };
         let tail = Some(500);
+        let distances = [("a-b", 2), ("a-c", 12), ("b-c", 12)];
+        let hyphenated = [("us-east-us-west", 60), ("us-us-east", 2), ("us-us-west", 60)];
         for (load, cluster, faults) in [
             ("", ClusterOptions::default(), 8),
             ("small reads=10% size=1KB", ClusterOptions::default(), 8),
-            ("", cluster(&[("a", 2), ("b", 2), ("c", 1)], &[("a-b", 2), ("a-c", 12)]), 8),
+            ("", cluster(&[("a", 2), ("b", 2), ("c", 1)], &distances), 8),
             ("", ClusterOptions { disk: slow, tail, ..cluster(&[("a", 2), ("b", 1)], &[]) }, 7),
-            ("", cluster(&hyphens, &[("us-east-us-west", 60), ("us-us-east", 2)]), 8),
+            ("", cluster(&hyphens, &hyphenated), 8),
             ("watchers=0", ClusterOptions { tail, ..cluster(&[("a", 1)], &[]) }, 1),
             ("", limited, 8),
         ] {

@@ -51,7 +51,7 @@ const (
 	writers = 32
 	// Memory and files have reached their full size by this minute.
 	warmMinutes = 10
-	// How much the peak of the run's second half may exceed that of its first half.
+	// How much the samples of the run's second half may exceed those of its first half.
 	growthMax = 1.1
 )
 
@@ -293,16 +293,20 @@ func disturb(members []*member, revisions []int64) int64 {
 	return revision
 }
 
-// requireFlat compares the peaks of the two halves of the run. Single samples say little, because
-// memory rises and falls by a third as the Raft log grows and is truncated.
+// requireFlat compares the two halves of the run. Memory rises and falls by a third over several
+// minutes, so single samples say little. A leak raises both the highest and the lowest sample.
 func requireFlat(what string, samples []int) {
 	half := len(samples) / 2
 	if half < warmMinutes {
 		return
 	}
-	early, late := slices.Max(samples[:half]), slices.Max(samples[half:])
-	fmt.Printf("%s: at most %d, then %d\n", what, early, late)
-	if float64(late) > float64(early)*growthMax {
+	early, late := samples[:half], samples[half:]
+	fmt.Printf("%s: %d to %d, then %d to %d\n",
+		what, slices.Min(early), slices.Max(early), slices.Min(late), slices.Max(late))
+	grows := func(extreme func([]int) int) bool {
+		return float64(extreme(late)) > float64(extreme(early))*growthMax
+	}
+	if grows(slices.Min) && grows(slices.Max) {
 		fail("%s grows", what)
 	}
 }

@@ -22,7 +22,7 @@ const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const REFUSED: u32 = ErrorCode::RefusedStream as u32;
 
 /// The possible first requests of a connection: method, path, body, and the statuses that etcd's
-/// releases return.
+/// releases return. Each must be answered at once, because the client's own request waits for it.
 const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
     ("GET", "/version", "", &[200]),
     ("GET", "/%76ersion", "", &[200]),
@@ -32,7 +32,7 @@ const GREETINGS: &[(&str, &str, &str, &[u16])] = &[
     ("GET", "/index.html", "", &[404]),
     ("GET", "/debug/pprof/cmdline", "", &[200, 404]),
     ("GET", "/debug/pprof/", "", &[200, 404]),
-    ("GET", "/debug/pprof/profile?seconds=1", "", &[200, 404, 500]),
+    ("GET", "/debug/pprof/nothing", "", &[404]),
     ("GET", "/livez?exclude=%73erializable_read", "", &[200, 404]),
     ("GET", "/readyz/nothing", "", &[404]),
     ("OPTIONS", "/v3/kv/put", "", &[200]),

@@ -151,12 +151,17 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
         && process.is_some_and(|it| it.release.is_some())
         && known.floors.before(operation).current_at <= login.completion()
         && invoked < caught_up;
+    // etcd discards its tokens during a shutdown, while it still answers requests.
+    let last_moments = completed..=completed.after(TIMER_DELAY);
+    let is_stopping = process.is_some_and(|it| it.release.is_some())
+        && history.facts().processes.ends(member).any(|end| last_moments.contains(&end));
     // The age is rounded up to whole seconds.
     let may_have_expired =
         completed.since(login.invoked).as_secs() + 1 >= history.settings.auth_token_ttl_s;
     require!(
         is_unseen
             || has_waited
+            || is_stopping
             || is_signed
             || may_have_expired
             || may_lose_tokens(known, member, login.invoked, completed)

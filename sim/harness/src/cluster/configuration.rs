@@ -70,13 +70,18 @@ impl Cluster {
                 let index = self.index_of(name).expect("a request is sent only for a known member");
                 let added_to = self[via].membership.generation;
                 let member = &mut self[index];
+                let was_listed = member.is_in_configuration();
                 member.membership.role = role;
                 if let (Request::MemberAdd { .. }, Body::Members { added, .. }) =
                     (request, &reply.body)
                 {
+                    // A member list may have shown this addition before its response arrived. The
+                    // member may then run already, and must not be wiped as if it were new again.
+                    if !was_listed || member.membership.identity != *added {
+                        member.note_added();
+                    }
                     member.membership.identity = *added;
                     member.membership.added_to = added_to;
-                    member.note_added();
                 }
             }
             Outcome::Unknown(_) => self.has_unresolved_change = true,
@@ -104,6 +109,7 @@ impl Cluster {
                     member.membership.role =
                         if entry.is_learner { Role::Learner } else { Role::Voter };
                     if !is_in_configuration {
+                        member.membership.identity = Some(entry.id);
                         member.note_added();
                         member.restart = Restart::ByHeal;
                     }

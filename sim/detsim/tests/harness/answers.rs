@@ -66,7 +66,8 @@ fn an_error_that_asserts_something_must_be_true() {
     let compacted = "mvcc: required revision has been compacted";
     is_found("put k a\nput k b\nget k rev=2 serializable", "wrong-refusal", fails(future));
     is_found("put k a\ncompact\nget k serializable", "wrong-refusal", fails(compacted));
-    is_found("put k a\nput k b\ncompact\nget k rev=3 streamed", "false-error", fails(compacted));
+    let streamed = passing("put k a\nput k b\ncompact\nget k rev=3 streamed");
+    finds(&streamed, "false-error", fails(compacted));
     for text in [
         future,
         compacted,

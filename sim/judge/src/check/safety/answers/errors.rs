@@ -137,6 +137,8 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
     // checked.
     let process = history.process_of(operation);
+    // detcd has no release, and does not get the excuses for etcd's quirks.
+    let is_etcd = process.is_some_and(|it| it.release.is_some());
     let is_signed = process.is_some_and(|it| it.signs_tokens());
     // A member waits until it has applied the login that issued a token. If that wait times out,
     // the member reports the token as invalid.
@@ -148,13 +150,13 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     let caught_up =
         health.healthy_for(member, Needs::Quorum, login.completed, health.bounds.election());
     let is_unseen = login.member != member
-        && process.is_some_and(|it| it.release.is_some())
+        && is_etcd
         && known.floors.before(operation).current_at <= login.completion()
         && invoked < caught_up;
     // etcd discards its tokens during a shutdown, while it still answers requests.
     let last_moments = completed..=completed.after(TIMER_DELAY);
-    let is_stopping = process.is_some_and(|it| it.release.is_some())
-        && history.facts().processes.ends(member).any(|end| last_moments.contains(&end));
+    let is_stopping =
+        is_etcd && history.facts().processes.ends(member).any(|end| last_moments.contains(&end));
     // The age is rounded up to whole seconds.
     let may_have_expired =
         completed.since(login.invoked).as_secs() + 1 >= history.settings.auth_token_ttl_s;

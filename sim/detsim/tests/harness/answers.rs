@@ -360,7 +360,7 @@ fn slow_usual_hardware_explains_only_the_delays_that_it_can_cause() {
 }
 
 #[test]
-fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
+fn etcd_may_refuse_a_valid_token_only_on_a_follower_right_after_the_login_or_in_a_shutdown() {
     let verdict = |lines: &str, release: &str| {
         let text = format!(
             "cluster n1 n2 n3 bcrypt-cost=4\nstart all\nuser add root password=r\n\
@@ -379,6 +379,9 @@ fn only_a_follower_of_etcd_may_refuse_a_token_and_only_right_after_its_login() {
     assert_eq!(verdict("get k via=follower", "3.7.5"), Verdict::Passed);
     assert_eq!(verdict("get k via=follower", ""), Verdict::Safety);
     assert_eq!(verdict("get k via=leader", "3.7.5"), Verdict::Safety);
+    // etcd discards its tokens when it shuts down, but it cannot foresee a kill.
+    assert_eq!(verdict("get k via=leader\nstop leader", "3.7.5"), Verdict::Passed);
+    assert_eq!(verdict("get k via=leader\nkill leader", "3.7.5"), Verdict::Safety);
     assert_eq!(verdict("wait 2s\nget k via=follower", "3.7.5"), Verdict::Safety);
 }
 

@@ -118,6 +118,12 @@ impl<'a> Health<'a> {
         !self.withheld.contains(&exemption)
     }
 
+    /// Whether the operation went to a real etcd. detcd has no release, and does not get the
+    /// excuses that are for etcd's quirks.
+    pub(super) fn is_served_by_etcd(&self, operation: &Operation) -> bool {
+        self.history.process_of(operation).is_some_and(|process| process.release.is_some())
+    }
+
     /// When clients first saw each revision.
     pub(super) fn acknowledged(&self) -> &HighestRevisions<'a> {
         &self.acknowledged

@@ -95,7 +95,7 @@ fn impaired_leader(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
     if !is_forwarded
         || obligation.rule != Rule::NotServing
         || is_after_recovery(health, operation)
-        || !is_served_by_etcd(health, operation)
+        || !health.is_served_by_etcd(operation)
     {
         return None;
     }
@@ -131,7 +131,7 @@ fn resting_watchers(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     let &Obligation { operation, from, until, allowed, .. } = obligation;
     let is_from_the_past =
         matches!(&operation.call, Call::Watch(watch) if watch.start_revision > 0);
-    if !is_from_the_past || !is_served_by_etcd(health, operation) {
+    if !is_from_the_past || !health.is_served_by_etcd(operation) {
         return None;
     }
     let allowed = allowed?;
@@ -333,7 +333,7 @@ fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     if obligation.allowed.is_none() {
         return Some(waiver);
     }
-    if !is_served_by_etcd(health, obligation.operation) {
+    if !health.is_served_by_etcd(obligation.operation) {
         return None;
     }
     let member = health.internals?.raft.iter().rfind(|state| state.identity == target)?.member;
@@ -430,12 +430,6 @@ fn lateness(obligation: &Obligation<'_>) -> Duration {
     obligation.allowed.map_or(Duration::ZERO, |allowed| {
         obligation.until.since(obligation.from).saturating_sub(allowed)
     })
-}
-
-/// Whether the operation went to a real etcd. detcd has no release, and does not get the excuses
-/// that are for etcd's quirks.
-fn is_served_by_etcd(health: &Health<'_>, operation: &Operation) -> bool {
-    health.history.process_of(operation).is_some_and(|process| process.release.is_some())
 }
 
 /// Whether the operation failed with an error of this kind.

@@ -136,10 +136,8 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
 
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
     // checked.
-    let process = history.process_of(operation);
-    // detcd has no release, and does not get the excuses for etcd's quirks.
-    let is_etcd = process.is_some_and(|it| it.release.is_some());
-    let is_signed = process.is_some_and(|it| it.signs_tokens());
+    let is_etcd = health.is_served_by_etcd(operation);
+    let is_signed = history.process_of(operation).is_some_and(|it| it.signs_tokens());
     // A member waits until it has applied the login that issued a token. If that wait times out,
     // the member reports the token as invalid.
     let Operation { member, invoked, completed, .. } = *operation;
@@ -153,10 +151,11 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
         && is_etcd
         && known.floors.before(operation).current_at <= login.completion()
         && invoked < caught_up;
-    // etcd discards its tokens during a shutdown, while it still answers requests.
+    // etcd discards its tokens during a shutdown, while it still answers requests. A kill or a
+    // power loss is not among the exits.
     let last_moments = completed..=completed.after(TIMER_DELAY);
-    let is_stopping =
-        is_etcd && history.facts().processes.ends(member).any(|end| last_moments.contains(&end));
+    let is_stopping = is_etcd
+        && history.exits.iter().any(|it| it.member == member && last_moments.contains(&it.at));
     // The age is rounded up to whole seconds.
     let may_have_expired =
         completed.since(login.invoked).as_secs() + 1 >= history.settings.auth_token_ttl_s;

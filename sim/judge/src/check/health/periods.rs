@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Exemption, FaultKind, History, MemberIndex, PerMember, Time, Waiver};
+use detsim_record::{Call, Exemption, FaultKind, History, MemberIndex, PerMember, Time, Waiver};
 use detsim_spec::deadlines::{DRIFT_PPM_MAX, REDIAL, TIMER_DELAY};
 
 use super::{Health, Scope, Span, Window, load, service};
@@ -165,7 +165,9 @@ impl Excuses {
         let excuse = |window: &Window| {
             served.excuse(health, window.waiver(), noticeable_from(health, window), window.until)
         };
-        let own = Vec::from_iter(causes.iter().filter(|it| scopes.contains(&it.scope)).map(excuse));
+        let own =
+            causes.iter().filter(|it| scopes.contains(&it.scope) || removes(health, it, member));
+        let own = Vec::from_iter(own.map(excuse));
         let overloads = causes.iter().filter(|it| it.is_load()).map(excuse).collect();
         Excuses {
             faults: ascending([own.clone(), others].concat()),
@@ -173,6 +175,15 @@ impl Excuses {
             overloads: ascending(overloads),
         }
     }
+}
+
+/// Whether a cause is a request to remove the member. A removed member shuts down, and fails
+/// requests in the meantime.
+fn removes(health: &Health<'_>, cause: &Window, member: MemberIndex) -> bool {
+    let call = cause.operation.map(|it| &health.history.operation(it).call);
+    let Some(&Call::MemberRemove { id }) = call else { return false };
+    let mut states = health.internals.iter().flat_map(|it| &it.raft);
+    states.any(|it| it.member == member && it.identity == id)
 }
 
 /// The invocation and completion times of the linearizable requests that a member has served, in

@@ -15,19 +15,24 @@ pub(super) fn check_exclusions(request: &Operation, report: &mut Report) {
     }
 }
 
+/// Splits a request's target into its path and its settings, such as `serializable=true`.
+fn parse(target: &str) -> (&str, Vec<&str>) {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    (path, query.split('&').collect())
+}
+
 /// Whether the body of a successful health check says that it passed, and lists the expected
 /// checks. Other pages need only the right format, and an unknown path may have any body.
 fn is_passing(target: &str, body: &str) -> bool {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let has = |setting: &str| query.split('&').any(|it| it == setting);
+    let (path, settings) = parse(target);
     // As in etcd, the value of this parameter does not matter.
-    let is_verbose = has("verbose") || query.contains("verbose=");
+    let is_verbose = settings.iter().any(|it| it.split('=').next() == Some("verbose"));
     let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
     match path {
         "/health" => body.starts_with(r#"{"health":"true""#),
         "/readyz" if is_verbose => ["data_corruption", "serializable_read"]
             .into_iter()
-            .all(|check| lists(check) != has(&format!("exclude={check}"))),
+            .all(|check| lists(check) != settings.contains(&format!("exclude={check}").as_str())),
         "/debug/vars" => body.starts_with('{') && body.contains(r#""raft.status""#),
         "/version" => body.starts_with(r#"{"etcdserver":"3."#),
         _ if !path.starts_with("/readyz") && !path.starts_with("/livez") => true,
@@ -62,11 +67,10 @@ pub(super) fn check_health(request: &Operation, roles: &[&RaftState], report: &m
 
 /// Whether a health check includes a linearizable read.
 fn needs_leader(target: &str) -> bool {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let lacks = |setting| query.split('&').all(|it| it != setting);
+    let (path, settings) = parse(target);
     match path {
-        "/health" => lacks("serializable=true"),
-        "/readyz" | "/readyz/linearizable_read" => lacks("exclude=linearizable_read"),
+        "/health" => !settings.contains(&"serializable=true"),
+        "/readyz" | "/readyz/linearizable_read" => !settings.contains(&"exclude=linearizable_read"),
         _ => false,
     }
 }
@@ -79,7 +83,7 @@ mod tests {
     fn any_value_of_verbose_asks_for_the_list_of_checks() {
         let list = "[+]serializable_read ok\nok";
         assert!(is_passing("/livez?verbose=true", list));
-        assert!(!is_passing("/livez", list));
+        assert!(!is_passing("/livez?noverbose=1", list));
         assert!(!is_passing("/readyz?verbose=1", "ok"));
     }
 }

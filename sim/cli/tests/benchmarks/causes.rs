@@ -29,7 +29,7 @@ fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
         .has("put.p50_ns", 400e6..410e6);
     bench(&workdir, "--load via=n4").says(2, "n1 to n3");
     bench(&workdir, "--rtt a-b=9ms --load zone=z").says(2, "`z` has no members");
-    bench(&workdir, "--rtt a-b=9ms,a-c=9ms").says(2, "some pairs of zones have no round-trip time");
+    bench(&workdir, "--rtt a-b=9ms,a-c=9ms").says(2, "`b-c` have no round-trip time");
 }
 
 #[test]

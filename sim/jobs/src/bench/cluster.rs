@@ -140,25 +140,15 @@ impl Cluster {
             setup.push(format!("link {one} | {other} latency={latency}{tail} usual"));
         }
 
-        // A zone that has only the clients comes after those of the members.
-        let clients = zones.len();
-        if let Some(Zone { name, .. }) = places.get(clients)
-            && links.iter().filter(|link| link.ends.contains(&clients)).count() < zones.len()
-        {
-            return Err(Usage(format!(
-                "--load: the zone `{name}` has no members, so --rtt must give its distance to \
-                 each zone"
-            )));
-        }
-
         // A missing time would be that of a local link, and so make the cluster look too fast.
-        let between_members = links.iter().filter(|link| !link.ends.contains(&clients)).count();
-        if between_members > 0 && between_members < zones.len() * (zones.len() - 1) / 2 {
-            return Err(Usage(
-                "--rtt: some pairs of zones have no round-trip time; name each pair, or add a \
-                 time for all others, as in `a-b=2ms,12ms`"
-                    .to_owned(),
-            ));
+        if (!links.is_empty() || places.len() > zones.len())
+            && let Some(ends) = pairs(&places).find(|ends| !links.iter().any(|it| it.joins(*ends)))
+        {
+            let pair = ends.map(|place| places[place].name.as_str()).join("-");
+            return Err(Usage(format!(
+                "--rtt: the zones `{pair}` have no round-trip time; add one, as in `{pair}=2ms`, \
+                 or end the list with a time for all other pairs"
+            )));
         }
 
         let is_spread = !links.is_empty() && zones.len() > 1;
@@ -244,6 +234,11 @@ fn with_clients(zones: &[Zone], client_zone: Option<&String>) -> Vec<Zone> {
     places
 }
 
+/// The indices of each pair of zones.
+fn pairs(zones: &[Zone]) -> impl Iterator<Item = [usize; 2]> {
+    (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other]))
+}
+
 /// Lists each pair of zones that has a round-trip time once.
 fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
     let mut links = Vec::<Link>::new();
@@ -255,7 +250,7 @@ fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
         links.push(Link { ends, rtt: *rtt });
     }
     let Some(rtt) = options.rtt_of(&Distance::Others) else { return Ok(links) };
-    for ends in (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other])) {
+    for ends in pairs(zones) {
         if !links.iter().any(|link| link.joins(ends)) {
             links.push(Link { ends, rtt });
         }
@@ -288,15 +283,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_pair_that_is_given_twice_counts_once() {
+    fn the_zone_of_the_clients_needs_a_time_to_every_other_zone() {
         let rtt = |pair: &str| (Distance::Pair(pair.to_owned()), Duration::from_millis(5));
         let options = ClusterOptions {
             zones: vec![("a".to_owned(), 2), ("b".to_owned(), 1)],
-            rtt: vec![rtt("far-a"), rtt("a-far")],
+            rtt: vec![rtt("a-b"), rtt("far-a"), rtt("a-far")],
             client_zone: Some("far".to_owned()),
             ..ClusterOptions::default()
         };
         let Err(Usage(why)) = Cluster::of(&options) else { panic!("`far-b` is missing") };
-        assert!(why.contains("must give its distance to each zone"), "{why}");
+        assert!(why.contains("`b-far` have no round-trip time"), "{why}");
     }
 }

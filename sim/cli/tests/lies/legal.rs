@@ -1,7 +1,7 @@
 //! Recognizes falsified responses that a correct etcd could have given, and explains why the
 //! checkers miss some illegal ones.
 
-use detsim_record::{Header, History, Operation};
+use detsim_record::{Call, Header, History, Operation};
 
 use super::falsify::Lie;
 
@@ -19,6 +19,9 @@ pub fn reason(history: &History, lie: &Lie) -> Option<&'static str> {
         | ("WatchClosed", ".header.revision", "zeroed")
         | ("Metrics", ".buckets", _) => "etcd may leave this field out",
         ("LeaseTimeToLive", ".ttl_s", "plus one") => "a leader may extend a lease",
+        ("LeaseTimeToLive", ".ttl_s", "zeroed") if is_overdue(history, operation) => {
+            "a lease that has outlived its promised TTL may expire at any time"
+        }
         ("WatchEvents", ".events.prev_kv", "left out") if lie.follows_cancellation(history) => {
             "etcd forgets the options of a watch that its client has cancelled"
         }
@@ -44,6 +47,15 @@ fn rises(history: &History, operation: &Operation, field: fn(&Header) -> u64) ->
     let value = |operation: &Operation| operation.reply().map(|reply| field(&reply.header));
     let mut begun = history.operations.iter().take_while(|it| it.invoked <= operation.completed);
     value(operation) > Some(0) && begun.any(|it| value(it) > value(operation))
+}
+
+/// Whether an operation asks about a lease whose acknowledged TTLs have all run out.
+fn is_overdue(history: &History, operation: &Operation) -> bool {
+    let Call::LeaseTimeToLive { id, .. } = operation.call else { return false };
+    history.operations.iter().filter(|it| it.precedes(operation)).all(|earlier| {
+        let renewal = earlier.renewal().filter(|(renewed, _)| *renewed == id);
+        renewal.is_none_or(|(_, ttl)| earlier.invoked.after(ttl) <= operation.completed)
+    })
 }
 
 fn is_hashed_twice(history: &History, operation: &Operation) -> bool {

@@ -35,7 +35,10 @@ impl PeerConnections {
     /// Keeps or closes a connection after a complete response. Returns its previous role.
     pub(super) fn release(&mut self, context: &mut PeerContext<'_>, number: u32) -> Option<Role> {
         let role = &mut self.connections.get_mut(&number)?.role;
+        // Only success or "lease not found" suggests that the peer leads. After any other
+        // response the URL is resolved again, because its name may have pointed to another member.
         if let Role::Client { purpose, head: Some(head), .. } = role
+            && matches!(head.status(), 200 | 404)
             && let Some(url) = purpose.reused_for().filter(|_| !head.is_last())
         {
             let idle = Role::Idle {

@@ -126,6 +126,17 @@ fn forwarded_renewals_share_a_connection_until_it_has_been_idle() {
 }
 
 #[test]
+fn a_connection_to_a_member_that_does_not_lead_is_not_reused() {
+    let (_, actions) = Side::new().with(|peers, context| {
+        let call = PeerCall::LeaseKeepAlive(Default::default());
+        peers.call(context, CallId(1), "http://a:1", call, Duration::from_secs(5));
+        let refusal = "HTTP/1.1 400 Bad Request\r\nContent-Length: 0\r\n\r\n";
+        peers.receive(context, 1, &mut refusal.into());
+    });
+    assert!(matches!(actions[..], [.., NodeAction::Close(1)]));
+}
+
+#[test]
 fn snapshots_that_time_out_or_are_given_up_count_as_failures() {
     let shows = |side: &Side, name: &str, value: u64| {
         let mut page = crate::node::Page::default();

@@ -41,7 +41,6 @@ enum Grade {
     ToolKill,
     /// Any fault that has a [`FaultKind`].
     Impairment,
-    Exit,
     Down,
     Restart,
 }
@@ -99,12 +98,11 @@ fn summary(history: &History, faults: &[FaultPhrase<'_>]) -> Option<String> {
     Some(text)
 }
 
-/// The nemesis events that happened before a finding, in order.
+/// The nemesis events that happened before a finding, in order, without the processes' own exits.
 fn preceding_events<'a>(history: &'a History, finding: &Finding) -> Vec<&'a NemesisEvent> {
-    // A crash does not precede itself.
-    let crash = super::signature::exit(history, finding);
-    let is_own = |event: &NemesisEvent| {
-        crash.is_some_and(|exit| {
+    // A process that exits by itself reacts to a fault, and naming its exit would hide that fault.
+    let is_exit = |event: &NemesisEvent| {
+        history.own_exits().any(|exit| {
             event.at == exit.at && event.fault_events.contains(&FaultEvent::Ended(exit.member))
         })
     };
@@ -113,7 +111,7 @@ fn preceding_events<'a>(history: &'a History, finding: &Finding) -> Vec<&'a Neme
     let [_, last] = super::loss::first_and_last(history, finding);
     let ends_with_reply = last.is_some_and(|op| op.reply().is_some() && op.completed == finding.at);
     let is_later = |at| at > finding.at || (at == finding.at && ends_with_reply);
-    history.nemesis_events.iter().filter(|event| !is_later(event.at) && !is_own(event)).collect()
+    history.nemesis_events.iter().filter(|event| !is_later(event.at) && !is_exit(event)).collect()
 }
 
 /// All faults and maintenance requests before a finding, in order: `a compaction was requested and
@@ -186,8 +184,6 @@ fn grade<'a>(
 ) -> Option<(Grade, FaultPhrase<'a>)> {
     let is_back =
         |member| history.facts().processes.starts(member).any(|at| (event.at..=now).contains(&at));
-    let has_exited =
-        |member| history.own_exits().any(|exit| exit.at == event.at && exit.member == member);
     let is_damaged = |member| {
         event
             .faults()
@@ -207,7 +203,6 @@ fn grade<'a>(
             return Some((Impairment, of_fault(fault)?));
         }
         FaultEvent::Ended(host) if history.is_app_done(host, event.at) => return None,
-        FaultEvent::Ended(member) if has_exited(member) => (Exit, ["# exited"; 2], member),
         FaultEvent::Ended(member) if is_back(member) => (Restart, ["# restarted"; 2], member),
         FaultEvent::Ended(member) => (Down, ["# went down"; 2], member),
         FaultEvent::Started(_) | FaultEvent::Narrows(_) | FaultEvent::Ends { .. } => return None,

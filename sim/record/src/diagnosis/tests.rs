@@ -3,7 +3,8 @@
 use super::*;
 use crate::samples::{RecordBuilder, ms, stale_read};
 use crate::{
-    Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, Restored, Severity,
+    Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, ProcessExit, Restored,
+    Severity,
 };
 
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
@@ -150,6 +151,10 @@ fn only_earlier_faults_are_named() {
         vec![FaultEvent::Wiped(MemberIndex(0)), FaultEvent::Started(MemberIndex(0))],
     );
     history.begins(4_000, (1, FaultKind::Hang), &[1], "disk n2 hang");
+    // An exit is not a fault.
+    history.stops(4_100, &[2], "n3 exits");
+    let exit = ProcessExit { at: ms(4_100), member: MemberIndex(2), code: 1, ..Default::default() };
+    history.run.history.exits.push(exit);
     let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
     assert_eq!(
         [500, 1_500, 2_500, 3_500, 4_500].map(before),

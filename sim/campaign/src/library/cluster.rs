@@ -95,7 +95,7 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     lines.extend(deployment.configuration());
     lines.extend(deployment.first_start(deployment.patience()));
     let setup = lines.join("\n");
-    let statements = Loaded::read(&name, &setup, registry)?.script.lines.into_iter();
+    let statements = Loaded::composed(&name, &setup, registry)?.script.lines.into_iter();
     let cluster = Cluster {
         setup: statements.filter_map(|line| line.statement).collect(),
         members: deployment.members.len(),
@@ -104,6 +104,6 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     };
     Ok(Loaded {
         form: Form::Cluster(Arc::new(cluster)),
-        ..Loaded::read(&name, &format!("{setup}\n{LOAD}"), registry)?
+        ..Loaded::composed(&name, &format!("{setup}\n{LOAD}"), registry)?
     })
 }

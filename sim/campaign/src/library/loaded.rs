@@ -74,6 +74,16 @@ impl Loaded {
         Ok(Loaded::new(name, script, registry))
     }
 
+    /// Parses a script that detsim has composed from the user's options or deployment files.
+    ///
+    /// # Errors
+    ///
+    /// With the first error. It has no line number, because the user has never seen the script.
+    pub fn composed(name: &str, text: &str, registry: Registry) -> Result<Loaded, Usage> {
+        let script = registry.parse(name, text).map_err(|errors| errors[0].problem.clone());
+        Ok(Loaded::new(name, script.about(name)?, registry))
+    }
+
     /// Returns a scenario with the same name and another script.
     #[must_use]
     pub fn with_script(&self, script: Script) -> Loaded {

@@ -285,7 +285,7 @@ impl Setup {
             let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
             lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
             lines.extend(load.expectations());
-            let scenario = Loaded::read(&name, &lines.join("\n"), registry)?;
+            let scenario = Loaded::composed(&name, &lines.join("\n"), registry)?;
             Ok(Placed { zone: zone.map(|zone| zone.name.clone()), scenario })
         };
         zones.into_iter().map(placed).collect()

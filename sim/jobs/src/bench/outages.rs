@@ -162,7 +162,7 @@ impl<'a> Plan<'a> {
             after = election * 6 + Duration::from_secs(2);
         }
         lines.push(format!("run {}\nsettle", show_duration(after)));
-        Loaded::read("size", &lines.join("\n"), self.context.registry)
+        Loaded::composed("size", &lines.join("\n"), self.context.registry)
     }
 }
 

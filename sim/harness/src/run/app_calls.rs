@@ -1,4 +1,5 @@
-//! Records the etcd calls and the assertions of users' applications in the history.
+//! Handles what users' applications do. Their etcd calls and assertions go into the history, their
+//! `systemctl` commands and snapshots take effect, and a retry storm ends the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -29,8 +30,9 @@ pub struct AppCalls {
     open: BTreeMap<CallId, OpId>,
     /// The open calls to other applications, which are in `History::between_apps`.
     to_apps: BTreeMap<CallId, OpId>,
-    /// The clients that have no operation, by their host and the number of its process. A client is
-    /// sequential, and is retired after an unknown outcome.
+    /// The clients that have no operation, by their host and the number of its process. The key is
+    /// `None` for an application without a host. A client is sequential, and is retired after an
+    /// unknown outcome.
     idle: BTreeMap<Option<(MemberIndex, u32)>, BTreeSet<ClientId>>,
     /// The failures since `counted_since`, by the index of the application and the text of the
     /// call.
@@ -172,7 +174,8 @@ pub fn app_event(
     Ok(())
 }
 
-/// Adds an event to the history. `index` is that of its application.
+/// Adds an event to the history, or carries out what it asks for. `index` is that of its
+/// application.
 fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), Stop> {
     let host = runner.history.apps[index].host;
     let now = runner.world.now();
@@ -183,6 +186,7 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
     let idle = idle.entry(process).or_default();
     match event {
         AppEvent::Invoked(call_id, callee, call) if runner.cluster[callee].is_app() => {
+            // In the history of calls between applications, each application is one client.
             let calls = history.between_apps.get_or_insert_default();
             to_apps.insert(call_id, calls.invoke(ClientId(index as u32), callee, call, now));
         }
@@ -191,7 +195,8 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             app.clients.insert(client);
             let is_login = matches!(call, Call::Authenticate { .. });
             let op = history.invoke(client, member, call, now);
-            // A login that refers to itself keeps its token from the scenario's clients.
+            // The scenario's clients must not use this token, so the login is marked as private by
+            // referring to itself.
             history.operations[op.0 as usize].login = is_login.then_some(op);
             open.insert(call_id, op);
         }
@@ -225,8 +230,8 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             app.claims.push(TimedClaim { earliest, latest: now, claim });
         }
         AppEvent::Commanded(id, line) => {
-            // A script that restores a cluster expects its revision to go back, so its later calls
-            // count as those of new clients.
+            // Any command may be part of a restore, after which the script expects the revision to
+            // go back. So its later calls count as those of new clients.
             idle.clear();
             systemctl::run(runner, host.expect("only a sidecar runs `systemctl`"), id, &line)?;
         }

@@ -470,7 +470,7 @@ impl HttpConnection {
             self.exchange = None;
             match result {
                 Ok(PeerAnswer::Version { server, cluster }) => {
-                    let text = peer::version(server, cluster, self.settings.grpc.compat);
+                    let text = peer::version_json(server, cluster, self.settings.grpc.compat);
                     self.answer(200, &[JSON], &text);
                 }
                 _ => self.answer(503, &[TEXT, NO_SNIFF], "Service Unavailable\n"),

@@ -345,7 +345,7 @@ impl PeerConnections {
     fn dial(&mut self, context: &mut PeerContext<'_>, attempt: Attempt, url: &str) {
         let Some(header) = (context.peer_header)(Some(attempt.peer)) else { return };
         let target = peer::stream_target(attempt.stream, header.from);
-        let fields = peer::fields(&header);
+        let fields = peer::identity_fields(&header);
         let mut request = Vec::new();
         h1::request_head(&mut request, "GET", &target, host_of(url), &fields, 0);
         self.send_request(
@@ -376,7 +376,7 @@ impl PeerConnections {
             Some(_) => ("/raft/snapshot", peer::MIME_STREAM, peer::snapshot_start(message)),
             None => ("/raft", peer::MIME_PROTOBUF, message.encode()),
         };
-        let mut fields = peer::fields(&header);
+        let mut fields = peer::identity_fields(&header);
         fields.push(("Content-Type", kind.to_owned()));
         let mut request = Vec::new();
         let length = start.len() + database.map_or(0, |database| database.size_bytes as usize);
@@ -410,7 +410,7 @@ impl PeerConnections {
         timeout: Duration,
     ) {
         let mut request = Vec::new();
-        peer::request(&mut request, host_of(url), &call);
+        peer::write_call(&mut request, host_of(url), &call);
         let purpose = Purpose::Call(id, call, url.to_owned());
         self.send_request(
             context,

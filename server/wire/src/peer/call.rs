@@ -10,13 +10,13 @@ use detcd::proto::etcdserverpb as pb;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-use super::dial::{MIME_PROTOBUF, error, hex};
+use super::dial::{MIME_PROTOBUF, hex, write_error};
 use crate::h1::{self, Head, Message};
 
 const MIME_JSON: &str = "application/json";
 
 /// Writes the request for a call. `read_call` is the inverse.
-pub fn request(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
+pub fn write_call(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
     let mut fields = Vec::new();
     let mut cluster = None;
     let (method, target, body) = match call {
@@ -113,14 +113,14 @@ fn token(head: &Head) -> Option<Bytes> {
 }
 
 /// Writes the response to a call.
-pub fn answer(
+pub fn write_answer(
     out: &mut Vec<u8>,
     result: &Result<PeerAnswer, PeerCallError>,
     compat: CompatVersion,
 ) {
     let reply = match result {
-        Err(PeerCallError::Refused { status, body }) => return error(out, *status, body),
-        Err(PeerCallError::Unreachable(text)) => return error(out, 503, text),
+        Err(PeerCallError::Refused { status, body }) => return write_error(out, *status, body),
+        Err(PeerCallError::Unreachable(text)) => return write_error(out, 503, text),
         Ok(reply) => reply,
     };
     let mut cluster_id = None;
@@ -131,7 +131,7 @@ pub fn answer(
         }
         PeerAnswer::Promoted(members) => (MIME_JSON, (encode_members(members) + "\n").into_bytes()),
         PeerAnswer::Version { server, cluster } => {
-            (MIME_JSON, version(server, cluster, compat).into_bytes())
+            (MIME_JSON, version_json(server, cluster, compat).into_bytes())
         }
         PeerAnswer::DowngradeEnabled(is_enabled) => {
             ("text/plain", is_enabled.to_string().into_bytes())
@@ -150,7 +150,7 @@ pub fn answer(
 }
 
 /// The body of `/version`, on both the client and the peer port.
-pub fn version(server: &str, cluster: &str, compat: CompatVersion) -> String {
+pub fn version_json(server: &str, cluster: &str, compat: CompatVersion) -> String {
     let storage = if cluster == "not_decided" { "unknown" } else { cluster };
     let [server, cluster, storage] = [server, cluster, storage].map(Value::from);
     match compat {
@@ -275,7 +275,7 @@ mod tests {
             ),
         ] {
             let mut out = Vec::new();
-            request(&mut out, "a:1", &call);
+            write_call(&mut out, "a:1", &call);
             let read = |reader: &mut Reader, out: &[u8]| {
                 reader.next(&mut BytesMut::from(out), usize::MAX).unwrap().unwrap()
             };
@@ -286,7 +286,7 @@ mod tests {
                 Err(PeerCallError::Refused { status: 412, body: "cluster ID mismatch".to_owned() }),
             ] {
                 out.clear();
-                answer(&mut out, &result, CompatVersion::V3_6);
+                write_answer(&mut out, &result, CompatVersion::V3_6);
                 assert_eq!(read_answer(&call, &read(&mut Reader::of_responses(), &out)), result);
             }
         }

@@ -65,7 +65,7 @@ pub fn stream_target(stream: Stream, from: MemberId) -> String {
 }
 
 /// The headers that identify a member.
-pub fn fields(header: &PeerHeader) -> Vec<(&'static str, String)> {
+pub fn identity_fields(header: &PeerHeader) -> Vec<(&'static str, String)> {
     let mut fields = vec![
         ("X-Server-From", header.from.to_string()),
         ("X-Server-Version", header.version.clone()),
@@ -83,7 +83,7 @@ pub(super) fn hex(text: &str) -> Option<u64> {
 }
 
 /// Parses a raft request. Returns `None` for other paths.
-pub fn read(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
+pub fn read_raft_request(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
     let path = head.path();
     let request = match path.strip_prefix("/raft")? {
         "" => RaftRequest::Message,
@@ -129,7 +129,7 @@ pub fn refuse(out: &mut Vec<u8>, refusal: DialRefusal) {
         DialRefusal::ToMismatch => (412, "to field mismatch"),
         DialRefusal::NotServing => (503, "not serving"),
     };
-    error(out, status, text);
+    write_error(out, status, text);
 }
 
 /// The router's own response, if the request reaches no handler.
@@ -163,7 +163,7 @@ pub fn wrong_method(head: &Head) -> Option<Vec<u8>> {
 }
 
 /// Writes a plain-text error response, like Go's `http.Error`.
-pub fn error(out: &mut Vec<u8>, status: u16, text: &str) {
+pub fn write_error(out: &mut Vec<u8>, status: u16, text: &str) {
     error_with(out, status, text, None);
 }
 

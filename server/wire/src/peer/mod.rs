@@ -6,11 +6,13 @@ mod dial;
 mod envelope;
 mod stream;
 
-pub use call::{NoCall, answer, is_foreign_hash, read_answer, read_call, request, version};
+pub use call::{
+    NoCall, is_foreign_hash, read_answer, read_call, version_json, write_answer, write_call,
+};
 pub use dial::{
     BODY_MAX, LENGTH_BYTES, MIME_PROTOBUF, MIME_STREAM, RaftRequest, SnapshotStartError, detour,
-    error, fields, is_snapshot, read, read_refusal, read_snapshot, refuse, snapshot_start,
-    stream_target, wrong_method,
+    identity_fields, is_snapshot, read_raft_request, read_refusal, read_snapshot, refuse,
+    snapshot_start, stream_target, write_error, wrong_method,
 };
 pub use envelope::Envelope;
 pub use stream::{StreamError, StreamReader, StreamWriter};

@@ -85,16 +85,16 @@ fn write_again(message: &Message) {
 /// Peer requests and responses.
 pub fn peer(bytes: &[u8]) {
     for Message { head, body } in whole(Reader::of_requests(), bytes) {
-        if let Some((request, header)) = peer::read(&head) {
+        if let Some((request, header)) = peer::read_raft_request(&head) {
             let Start::Request { method, target } = &head.start else { unreachable!() };
             let mut out = Vec::new();
-            h1::request_head(&mut out, method, target, "a", &peer::fields(&header), 0);
+            h1::request_head(&mut out, method, target, "a", &peer::identity_fields(&header), 0);
             let again = whole(Reader::of_requests(), &out);
-            assert_eq!(peer::read(&again[0].head), Some((request, header)));
+            assert_eq!(peer::read_raft_request(&again[0].head), Some((request, header)));
         }
         if let Ok(call) = peer::read_call(&head, &body) {
             let mut out = Vec::new();
-            peer::request(&mut out, "a", &call);
+            peer::write_call(&mut out, "a", &call);
             let again = whole(Reader::of_requests(), &out);
             assert_eq!(peer::read_call(&again[0].head, &again[0].body), Ok(call));
         }
@@ -103,7 +103,7 @@ pub fn peer(bytes: &[u8]) {
         for call in calls() {
             if let Ok(answer) = peer::read_answer(&call, &message) {
                 let mut out = Vec::new();
-                peer::answer(&mut out, &Ok(answer.clone()), CompatVersion::V3_6);
+                peer::write_answer(&mut out, &Ok(answer.clone()), CompatVersion::V3_6);
                 let again = whole(Reader::of_responses(), &out);
                 assert_eq!(peer::read_answer(&call, &again[0]), Ok(answer));
             }
@@ -253,15 +253,15 @@ pub fn seeds() -> Vec<Vec<u8>> {
         write(&mut out);
         seeds.push(out);
     };
-    calls().iter().for_each(|call| add(&|out| peer::request(out, "a", call)));
+    calls().iter().for_each(|call| add(&|out| peer::write_call(out, "a", call)));
     for answer in answers {
-        add(&|out| peer::answer(out, &Ok(answer.clone()), CompatVersion::V3_6));
+        add(&|out| peer::write_answer(out, &Ok(answer.clone()), CompatVersion::V3_6));
     }
     for stream in Stream::ALL {
         let target = peer::stream_target(stream, header.from);
-        add(&|out| h1::request_head(out, "GET", &target, "a", &peer::fields(&header), 0));
+        add(&|out| h1::request_head(out, "GET", &target, "a", &peer::identity_fields(&header), 0));
     }
-    let mut fields = peer::fields(&header);
+    let mut fields = peer::identity_fields(&header);
     fields.pop();
     let message = append(3, 7, 2).encode();
     add(&|out| {

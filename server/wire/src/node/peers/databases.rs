@@ -193,7 +193,7 @@ impl PeerConnections {
             Err(error) => error.to_string(),
         };
         self.undecodable_snapshot(id, from);
-        self.answer(number, |out| peer::error(out, 400, &refusal));
+        self.answer(number, |out| peer::write_error(out, 400, &refusal));
         Upload::Unwanted
     }
 }

@@ -60,7 +60,7 @@ impl PeerConnections {
     fn dispatch(&mut self, context: &mut PeerContext<'_>, connection: u32, message: Message) {
         let Message { head, body } = message;
         let id = CallId(self.peers.next_number());
-        let (request, input) = match peer::read(&head) {
+        let (request, input) = match peer::read_raft_request(&head) {
             Some((request, header)) => {
                 let from = header.from;
                 (Some((request, from)), Input::PeerDial { id, header: Box::new(header) })
@@ -79,7 +79,7 @@ impl PeerConnections {
                     return self.answer(connection, |out| peer::refuse(out, refusal));
                 }
                 Err(peer::NoCall { status, text }) => {
-                    return self.answer(connection, |out| peer::error(out, status, &text));
+                    return self.answer(connection, |out| peer::write_error(out, status, &text));
                 }
             },
         };
@@ -109,7 +109,7 @@ impl PeerConnections {
         compat: CompatVersion,
     ) {
         if let Some(inbound) = self.inbound.remove(&id) {
-            self.answer(inbound.connection, |out| peer::answer(out, result, compat));
+            self.answer(inbound.connection, |out| peer::write_answer(out, result, compat));
         }
     }
 
@@ -147,7 +147,7 @@ impl PeerConnections {
                 Err(_) => {
                     *self.counts.undecodable.entry(from).or_default() += 1;
                     self.answer(connection, |out| {
-                        peer::error(out, 400, "error unmarshalling raft message");
+                        peer::write_error(out, 400, "error unmarshalling raft message");
                     });
                 }
             },
@@ -161,7 +161,7 @@ impl PeerConnections {
             // The sender has gone while the member decided.
             RaftRequest::Snapshot => {}
             RaftRequest::Invalid(text) => {
-                self.answer(connection, |out| peer::error(out, 404, text))
+                self.answer(connection, |out| peer::write_error(out, 404, text))
             }
         }
     }
@@ -205,7 +205,9 @@ impl PeerConnections {
             self.answer(connection, |out| h1::response(out, 204, &[], b""));
         } else {
             self.resume_upload(connection, Some(Upload::Unwanted));
-            self.answer(connection, |out| peer::error(out, 500, "failed to save KV snapshot"));
+            self.answer(connection, |out| {
+                peer::write_error(out, 500, "failed to save KV snapshot")
+            });
         }
     }
 }

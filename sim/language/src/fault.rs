@@ -45,7 +45,8 @@ pub enum Fault {
     UsualDisk(MemberIndex, DiskModel),
     /// Sets a host's number of cores, which takes effect for its next process.
     Cores(MemberIndex, u32),
-    /// Copies the first host's disk to the second's. Neither may be running a process.
+    /// Copies the first host's disk to the second's, which thereby takes over the member's
+    /// identity. Neither may be running a process.
     CopyDisk(MemberIndex, MemberIndex),
     /// A change of a host's clocks.
     Clock(MemberIndex, ClockFault),

@@ -135,6 +135,7 @@ impl Observed {
         let mut orders = self.orders.get(&revision).into_iter().flatten();
         let mut reads = self.local_reads.get(&revision).into_iter().flatten();
         let mut seen = self.seen.get(&revision).into_iter().flatten();
+        // A key that is missing from `changes` has no position, but the last condition rejects it.
         !changes.iter().any(|change| self.rules_out(change, revision))
             && reads.all(|(call, reply)| {
                 model.read_at(call, revision).disagreement(call, reply).is_none()
@@ -157,7 +158,8 @@ impl Observed {
                 Span::new(start, end).holds(key) && delivered.holds(revision)
             })
         };
-        // The only put of this value was seen at another revision.
+        // The only put of this value was seen at some revision. That is another one, because the
+        // key was not seen at this revision.
         let is_elsewhere = || {
             let known = self.values.get(key).and_then(|values| values.get(&change.kv.value));
             !change.is_delete && matches!(known, Some(Some(_))) && self.is_put_once(&change.kv)

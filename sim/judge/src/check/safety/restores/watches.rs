@@ -32,7 +32,7 @@ pub(super) fn check(
 ) {
     let received = responses(history);
     let mut cursors: BTreeMap<(ClientId, &Blob, &Blob), Cursor<'_>> = BTreeMap::new();
-    let mut carried = 0;
+    let mut resumed = 0;
     let mut refused = 0;
     for operation in &history.operations {
         let cursor = |known| Cursor { known, store: owners.store_of(operation), operation };
@@ -47,13 +47,15 @@ pub(super) fn check(
             continue;
         };
         let store = owners.store_of(operation);
-        let who = (operation.client, &watch.key, &watch.range_end);
+        let cache = (operation.client, &watch.key, &watch.range_end);
+        let previous = cursors.insert(cache, cursor(position(watch, messages)));
         // Only a watch that resumes exactly where the client had stopped in an older cluster is
         // checked.
-        let before = cursors.insert(who, cursor(position(watch, messages)));
-        let before = before.filter(|it| it.store < store && watch.start_revision == it.known + 1);
-        let Some((before, begun)) = before.zip(initial_revision(history, store)) else { continue };
-        carried += 1;
+        let before = previous.filter(|it| it.store < store && watch.start_revision == it.known + 1);
+        let Some((before, restored_at)) = before.zip(initial_revision(history, store)) else {
+            continue;
+        };
+        resumed += 1;
         if messages.iter().any(|it| it.message.compact_revision > 0) {
             refused += 1;
             continue;
@@ -62,33 +64,38 @@ pub(super) fn check(
         // the client's position. A cluster without a timeline shows no changes.
         let has_changes = |timeline: &Timeline| {
             let span = Span::new(&watch.key, &watch.range_end);
-            timeline.model.changes_in(span, begun + 1, before.known).next().is_some()
+            timeline.model.changes_in(span, restored_at + 1, before.known).next().is_some()
         };
         let differs =
             [before.store, store].iter().any(|it| timelines[*it].is_some_and(has_changes));
-        let is_compacted = before.known < begun && history.restored[store - 1].bumped > 0;
+        // A restore that bumps the revision marks all earlier ones as compacted, so a watch from
+        // one of them must not be served.
+        let is_compacted = before.known < restored_at && history.restored[store - 1].bumped > 0;
         let is_served = messages.iter().any(|it| delivered_up_to(&it.message).is_some());
+        // The cluster has reached at least its initial revision, and that of its first response.
         let revision = messages[0].message.revision;
-        let (rule, though) = if begun.max(revision) < before.known {
+        let (rule, reason) = if restored_at.max(revision) < before.known {
             (Rule::WatchAheadOfCluster, format!("the cluster is only at revision {revision}"))
         } else if differs {
             (
                 Rule::StaleCache,
-                format!("the watched keys have had a different history since revision {begun}"),
+                format!(
+                    "the watched keys have had a different history since revision {restored_at}"
+                ),
             )
         } else if is_compacted && is_served {
-            (Rule::StaleCache, format!("the restore has compacted revision {begun}"))
+            (Rule::StaleCache, format!("the restore has compacted revision {restored_at}"))
         } else {
             continue;
         };
         let text = format!(
             "{operation} resumes where {} had left off. The restored cluster accepts the watch, \
-             although {though}",
+             although {reason}",
             before.operation
         );
         report.find_in(rule, &[before.operation, operation], text);
     }
     let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
-    report.checked(&rules, carried, "client caches kept across a snapshot restore");
+    report.checked(&rules, resumed, "client caches kept across a snapshot restore");
     report.note(refused, "client caches whose watch the restored cluster refused as compacted");
 }

@@ -76,7 +76,7 @@ use_archive() {
     gives 0 '^  The load holds' readme bench
     # A rehearsal must find a mistake, and fix it. The warning is for an alarm in the backup.
     sed -i 's/state existing/state new/' etcd.service
-    gives 1 '^with the changes: 1 with a warning, [0-9]+ passed' \
+    gives 7 '^with the changes: 1 with a warning, [0-9]+ passed' \
         detsim rehearse etcd.service --server etcd=3.6 --to 3.7 --backup snapshot.db
 }
 

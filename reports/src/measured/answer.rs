@@ -29,7 +29,12 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
     let error = subject.runs.iter().find_map(|run| run.usual_error.as_ref());
     let error = error.map(|error| format!("The most frequent error was `{error}`."));
     if subject.requests_of("all").is_none_or(|requests| requests.served == 0) {
-        sentences.push("No request was served.".to_owned());
+        let answer = if subject.runs.is_empty() {
+            "Nothing was measured."
+        } else {
+            "No request was served."
+        };
+        sentences.push(answer.to_owned());
         sentences.extend(error);
         return sentences;
     }

@@ -65,7 +65,7 @@ impl ValueType {
             ValueType::Rate => "a rate like `200/s`",
             ValueType::Ramp => "a rate like `200/s`, or a ramp like `100/s..1000/s`",
             ValueType::Duration => "a duration like `1.5s`",
-            ValueType::Span => "a duration or a range like `5s..15s`",
+            ValueType::Span => "a duration or an ascending range like `5s..15s`",
             ValueType::Percent => "a percentage like `2.5%`",
             ValueType::Size => "a size like `64KB`",
             ValueType::Text => "a value",

@@ -96,8 +96,9 @@ impl Options {
             }
             [] => context.library().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
-                "a scenario describes its own cluster and load, so options cannot describe them \
-                 too: edit the scenario, or use --variant"
+                "a scenario or a deployment file describes its own cluster and load, so options \
+                 cannot describe them too. Give a statement instead, such as `--variant 'link all \
+                 | all latency=5ms usual'` or `--variant 'disk all sync-latency=6ms usual'`"
                     .into(),
             )),
             named => context.library().select(named),

@@ -47,7 +47,7 @@ syntax! {
 
 /// The lower and the upper bound of a range of durations, in nanoseconds.
 const SPAN_NS: Word<(u64, u64)> = Word(
-    "a duration or a range like `1ms..8ms`",
+    "a duration or an ascending range like `1ms..8ms`",
     |text| match ValueType::Span.read(text)? {
         Value::Span(low, high) => Some((low.as_nanos() as u64, high.as_nanos() as u64)),
         _ => None,

@@ -101,7 +101,7 @@ impl Swarm {
         let mut leave_out = |name, why| all.entry(why).or_default().push(name);
         let is_drawn =
             |profile: &SwarmProfile| self.scale.profiles().any(|drawn| drawn.name == profile.name);
-        let long = built_in(|text| text.contains(" scale=long"));
+        let long = built_in(|scale| scale == Some("long"));
         for profile in self.scale.profiles().chain(long.iter().filter(|profile| !is_drawn(profile)))
         {
             let name = format!("profile {}", profile.name.replace(' ', "-"));

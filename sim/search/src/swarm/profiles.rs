@@ -142,13 +142,13 @@ pub(super) struct ProfileLines {
     pub keeps_limits: bool,
 }
 
-/// Parses the built-in profiles whose text `is_wanted`. The text is filtered first, because parsing
-/// is much slower.
+/// Parses the built-in profiles whose value of `scale=` is wanted. The others are not parsed,
+/// because parsing expands and validates every alternative, which is slow.
 ///
 /// # Panics
 ///
 /// If one of these profiles is invalid.
-pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
+pub(super) fn built_in(is_wanted: fn(Option<&str>) -> bool) -> Vec<SwarmProfile> {
     let read = |(path, text): &(&str, &str)| {
         let file = format!("scenarios/profiles/{path}.scenario");
         let (template, samples) = Template::read(&file, text, VOCABULARY)?
@@ -156,12 +156,19 @@ pub(super) fn built_in(is_wanted: fn(&str) -> bool) -> Vec<SwarmProfile> {
         SwarmProfile::new(&file, template, &samples, VOCABULARY)
     };
     let all: Result<Vec<_>, _> =
-        FILES.iter().filter(|(_, text)| is_wanted(text)).map(read).collect();
+        FILES.iter().filter(|(_, text)| is_wanted(scale_of(text))).map(read).collect();
     let mut all = all.unwrap_or_else(|errors| panic!("invalid built-in profile: {}", errors[0]));
     // Shuffle the profiles. In the order of their directories, consecutive seeds would get similar
     // procedures.
     all.sort_by_key(|profile| digest(profile.name.as_bytes()));
     all
+}
+
+/// The value of `scale=` on the `profile` line of a file, if it has that setting.
+pub(super) fn scale_of(text: &str) -> Option<&str> {
+    let line = text.lines().find_map(|line| line.strip_prefix("profile "))?;
+    let before_comment = line.split('#').next()?;
+    before_comment.split_whitespace().find_map(|setting| setting.strip_prefix("scale="))
 }
 
 impl SwarmProfile {

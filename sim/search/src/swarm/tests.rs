@@ -6,7 +6,7 @@ use detsim_language::{needs, parse};
 use detsim_record::words::counted;
 
 use super::flags::FLAGS;
-use super::profiles::Part;
+use super::profiles::{Part, scale_of};
 use super::timing::RECOVERY;
 use super::*;
 
@@ -259,4 +259,11 @@ fn parts_that_conflict_never_meet() {
     assert!(!named("large entries").admits(named("events in fragments")));
     assert!(named("large entries").admits(named("small logs")));
     assert!(!named("no syncs").admits(named("registers")));
+}
+
+#[test]
+fn only_the_profile_line_sets_the_scale() {
+    assert_eq!(scale_of("# A story.\nprofile turns=2 scale=long real-limits\n"), Some("long"));
+    assert_eq!(scale_of("# Not for scale=long.\nprofile turns=2\n"), None);
+    assert_eq!(scale_of("profile turns=2 # Not for scale=long.\n"), None);
 }

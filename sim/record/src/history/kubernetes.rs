@@ -58,7 +58,7 @@ impl ApiRequest {
         match self.verb.as_str() {
             "watch" => "watch",
             "get" | "list" => "read",
-            _ if self.object.starts_with("leases") => "lease",
+            _ if self.object.split('/').next() == Some("leases") => "lease",
             _ => "write",
         }
     }
@@ -202,6 +202,21 @@ impl History {
 mod tests {
     use super::*;
     use crate::Blob;
+
+    #[test]
+    fn only_the_resource_leases_has_the_kind_lease() {
+        let kinds = ["leases", "leases/leader", "leasesets/a"].map(|object| {
+            let request = ApiRequest {
+                user: "controller".to_owned(),
+                verb: "update".to_owned(),
+                object: object.to_owned(),
+                code: None,
+                is_from_kubectl: false,
+            };
+            request.kind()
+        });
+        assert_eq!(kinds, ["lease", "lease", "write"]);
+    }
 
     #[test]
     fn only_an_object_that_had_owners_can_be_garbage() {

@@ -65,8 +65,10 @@ impl Swarm {
 
     /// Whether an option lowers one of the `LIMITS` that the servers do not have.
     fn lacks_limit(&self, option: &str, value: &Value) -> bool {
+        let Value::Text(list) = value else { return false };
+        let mut assignments = list.split(',').filter_map(|item| item.split_once('='));
         option == "go-variables"
-            && self.lacking_limits().any(|name| value.to_string().contains(name))
+            && assignments.any(|(name, _)| self.lacking_limits().any(|lacking| lacking == name))
     }
 
     fn lacking_limits(&self) -> impl Iterator<Item = &str> {

@@ -2,6 +2,7 @@
 
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::ast::Flag;
+use detsim_language::value::value_for;
 
 use super::Swarm;
 use super::profiles::{ProfileLines, add_flag};
@@ -58,8 +59,8 @@ impl Swarm {
                 continue;
             }
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
-            let values = match self.scale.flags.iter().find(|(fixed, _)| *fixed == name) {
-                Some((_, fixed)) => *fixed,
+            let values = match value_for(self.scale.flags, name) {
+                Some(fixed) => fixed,
                 None if stream.one_in(2) => values,
                 None => continue,
             };

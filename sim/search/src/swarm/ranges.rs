@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream, Streams};
-use detsim_language::value::{Entry, Parameter, Settings, Value, ValueType};
+use detsim_language::value::{Entry, Parameter, Settings, Value, ValueType, value_for};
 
 use super::Scale;
 
@@ -85,8 +85,8 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
 
 /// Looks a parameter up in a table, first as `entry.name` and then by its name alone.
 fn find<T: Copy>(table: &[(&str, T)], entry: &str, parameter: &Parameter) -> Option<T> {
-    let named = |name: &str| table.iter().find(|(key, _)| *key == name).map(|(_, found)| *found);
-    named(&format!("{entry}.{}", parameter.name)).or_else(|| named(parameter.name))
+    let qualified = format!("{entry}.{}", parameter.name);
+    value_for(table, &qualified).or_else(|| value_for(table, parameter.name))
 }
 
 /// Draws a value; `None` leaves the parameter unset.

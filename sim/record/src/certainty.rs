@@ -48,7 +48,7 @@ impl Certainty {
     /// The earliest branch time from which every branch that was run has failed; `None` if one from
     /// the last branch time has not.
     pub fn certain_from(&self) -> Option<u64> {
-        let certain = self.moments.iter().rev().take_while(|it| it.failed == it.runs);
+        let certain = self.moments.iter().rev().take_while(|moment| moment.failed == moment.runs);
         certain.last().map(|outcomes| outcomes.at)
     }
 }

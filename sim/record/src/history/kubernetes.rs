@@ -81,8 +81,8 @@ impl Object {
         let live = keys.iter().filter(|key| !garbage.contains(key)).filter_map(Object::read);
         live.filter(|object| {
             !["Event", "Lease", "ServiceCIDR"].contains(&object.kind())
-                && !object.is_managed_by(API_SERVER)
-                && !object.is_managed_by(FLOW_CONTROL)
+                && !object.is_first_managed_by(API_SERVER)
+                && !object.is_first_managed_by(FLOW_CONTROL)
         })
         .collect()
     }
@@ -134,7 +134,7 @@ impl Object {
     }
 
     /// Whether this program was the first to set one of its fields.
-    pub fn is_managed_by(&self, manager: &str) -> bool {
+    pub fn is_first_managed_by(&self, manager: &str) -> bool {
         self.metadata("managedFields")[0]["manager"] == manager
     }
 
@@ -191,8 +191,8 @@ impl History {
     /// that the scenario has read.
     pub fn election_lease(&self) -> Option<Duration> {
         let objects = self.registry_reads().flatten().filter_map(Object::read);
-        let leases =
-            objects.filter(|object| object.kind() == "Lease" && !object.is_managed_by(API_SERVER));
+        let leases = objects
+            .filter(|object| object.kind() == "Lease" && !object.is_first_managed_by(API_SERVER));
         let seconds = leases.filter_map(|lease| lease.0["spec"]["leaseDurationSeconds"].as_u64());
         seconds.max().map(Duration::from_secs)
     }

@@ -32,7 +32,7 @@ impl Swarm {
             given.nemeses.drain(..).filter_map(|nemesis| self.fit_stage(nemesis, stage)).collect();
         // Every member handles every write, so a larger cluster gets fewer requests.
         let work = stage.members as u64 * stage.phase.as_millis() as u64;
-        limit_rates(&mut given.workloads, self.scale.requests * 1_000 / work.max(1));
+        limit_rates(&mut given.workloads, self.scale.member_requests_max * 1_000 / work.max(1));
         for statement in given.procedure.iter_mut().chain(&mut given.requests) {
             complete(statement, stage.flags);
         }

@@ -376,10 +376,13 @@ impl Swarm {
     }
 }
 
-/// Whether these flags or nemeses make members compare the hashes of their data. The flags are
-/// given as text with their values, because a feature gate is a value.
-pub(super) fn compares_hashes(flags: &[String], nemeses: &[Named]) -> bool {
-    let checks = |flag: &String| CORRUPTION_CHECKS.iter().any(|check| flag.contains(check));
+/// Whether these flags or nemeses may make members compare the hashes of their data. Any mention of
+/// a check counts, even one that turns it off, and so does any `calls` nemesis. A needless `true`
+/// only adds the put of [`Swarm::anchor`], whereas a wrong `false` runs into a known bug.
+pub(super) fn may_compare_hashes(flags: &[Flag], nemeses: &[Named]) -> bool {
+    // The text of a flag includes its value, which is where a feature gate is named.
+    let checks =
+        |flag: &Flag| CORRUPTION_CHECKS.iter().any(|check| flag.to_string().contains(check));
     flags.iter().any(checks) || nemeses.iter().any(|nemesis| nemesis.kind == "calls")
 }
 

@@ -151,9 +151,13 @@ struct Rota<'a> {
 }
 
 impl<'a> Rota<'a> {
+    /// The number that stands in `pairs` for a procedure without a start.
+    fn no_start(&self) -> usize {
+        self.scale.profiles.len()
+    }
+
     /// The lineup of the series' next seed, without its features and its families of faults.
     fn next(&mut self, kind: Kind) -> Lineup<'a> {
-        let no_start = self.scale.profiles.len();
         let mut lineup = Lineup::default();
         self.pairs.next_row();
         match kind {
@@ -165,9 +169,11 @@ impl<'a> Rota<'a> {
             Kind::Chaos | Kind::OtherSize => {
                 let sizes =
                     if kind == Kind::Chaos { self.scale.sizes } else { self.scale.other_sizes };
+                // Sizes are at least 1, so none of them gets the number of "no start".
+                let offset = self.no_start();
                 let sizes =
-                    Vec::from_iter(sizes.iter().map(|(turns, size)| (no_start + size, *turns)));
-                lineup.members = self.pairs.choose(&sizes) - no_start;
+                    Vec::from_iter(sizes.iter().map(|(turns, size)| (offset + size, *turns)));
+                lineup.members = self.pairs.choose(&sizes) - offset;
             }
         }
         self.add(&mut lineup, Some(Part::Workload));
@@ -184,10 +190,14 @@ impl<'a> Rota<'a> {
             return;
         }
         if part == Some(Part::Start) {
-            candidates.push((self.scale.profiles.len(), 1));
+            candidates.push((self.no_start(), 1));
         }
         let index = self.pairs.choose(&candidates);
-        let Some(profile) = self.scale.profiles.get(index) else { return };
+        if index == self.no_start() {
+            return;
+        }
+        let profile = &self.scale.profiles[index];
+        // The count includes the choice that was just made.
         let nth = self.pairs.count(index) - 1;
         // The offset keeps the size from being correlated with another choice that has as many
         // alternatives.

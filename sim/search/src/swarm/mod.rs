@@ -40,7 +40,7 @@ use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
 use self::describe::{features, story};
-use self::fit::{Stage, compares_hashes, without_power_loss};
+use self::fit::{Stage, may_compare_hashes, without_power_loss};
 use self::flags::{enables_initial_check, has_old_flags};
 pub use self::limits::LIMITS;
 use self::lineup::{Lineup, Turn};
@@ -61,6 +61,8 @@ const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::fr
 const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
 /// How many choices of a family of faults are tried before a seed takes the next family.
 const FAMILY_ATTEMPTS: u64 = 8;
+/// How long a new cluster may take to serve. This is far longer than any election should take.
+const READY_WITHIN: Duration = Duration::from_secs(60);
 /// Spare hosts for the membership nemesis.
 const SPARE: usize = 2;
 
@@ -207,6 +209,7 @@ impl Swarm {
         if has_bytes && phases > 0 {
             workloads.extend(self.monitor(streams));
         }
+        let anchor = self.anchor().filter(|_| may_compare_hashes(&flags, &nemeses));
 
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(options(streams, &timing, self.scale))));
@@ -219,14 +222,12 @@ impl Swarm {
         statements.extend(self.host_statements(given.members, flags, &nemeses, &timing));
         statements.extend(given.preload);
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
-        let within = Some(Duration::from_secs(60));
-        let anchor = self.anchor().filter(|_| compares_hashes(&flag_features, &nemeses));
-        let is_prepared = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
-        let needs_ready = self.scale.saves_requests || is_prepared || faults < *BUSY.start();
+        let has_setup = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
+        let needs_ready = self.scale.saves_requests || has_setup || faults < *BUSY.start();
         // Half of the other seeds skip the wait, so that faults also hit a cluster that is forming.
         if needs_ready || streams.stream("swarm/early").one_in(2) {
-            statements
-                .push(Statement::Expect(Expect::Ready { targets: vec![Target::All], within }));
+            let ready = Expect::Ready { targets: vec![Target::All], within: Some(READY_WITHIN) };
+            statements.push(Statement::Expect(ready));
         }
         statements.extend(anchor);
         statements.extend(given.procedure.into_iter().chain(given.requests));

@@ -17,13 +17,15 @@ pub struct Scale {
     /// The values of `option linger`, each with its weight. Without it, a run waits until the
     /// recovery deadline, which costs as much as the faults.
     pub(super) lingers: &'static [(u64, Option<Duration>)],
-    /// Whether requests are so expensive that clients start only when the cluster serves, and stop
-    /// soon after the faults.
+    /// Whether clients start only when the cluster serves, and stop soon after the faults. That
+    /// keeps the CPU time of real servers for the requests that overlap with faults.
     pub(super) saves_requests: bool,
     /// How all members are stopped for the final restart after convergence, by weight.
     pub(super) last_stops: &'static [(u64, &'static str)],
-    /// The limit on the requests in a seed's fault phase, multiplied by the number of members.
-    pub(super) requests: u64,
+    /// The most requests that all members together handle in the fault phase of a seed that
+    /// combines parts. Every member handles every write, so the clients may send this number
+    /// divided by the number of members. A higher limit allows denser load, but a seed costs more.
+    pub(super) member_requests_max: u64,
     /// The share of seeds, per 10,000, in which real servers get HTTP requests and varied dialects.
     pub(super) http_per_10k: u32,
     /// The built-in profiles.
@@ -78,7 +80,8 @@ pub static LONG: Scale = Scale {
     lingers: &[(1, None), (4, Some(Duration::from_secs(1)))],
     saves_requests: false,
     last_stops: &[(2, "power-loss"), (1, "kill")],
-    requests: 3_600,
+    // This allows 150 requests per second with three members.
+    member_requests_max: 3_600,
     http_per_10k: 0,
     profiles: LazyLock::new(|| built_in(|scale| scale != Some("short"))),
     sizes: &[(3, 3), (2, 5)],
@@ -110,7 +113,9 @@ pub static SHORT: Scale = Scale {
     saves_requests: true,
     // `ETCD_VERIFY` compares the WAL with the database only at a graceful stop.
     last_stops: &[(3, "power-loss"), (1, "kill"), (2, "restart")],
-    requests: 15_000,
+    // This allows 1,250 requests per second with three members. Unlike the limit of `LONG`, which
+    // gives up density for more seeds, it leaves most profiles the rates that they ask for.
+    member_requests_max: 15_000,
     http_per_10k: 2_000,
     profiles: LazyLock::new(|| built_in(|scale| scale != Some("long"))),
     sizes: &[(6, 3), (1, 5)],

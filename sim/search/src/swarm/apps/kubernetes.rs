@@ -254,7 +254,7 @@ fn user_objects(stored: &[Object]) -> Vec<&Object> {
         stored.iter().any(|definition| definition.0["spec"]["names"]["kind"] == object.kind())
     };
     let mut applied =
-        Vec::from_iter(stored.iter().filter(|object| object.is_managed_by("kubectl")));
+        Vec::from_iter(stored.iter().filter(|object| object.is_first_managed_by("kubectl")));
     if applied.iter().any(is_custom) {
         applied.retain(is_custom);
     } else {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Body, Call, Command, ConcurrencyCall, Operation, Outcome, Time};
+use detsim_record::{Blob, Body, Call, Command, ConcurrencyCall, Operation, Outcome, Time};
 
 use super::evidence::{Evidence, pairs};
 
@@ -70,7 +70,7 @@ pub fn invalid_watch_on_shared_stream(run: &Evidence<'_>) -> Option<Time> {
         })
     };
     let mut invalid = shared().filter(|(_, watch)| {
-        let has_end = !watch.range_end.is_empty() && *watch.range_end.0 != [0];
+        let has_end = !watch.range_end.is_empty() && watch.range_end != Blob::UNBOUNDED;
         watch.start_revision < 0 || (has_end && watch.range_end <= watch.key)
     });
     let (wrong, _) = invalid.find(|(wrong, watch)| {

@@ -62,7 +62,10 @@ impl<'a> Evidence<'a> {
     pub fn refused_read(&self, refusal: Refusal) -> Option<Time> {
         self.invocation(|operation| {
             matches!(operation.call, Call::Range(_) | Call::Txn(_))
-                && operation.outcome.as_ref().is_some_and(|it| it.failed_with(refusal.text()))
+                && operation
+                    .outcome
+                    .as_ref()
+                    .is_some_and(|outcome| outcome.failed_with(refusal.text()))
         })
     }
 

@@ -239,23 +239,20 @@ impl FaultPhrase<'_> {
     /// Fills in the names. A partition that cuts off one member is described from that member's
     /// side.
     fn describe(&self, history: &History) -> String {
-        let is_in_all = |member: &MemberIndex| {
+        let has_clients = self.links.iter().any(|(from, to)| from.is_none() || to.is_none());
+        if self.links.is_empty() || has_clients {
+            let [singular, plural] = self.phrase;
+            let phrase = if self.members.len() > 1 { plural } else { singular };
+            return phrase.replace('#', &member_names(history, self.members.iter().copied()));
+        }
+        let is_on_every_link = |member: &MemberIndex| {
             self.links.iter().all(|(from, to)| [*from, *to].contains(&Some(*member)))
         };
-        let has_clients = self.links.iter().any(|(from, to)| from.is_none() || to.is_none());
-        let is_between_members = !self.links.is_empty() && !has_clients;
-        match self.members.iter().copied().find(is_in_all) {
-            Some(alone) if is_between_members => {
-                let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-                let others = member_names(history, ends.filter(|end| *end != alone));
-                format!(
-                    "{} was partitioned from {others}",
-                    member_names(history, [alone].into_iter())
-                )
-            }
-            None if is_between_members => "the network was partitioned".to_owned(),
-            _ => self.phrase[usize::from(self.members.len() > 1)]
-                .replace('#', &member_names(history, self.members.iter().copied())),
-        }
+        let Some(alone) = self.members.iter().copied().find(is_on_every_link) else {
+            return "the network was partitioned".to_owned();
+        };
+        let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
+        let others = member_names(history, ends.filter(|end| *end != alone));
+        format!("{} was partitioned from {others}", member_names(history, [alone].into_iter()))
     }
 }

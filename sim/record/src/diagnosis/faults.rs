@@ -11,6 +11,7 @@ use crate::{
 };
 
 /// Describes a kind of fault, in the singular and in the plural. `#` stands for the members' names.
+/// Faults with equal phrases count as one kind, so a sentence merges their members.
 type Phrase = [&'static str; 2];
 
 const WIPED: Phrase = ["the disk of # was wiped", "the disks of # were wiped"];

@@ -32,7 +32,8 @@ pub struct Lost {
 /// The acknowledged writes that a finding proves to be lost with disks; `None` if none.
 pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     let [Some(earlier), Some(later)] = first_and_last(history, finding) else { return None };
-    // The revision that the cluster had just before the later operation.
+    // The revision that the cluster had just before the later operation. If that is a change, it
+    // has itself raised the revision by one.
     let before_later =
         shown_revision(history, later, finding.at).map(|shown| shown - i64::from(is_change(later)));
     // A write is lost if it completed within `span`, with a revision above `kept`.

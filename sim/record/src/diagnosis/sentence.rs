@@ -73,6 +73,7 @@ fn call(operation: Option<&Operation>) -> String {
 /// Says how the revision changed from a finding's first operation to its last.
 fn revision_change(run: &RunRecord, finding: &Finding) -> String {
     let [first, last] = loss::first_and_last(&run.history, finding);
+    // A single operation gives no two revisions to compare.
     if finding.operations.len() == 1 {
         return if finding.is(Rule::LostWrite) {
             format!("{} has no effect in the committed log", call(first))

@@ -103,6 +103,7 @@ impl Swarm {
         let mut leave_out = |name, why| all.entry(why).or_default().push(name);
         let is_drawn =
             |profile: &SwarmProfile| self.scale.profiles().any(|drawn| drawn.name == profile.name);
+        // The report also names the profiles that only the scale `LONG` has.
         let long = built_in(|scale| scale == Some("long"));
         for profile in self.scale.profiles().chain(long.iter().filter(|profile| !is_drawn(profile)))
         {
@@ -235,8 +236,8 @@ impl Swarm {
         }
     }
 
-    /// Whether the members are real etcd binaries in the sandbox, the only world with the short
-    /// scale.
+    /// Whether the members are real etcd binaries in the sandbox. Only the scale `SHORT` sets
+    /// `saves_requests`, and only sweeps in the sandbox use that scale.
     pub(super) fn has_sandboxed_etcd(&self) -> bool {
         self.scale.saves_requests && !self.has(Capability::Detcd)
     }
@@ -370,6 +371,7 @@ impl Swarm {
         match parameter {
             "at" => value_for(&CRASH_TRIGGERS, word)
                 .is_none_or(|trigger| self.has(trigger.capability())),
+            // The nemesis chooses the flag's value later, so "1" stands in for it.
             "flags" => !flags::is_flag(word) || self.has_flag(&Flag::new(word, "1")),
             _ => true,
         }

@@ -52,10 +52,11 @@ impl Swarm {
         timing: &Timing,
         given: &ProfileLines,
     ) -> Vec<Flag> {
+        // etcd 3.6 has no streamed ranges, so members must not act as that version.
         let needs_newest = given.workloads.iter().any(|load| load.settings.has("streams"));
         let mut drawn = timing.flags();
         for &(name, values) in FLAGS.iter().chain(self.scale.more_flags) {
-            if has_old_flags(&given.flags) || needs_newest && name == "compat-version" {
+            if has_old_flags(&given.flags) || (needs_newest && name == "compat-version") {
                 continue;
             }
             let mut stream = streams.stream(&format!("swarm/flag/{name}"));
@@ -80,6 +81,7 @@ impl Swarm {
     }
 }
 
+/// Whether a flag turns on the feature gate `InitialCorruptCheck`.
 pub(super) fn enables_initial_check(flag: &Flag) -> bool {
     flag.choices.iter().any(|gates| gates.contains("InitialCorruptCheck=true"))
 }

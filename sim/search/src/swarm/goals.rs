@@ -119,6 +119,7 @@ pub const GOALS: &[Goal] = &[
         Some(run.record.history.own_exits().find(|exit| exits::exemption(exit).is_some())?.at)
     }),
     goal("short-log-refused", "a member exited because its log lacked entries", |run| {
+        // Such a member reports an index that "is out of range [lastIndex(N)]".
         Some(run.record.history.exits.iter().find(|exit| exit.reason.contains("[lastIndex("))?.at)
     })
     .needing_simulation(),
@@ -351,6 +352,7 @@ pub const GOALS: &[Goal] = &[
 pub fn reached(record: &RunRecord) -> Vec<(&'static str, Time)> {
     let run = Evidence::new(record);
     let has_servers = record.environment.as_ref().is_some_and(|known| !known.servers.is_empty());
+    // The internals of real servers are either inferred from the outside, or missing altogether.
     let lacks_internals =
         record.internals.is_inferred || (has_servers && record.internals.committed.is_empty());
     // Without the members' internals, a goal such as `unknown-lost` would seem to be reached.

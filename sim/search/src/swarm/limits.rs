@@ -43,6 +43,7 @@ pub(super) fn draw(streams: &Streams, present: &[&str]) -> Option<String> {
 /// Merges several values of `option go-variables`. The first value that sets a variable wins.
 pub(super) fn joined<'a>(lists: impl Iterator<Item = &'a String>) -> Option<String> {
     let mut all = Vec::from_iter(lists.flat_map(|list| list.split(',')));
+    // The sort is stable, so the first assignment of each variable is the one that remains.
     all.sort_by_key(|item| item.split('=').next());
     all.dedup_by_key(|item| item.split('=').next());
     (!all.is_empty()).then(|| all.join(","))

@@ -199,8 +199,8 @@ impl<'a> Rota<'a> {
         let profile = &self.scale.profiles[index];
         // The count includes the choice that was just made.
         let nth = self.pairs.count(index) - 1;
-        // The offset keeps the size from being correlated with another choice that has as many
-        // alternatives.
+        // The sizes take turns, and one is skipped after every four uses. Otherwise the size would
+        // move in step with any other choice that has as many alternatives.
         let size = (nth + nth / 4) as usize % profile.sizes.len();
         if lineup.members == 0 {
             lineup.members = profile.sizes[size];

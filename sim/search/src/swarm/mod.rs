@@ -135,6 +135,7 @@ impl Swarm {
         let possible = families
             .into_iter()
             .filter_map(|family| Some((family, self.faults_of(family, seed, &given)?)));
+        // All families are fitted to the parts above, before any of them changes `given`.
         for (family, lines) in Vec::from_iter(possible.take(overlapping)) {
             given.combine(lines);
             profiles.push(family);
@@ -179,12 +180,15 @@ impl Swarm {
         self.complete(seed, &[profile], fitted.unwrap_or(given))
     }
 
-    /// Makes the random choices that the profiles leave open, and assembles the scenario.
+    /// Makes the random choices that the profiles leave open, and assembles the scenario. Its
+    /// statements are, in order: the options, the hosts, the start, the profiles' setup, the
+    /// workloads, the fault phases, the profiles' later statements, and the ending.
     fn complete(&self, seed: u64, profiles: &[&SwarmProfile], mut given: ProfileLines) -> Drawn {
         let streams = &Streams::new(seed);
         let timing = Timing::draw(streams, self.scale, &given.flags);
         let size = given.members.len();
         let has_parts = profiles.iter().any(|profile| profile.part.is_some());
+        // A part can only lengthen the fault phase, whereas a whole profile fixes its duration.
         let (faults, phases) = match given.faults {
             _ if has_parts => (self.faults.max(given.faults.unwrap_or_default()), 1),
             Some(faults) => (faults, 1),
@@ -224,7 +228,7 @@ impl Swarm {
         statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
         let has_setup = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         let needs_ready = self.scale.saves_requests || has_setup || faults < *BUSY.start();
-        // Half of the other seeds skip the wait, so that faults also hit a cluster that is forming.
+        // Half of the seeds that can skip the wait do, so that faults also hit a forming cluster.
         if needs_ready || streams.stream("swarm/early").one_in(2) {
             let ready = Expect::Ready { targets: vec![Target::All], within: Some(READY_WITHIN) };
             statements.push(Statement::Expect(ready));
@@ -260,6 +264,7 @@ impl Swarm {
         if flags.iter().any(enables_initial_check) {
             // etcd does not answer its peers during its own check. If all members start at once,
             // each waits for all the others, so recovery needs more time.
+            // detcd refuses such calls at once, so only a minority of silent peers is allowed for.
             let is_detcd = self.capabilities.has(Capability::Detcd);
             let silent = if is_detcd { size / 2 } else { size + spares - 1 };
             let recovery = timing.recovery() + timing.corruption_check_delay(silent);

@@ -63,6 +63,7 @@ impl Swarm {
     pub(super) fn build_options(&self, streams: &Streams, given: &ProfileLines) -> Settings {
         let stream = |name: &str| streams.stream(&format!("swarm/{name}"));
         let production = Options::production();
+        // A profile rules production out if it builds the members in some other way.
         let allows_production = given.settings().all(|setting @ (name, _)| {
             !OF_MEMBERS.contains(&name.as_str()) || production.0.contains(setting)
         });

@@ -337,6 +337,7 @@ pub(super) fn add_flag(flags: &mut Vec<Flag>, flag: Flag) {
         flags.push(flag);
         return;
     };
+    // For any other flag, `flag_values` returns the name that `own` has too, so nothing is added.
     for (gate, value) in flag_values(&flag) {
         if flag_values(own).iter().all(|(set, _)| *set != gate) {
             own.choices[0] += &format!(",{gate}={value}");
@@ -357,6 +358,7 @@ impl ProfileLines {
                 || own.settings.has("within")
                 || other.nemeses.iter().all(|theirs| theirs.kind != "stall")
         });
+        // Several `calls` nemeses are kept, because each part lists the requests that it needs.
         other.nemeses.retain(|new| {
             new.kind == "calls" || self.nemeses.iter().all(|own| own.kind != new.kind)
         });
@@ -401,7 +403,8 @@ impl ProfileLines {
         })
     }
 
-    /// Whether a workload runs as a user other than root.
+    /// Whether a workload may run as a user other than root. The workload `auth` does, and any
+    /// other may if the profile logs in as such a user anywhere.
     pub(super) fn has_restricted_workload(&self) -> bool {
         let mut workloads = Vec::from_iter(&self.workloads);
         let mut has_user = false;
@@ -484,6 +487,8 @@ fn objection(
             "the sweep reserves the names n1 to n99 for members and spare hosts: choose \
              another name"
         }
+        // The sweep has started all members by then. A `start` can still make sense after the fault
+        // phase, in a feature, after an earlier step of a procedure, or for an application.
         Statement::Do(Action::Start(start))
             if !given.is_set_up()
                 && part != Some(Part::Feature)

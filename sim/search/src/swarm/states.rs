@@ -168,6 +168,7 @@ fn during(run: &RunRecord, seen: impl DoubleEndedIterator<Item = Observation>) -
     let processes = &run.history.facts().processes;
     let mut next = BTreeMap::new();
     let mut periods = Vec::new();
+    // An observation lasts until the next one of its member, so go backwards in time.
     for Observation { at, member, holds } in seen.rev() {
         let until = next.insert(member, at).unwrap_or(Time::NEVER);
         if holds {
@@ -212,8 +213,12 @@ fn member_lists(run: &RunRecord) -> BTreeMap<Time, &Vec<MemberEntry>> {
     lists.collect()
 }
 
+/// The periods in which one partition leaves a leader and the members that it reaches without a
+/// majority. A link that is blocked in either direction counts, because replication needs both.
+/// Each partition is judged alone, with the membership at the beginning of the period.
 fn minority_leaders(run: &RunRecord) -> Periods {
     let facts = run.history.facts();
+    // Until the first membership change, the voters are the members of the `cluster` statement.
     let founders = run.history.endpoints.as_ref().map_or(run.history.members.len(), Vec::len);
     let lists = member_lists(run);
     let mut periods = Vec::new();
@@ -266,6 +271,7 @@ fn restarts(run: &RunRecord) -> Periods {
     periods.collect()
 }
 
+/// The periods in which a member's log ends with an entry that another one replaces.
 fn uncommitted_tails(run: &RunRecord) -> Periods {
     let internals = &run.internals;
     // For a real server, the record has the last log entry after each sync of its WAL.

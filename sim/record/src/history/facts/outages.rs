@@ -75,6 +75,7 @@ pub fn outages<'a>(
     let mut waiting = requests.iter().peekable();
     let mut since = period.start;
     let mut outages = Vec::new();
+    // Between two consecutive ends, the outage begins with the first request that is still open.
     for end in ends {
         while waiting.next_if(|request| request.completed <= since).is_some() {}
         let Some(first) = waiting.peek() else { break };

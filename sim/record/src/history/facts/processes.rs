@@ -115,7 +115,8 @@ impl Processes {
         self.uptimes.iter().filter(|up| up.from < at && at <= up.to).map(|up| up.host).collect()
     }
 
-    /// Whether a host's process had ended by `from`, and none started until after `to`.
+    /// Whether a host's process had ended by `from`, and none started until after `to`. If `to` is
+    /// `Time::NEVER`, the host must have stayed down for the rest of the run.
     pub fn is_down(&self, host: MemberIndex, from: Time, to: Time) -> bool {
         let lasts = |down: &Downtime| to < down.to || down.to == Time::NEVER;
         self.downtimes.iter().any(|down| down.host == host && down.from <= from && lasts(down))

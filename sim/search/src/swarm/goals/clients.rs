@@ -9,6 +9,7 @@ use detsim_record::{Blob, Body, Call, Command, ConcurrencyCall, Operation, Outco
 
 use super::evidence::{Evidence, pairs};
 
+/// An operation that was still pending at the end of the run counts too.
 pub fn is_unknown(operation: &Operation) -> bool {
     matches!(operation.outcome, None | Some(Outcome::Unknown(_)))
 }
@@ -59,6 +60,8 @@ pub fn write_race(run: &Evidence<'_>) -> Option<Time> {
     None
 }
 
+/// A watch is invalid if its start revision is negative, or its range is empty. Stream 0 is never
+/// shared, and streams with the same number are the same only on one member.
 pub fn invalid_watch_on_shared_stream(run: &Evidence<'_>) -> Option<Time> {
     let with_events =
         run.record.history.watched.iter().filter(|watched| !watched.message.events.is_empty());

@@ -93,7 +93,8 @@ impl<'a> Evidence<'a> {
 
     /// Whether a matching call was invoked while `operation` was in flight. Its own call counts.
     pub fn is_invoked_during(&self, operation: &Operation, predicate: fn(&Call) -> bool) -> bool {
-        // An operation's ID is its index, and operations are in the order of their invocation.
+        // An operation's ID is its index, and calls to members are in the order of their
+        // invocation. Calls that applications have served may follow them, and can be missed.
         let later = self.operations().skip(operation.id.0 as usize);
         later
             .take_while(|other| other.invoked < operation.completed)

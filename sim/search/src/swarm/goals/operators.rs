@@ -70,6 +70,7 @@ pub fn right_revoked(run: &Evidence<'_>) -> Option<Time> {
     })
 }
 
+/// A member publishes its attributes whenever it starts, so such an entry shows a restart.
 pub fn downgraded(run: &Evidence<'_>) -> Option<Time> {
     let enabled = run.success(|operation, _| {
         matches!(operation.call, Call::Downgrade { action: DowngradeAction::Enable, .. })

@@ -86,7 +86,8 @@ pub fn lost_at_restart(run: &Evidence<'_>) -> Option<Time> {
     Some(restarted.at)
 }
 
-/// This notices only a member that installs no snapshot in the whole run.
+/// This notices only a member that installs no snapshot in the whole run. The names are those of
+/// detcd's disk jobs, of which both `record install` and `install` belong to an installation.
 pub fn snapshot_unused(run: &Evidence<'_>) -> Option<Time> {
     let jobs = || run.record.internals.transitions.iter();
     let has_installed =

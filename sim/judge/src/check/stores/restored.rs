@@ -112,12 +112,12 @@ fn inherit(
     };
     let internals = join_logs(source_log, shift, &restore, own, cluster);
     let source = &source.effects().history;
-    let mut whole = History::clone(&store.calls.history);
-    add_writes(&mut whole, history, source, &source_log.committed[..shift as usize], cluster);
+    let mut effects = History::clone(&store.calls.history);
+    add_writes(&mut effects, history, source, &source_log.committed[..shift as usize], cluster);
     if source_log.is_inferred {
-        add_service_calls(&mut whole, source, restored);
+        add_service_calls(&mut effects, source, restored);
     }
-    store.effects = Some(View::owned(whole, Some(internals)));
+    store.effects = Some(View::owned(effects, Some(internals)));
     store.shift = shift;
     Ok(())
 }
@@ -155,9 +155,10 @@ fn join_logs(
 }
 
 /// Puts the operations of the `held` entries back in place of their placeholders, as responses of
-/// the restored `cluster`. `history` is that of the whole run.
+/// the restored `cluster`. `history` is that of the whole run, and `effects` is the
+/// restored store's.
 fn add_writes(
-    whole: &mut History,
+    effects: &mut History,
     history: &History,
     source: &History,
     held: &[Committed],
@@ -176,19 +177,19 @@ fn add_writes(
         if let Some(Outcome::Ok(reply)) = &mut operation.outcome {
             reply.header.cluster_id = cluster;
         }
-        whole.operations[op.0 as usize] = operation;
+        effects.operations[op.0 as usize] = operation;
     }
 }
 
 /// Inherits the calls of the lock and election services from before the snapshot, each with an
 /// unknown outcome. These calls are needed to explain the members' own writes, and a WAL does not
 /// show which of them the snapshot includes.
-fn add_service_calls(whole: &mut History, source: &History, restored: &Restored) {
+fn add_service_calls(effects: &mut History, source: &History, restored: &Restored) {
     let saved = source.operation(restored.saved);
     let earlier = source.operations.iter().filter(|it| !saved.precedes(it));
     for operation in earlier.filter(|it| requested(it).is_some()) {
         let outcome = Some(Outcome::Unknown(ELSEWHERE.to_owned()));
-        whole.operations[operation.id.0 as usize] = Operation { outcome, ..operation.clone() };
+        effects.operations[operation.id.0 as usize] = Operation { outcome, ..operation.clone() };
     }
 }
 
@@ -208,7 +209,7 @@ fn from_content<'a>(
     restored: &Restored,
     source: Option<&History>,
 ) -> View<'a> {
-    let mut whole =
+    let mut effects =
         History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
     let save = history.operation(restored.saved);
     // If the cluster never answered, the inherited headers get the ID 0, which no checker compares.
@@ -231,17 +232,17 @@ fn from_content<'a>(
             }
             _ => continue,
         };
-        whole.operations[operation.id.0 as usize] =
+        effects.operations[operation.id.0 as usize] =
             Operation { outcome: Some(outcome), ..operation.clone() };
     }
     // Without a source, the users and roles are as unknown as those of an imported snapshot.
     if source.is_none() {
-        whole.imported = whole.preexisting();
+        effects.imported = effects.preexisting();
     }
     let mut internals = store.calls.internals.as_deref().cloned();
     if let Some(first) = internals.as_mut().and_then(|it| it.committed.first_mut()) {
         first.command =
             Command::Restored { bumped: 0, size_bytes: snapshot_bytes(history, restored) };
     }
-    View::owned(whole, internals)
+    View::owned(effects, internals)
 }

@@ -68,17 +68,17 @@ impl<'a> View<'a> {
         let internals = self.internals.as_deref().map(|internals| {
             let mut own = observations(internals, is_member);
             // Independent clusters have different IDs. A restored one need not.
-            let others = internals
+            let foreign_states = internals
                 .raft
                 .iter()
                 .filter(|it| owners.store_of_generation(it.member, 0) != number);
-            let others = BTreeSet::from_iter(others.map(|state| state.cluster));
+            let foreign_ids = BTreeSet::from_iter(foreign_states.map(|state| state.cluster));
             let is_restored = (1..=all.restored.len()).contains(&number);
             let is_own = |generation, cluster| {
                 if is_restored {
                     generation == number
                 } else {
-                    generation == 0 && !others.contains(&cluster)
+                    generation == 0 && !foreign_ids.contains(&cluster)
                 }
             };
             own.committed.retain(|entry| is_own(entry.generation, entry.cluster));

@@ -171,17 +171,24 @@ struct Matching<'a> {
 }
 
 impl Matching<'_> {
-    /// Applies the entries of earlier clusters that a restored one begins with. `own` is the
-    /// restored cluster's generation, and `all` has the entries of the earlier generations.
-    fn inherit(&mut self, history: &History, owners: &Owners<'_>, all: &[Committed], own: usize) {
-        let Some(restored) = own.checked_sub(1).and_then(|at| history.restored.get(at)) else {
+    /// Applies the entries of earlier clusters that a restored one begins with. `generation` is
+    /// that of the restored cluster, and `earlier` has the entries of the earlier generations.
+    fn inherit(
+        &mut self,
+        history: &History,
+        owners: &Owners<'_>,
+        earlier: &[Committed],
+        generation: usize,
+    ) {
+        let Some(restored) = generation.checked_sub(1).and_then(|at| history.restored.get(at))
+        else {
             return;
         };
         if let Some(Origin { store: parent, index }) =
-            origin(history, restored, owners).filter(|it| it.store < own)
+            origin(history, restored, owners).filter(|it| it.store < generation)
         {
-            self.inherit(history, owners, all, parent);
-            for entry in all.iter().filter(|it| it.generation == parent && it.index <= index) {
+            self.inherit(history, owners, earlier, parent);
+            for entry in earlier.iter().filter(|it| it.generation == parent && it.index <= index) {
                 self.replay.apply(&mut self.model, entry);
             }
             self.model.apply_command(&Command::Restored { bumped: restored.bumped, size_bytes: 0 });

@@ -27,26 +27,26 @@ fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
         return false;
     };
     let key = contender.key();
-    let first = Call::Range(oldest(&contender.name));
+    let read_owner = Call::Range(oldest(&contender.name));
     let mut model = Model::of(history);
     let mut replay = Replay::new(history, log);
     // The create revision of the call's original key. Calls with the same lease have equal entries,
     // so this is the earliest revision that the key can have had.
-    let mut place = None;
+    let mut created = None;
     for entry in &log.committed {
         replay.apply(&mut model, entry);
         let revision = model.revision();
         let Some(own) = model.get_at(&key, revision) else { continue };
         if entry.at >= lock.invoked && enqueues(&entry.command, &key) {
-            place.get_or_insert(own.create_revision);
+            created.get_or_insert(own.create_revision);
         }
-        let is_passed = |place| {
-            matches!(model.read_at(&first, revision).body, Body::Range(found)
-                if found.kvs.iter().all(|owner| owner.create_revision > place))
+        let is_first_in_queue = |created| {
+            matches!(model.read_at(&read_owner, revision).body, Body::Range(found)
+                if found.kvs.iter().all(|owner| owner.create_revision > created))
         };
         if revision == reply.header.revision
             && entry.at <= lock.completed
-            && place.is_some_and(is_passed)
+            && created.is_some_and(is_first_in_queue)
         {
             return true;
         }

@@ -97,8 +97,8 @@ struct Step {
 struct Choice {
     /// The length of the path to this state.
     depth: usize,
-    /// The value of `Search::next_due` in this state.
-    next_due: usize,
+    /// The value of `Search::next_limit` in this state.
+    next_limit: usize,
     /// A stack of untried continuations.
     untried: Vec<usize>,
 }
@@ -112,9 +112,9 @@ struct Search<'a> {
     /// Calls and returns of the unplaced required items.
     calls: Calls<Moment>,
     /// Required items, sorted by the highest revision at which they can run.
-    by_due: Vec<usize>,
-    /// The index into `by_due` before which all items are placed or passed over.
-    next_due: usize,
+    by_limit: Vec<usize>,
+    /// The index into `by_limit` before which all items are placed or passed over.
+    next_limit: usize,
     is_placed: Vec<bool>,
     /// For each key, the optional items that may put it.
     putters: BTreeMap<&'a Blob, Vec<usize>>,
@@ -143,8 +143,8 @@ impl<'a> Search<'a> {
         let count = items.required.len();
         assert!(items.required.iter().all(|item| !matches!(item.claim, Completion::Unknown)));
         let intervals = items.required.iter().map(|item| (item.invoked, item.returned));
-        let mut by_due: Vec<usize> = (0..count).collect();
-        by_due.sort_by_key(|&item| items.required[item].revisions_before.high);
+        let mut by_limit: Vec<usize> = (0..count).collect();
+        by_limit.sort_by_key(|&item| items.required[item].revisions_before.high);
         let mut putters: BTreeMap<&Blob, Vec<usize>> = BTreeMap::new();
         for (index, item) in items.optional.iter().enumerate() {
             for put in puts(&item.call) {
@@ -160,8 +160,8 @@ impl<'a> Search<'a> {
             model,
             steps_left,
             calls: Calls::new(intervals, Moment::NEVER),
-            by_due,
-            next_due: 0,
+            by_limit,
+            next_limit: 0,
             is_placed: vec![false; count + items.optional.len()],
             putters,
             unplaced: count,
@@ -187,7 +187,7 @@ impl<'a> Search<'a> {
     fn run(&mut self) -> Found {
         loop {
             let mut next = Vec::new();
-            if self.due_revision() < self.model.revision() {
+            if self.advance_limit() < self.model.revision() {
                 self.note_passed_over();
             } else {
                 self.place_all_without_effect();
@@ -206,7 +206,7 @@ impl<'a> Search<'a> {
                     if !next.is_empty() {
                         self.choices.push(Choice {
                             depth: self.path.len(),
-                            next_due: self.next_due,
+                            next_limit: self.next_limit,
                             untried: next,
                         });
                     }
@@ -221,11 +221,11 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Records an obstacle when the state has passed the revision that the next due item needs.
+    /// Records an obstacle when the state has passed the revision that the next unplaced item needs.
     fn note_passed_over(&mut self) {
         // The explanation reads the model, so it is built only if it will be kept.
         if self.is_deepest() {
-            let item = self.by_due[self.next_due];
+            let item = self.by_limit[self.next_limit];
             self.note_obstacle(Some(item), self.passed_over(item));
         }
     }
@@ -251,19 +251,19 @@ impl<'a> Search<'a> {
     }
 
     /// The highest revision that the state may reach before more required items are placed.
-    /// Advances `next_due` to the item that sets this limit.
-    fn due_revision(&mut self) -> i64 {
+    /// Advances `next_limit` to the item that sets this limit.
+    fn advance_limit(&mut self) -> i64 {
         // The search for the longest order goes on past the operations whose revision it has
         // missed.
         let passed = if self.longest.is_some() { self.model.revision() } else { i64::MIN };
         let is_settled = |item: &usize| {
             self.is_placed[*item] || self.items.required[*item].revisions_before.high < passed
         };
-        while self.by_due.get(self.next_due).is_some_and(is_settled) {
-            self.next_due += 1;
+        while self.by_limit.get(self.next_limit).is_some_and(is_settled) {
+            self.next_limit += 1;
         }
-        self.by_due
-            .get(self.next_due)
+        self.by_limit
+            .get(self.next_limit)
             .map_or(i64::MAX, |&item| self.items.required[item].revisions_before.high)
     }
 
@@ -390,7 +390,7 @@ impl<'a> Search<'a> {
         // The revisions up to this limit may be missing.
         let limit = match self.unplaced {
             0 => self.observed.map_or(i64::MIN, |observed| observed.newest),
-            _ => self.due_revision(),
+            _ => self.advance_limit(),
         };
         let mut blocked = mismatching.to_vec();
         let mut with_revision = Vec::new();
@@ -512,7 +512,7 @@ impl<'a> Search<'a> {
         while self.path.len() > choice.depth {
             self.undo_step();
         }
-        self.next_due = choice.next_due;
+        self.next_limit = choice.next_limit;
         let item = choice.untried.pop().expect("a choice is kept while it has continuations");
         if !choice.untried.is_empty() {
             self.choices.push(choice);

@@ -42,7 +42,7 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     let mut pass = Pass::new(history, entries, Replay::new(history, internals));
     pass.match_entries();
     pass.report_missing_entries();
-    pass.sort_unlogged();
+    pass.queue_unlogged();
     pass.fill_gap(0);
     for (position, entry) in entries.iter().enumerate() {
         pass.apply(position, entry);
@@ -219,7 +219,7 @@ impl<'a> Pass<'a> {
 
     /// Collects and sorts the operations to place in gaps. A refusal that does not depend on the
     /// state needs no gap, and is checked here.
-    fn sort_unlogged(&mut self) {
+    fn queue_unlogged(&mut self) {
         for operation in &self.history.operations {
             if self.is_logged(operation) {
                 continue;
@@ -241,10 +241,10 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
-        let next_last =
+        let descending =
             |unlogged: &&Operation| Reverse((revision_of(unlogged), unlogged.invocation()));
-        self.reads.sort_by_key(next_last);
-        self.refused.sort_by_key(next_last);
+        self.reads.sort_by_key(descending);
+        self.refused.sort_by_key(descending);
         self.by_return.sort_by_cached_key(|operation| operation.completion());
     }
 
@@ -327,7 +327,7 @@ impl<'a> Pass<'a> {
     fn fill_gap(&mut self, gap: usize) {
         let revision = self.timeline.model.revision();
         let gap_end = self.gap_ends[gap];
-        let before = self.open.len();
+        let already_open = self.open.len();
         while let Some(unlogged) = self.reads.pop_if(|unlogged| revision_of(unlogged) <= revision) {
             self.open.push((unlogged, None));
         }
@@ -335,13 +335,13 @@ impl<'a> Pass<'a> {
         {
             self.open.push((unlogged, None));
         }
-        if self.open.len() > before {
+        if self.open.len() > already_open {
             self.open.sort_by_key(|(unlogged, _)| unlogged.invocation());
         }
         // An operation may go into this gap only if everything that returned before its invocation
         // is already placed.
         for (operation, mut mismatch) in std::mem::take(&mut self.open) {
-            if operation.invocation() <= gap_end.min(self.earliest_unsettled_return()) {
+            if operation.invocation() <= gap_end.min(self.advance_to_unsettled_return()) {
                 mismatch = self.mismatch(operation);
                 if mismatch.is_none() {
                     self.place_in_gap(operation, gap);
@@ -358,7 +358,7 @@ impl<'a> Pass<'a> {
     }
 
     /// The earliest return time among unsettled unlogged operations. Advances `next_return`.
-    fn earliest_unsettled_return(&mut self) -> Moment {
+    fn advance_to_unsettled_return(&mut self) -> Moment {
         while let Some(operation) = self.by_return.get(self.next_return) {
             if !self.is_settled[operation.id.0 as usize] {
                 return operation.completion();
@@ -466,14 +466,15 @@ impl<'a> Pass<'a> {
         }
     }
 
-    /// Reports that `first` is ordered before `second`, which returned before `first` was invoked.
-    fn report_inversion(&mut self, first: Placed, second: Placed) {
-        let early = self.history.operation(first.op);
-        let late = self.history.operation(second.op);
+    /// Reports two operations whose order contradicts real time: `ordered_late` had returned before
+    /// `ordered_early` was invoked.
+    fn report_inversion(&mut self, ordered_early: Placed, ordered_late: Placed) {
+        let early = self.history.operation(ordered_early.op);
+        let late = self.history.operation(ordered_late.op);
         let is_read = |operation: &Operation| {
             !self.is_logged(operation) && operation.call.is_linearizable_read()
         };
-        let gap = words::duration(first.invoked.at.0 - second.returned.at.0);
+        let gap = words::duration(ordered_early.invoked.at.0 - ordered_late.returned.at.0);
         let (rule, text) = match (is_read(early), is_read(late)) {
             (true, _) => (
                 Rule::StaleRead,

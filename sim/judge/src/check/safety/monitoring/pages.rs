@@ -42,8 +42,8 @@ fn is_passing(target: &str, body: &str) -> bool {
 }
 
 /// Checks a successful health check: its body must be right, and its member must have had a leader
-/// if the check needs one. `roles` is empty if the member's raft states are not known.
-pub(super) fn check_health(request: &Operation, roles: &[&RaftState], report: &mut Report) {
+/// if the check needs one. `states` is empty if the member's raft states are not known.
+pub(super) fn check_health(request: &Operation, states: &[&RaftState], report: &mut Report) {
     let (Call::Http { path }, Some(Body::Page(body))) = (&request.call, request.body()) else {
         return;
     };
@@ -52,11 +52,11 @@ pub(super) fn check_health(request: &Operation, roles: &[&RaftState], report: &m
         let text = format!("{path} returned status 200 with the unexpected body {body:?}");
         report.find_in(Rule::WrongPage, &[request], text);
     }
-    if !needs_leader(path) || roles.is_empty() {
+    if !needs_leader(path) || states.is_empty() {
         return;
     }
     report.count(&[Rule::HealthyWithoutLeader], 1);
-    if roles.iter().all(|it| it.leader == 0) {
+    if states.iter().all(|it| it.leader == 0) {
         let text = format!(
             "the health check {path} passed, although the member had no leader at any time \
              during the request"

@@ -45,11 +45,11 @@ impl<'a> Uninterrupted<'a> {
         let owners = Owners::of(history, Some(internals));
         let mut applied = BTreeMap::new();
         for application in &internals.applied {
-            applied.entry(place(&owners, application)).or_insert(*application);
+            applied.entry(entry_key(&owners, application)).or_insert(*application);
         }
         let run = View::of(history, Some(internals));
         let model_of = |store: &Store<'_>| match &store.effects().internals {
-            Some(log) if store.unknown.is_none() => model(record, log),
+            Some(log) if store.unknown.is_none() => replay_log(record, log),
             _ => None,
         };
         let models = stores::split(&run, None).iter().map(model_of).collect();
@@ -58,16 +58,16 @@ impl<'a> Uninterrupted<'a> {
 
     /// Compares the reference with a run that crashed at `crash`.
     pub fn compare(&self, other: &RunRecord, crash: Time) -> Vec<Finding> {
-        let ours = &self.record.history;
-        let difference = differing_operation(ours, &other.history, crash)
-            .or_else(|| differing_watch_response(ours, &other.history, crash))
+        let reference = &self.record.history;
+        let difference = differing_operation(reference, &other.history, crash)
+            .or_else(|| differing_watch_response(reference, &other.history, crash))
             .or_else(|| differing_entry(&self.record.internals, &other.internals, crash));
-        let before = difference.map(|what| {
+        let diverged = difference.map(|what| {
             let what = format!("{what}; the two runs must be identical until the crash");
             finding(Rule::AnotherRun, what, Vec::new(), crash)
         });
         let findings = [
-            before,
+            diverged,
             self.differing_states(other, crash),
             self.differing_keys(other, crash),
             self.differing_members(other, crash),
@@ -81,7 +81,7 @@ impl<'a> Uninterrupted<'a> {
         let reapplied = other.internals.applied.iter().filter(|it| it.at >= crash);
         for application in reapplied {
             let Some(first) =
-                self.applied.get(&place(&owners, application)).filter(|first| first.at < crash)
+                self.applied.get(&entry_key(&owners, application)).filter(|first| first.at < crash)
             else {
                 continue;
             };
@@ -108,14 +108,14 @@ impl<'a> Uninterrupted<'a> {
 
     /// Finds a key that differs at the end although no later request touched it.
     fn differing_keys(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
-        let last = self.record.history.restored.len();
-        if other.history.restored.len() != last {
+        let generation = self.record.history.restored.len();
+        if other.history.restored.len() != generation {
             return None;
         }
-        let (generation, revision) = self.preserved_revision(other, last, crash)?;
-        let model = self.models[generation].as_ref()?;
+        let (source, revision) = self.preserved_revision(other, generation, crash)?;
+        let model = self.models[source].as_ref()?;
         let touched = Touched::after(&other.history, revision);
-        for sample in keys::last_of_each(other, last) {
+        for sample in keys::last_of_each(other, generation) {
             let member = sample.member;
             let who = describe::member(&other.history, member);
             if sample.revision < revision {
@@ -152,7 +152,7 @@ impl<'a> Uninterrupted<'a> {
         let of_this =
             self.applied.iter().filter(|((store, ..), it)| *store == generation && it.at < crash);
         let reached = of_this.map(|(_, it)| it.revision).max();
-        let Some(before) = generation.checked_sub(1) else { return Some((0, reached?)) };
+        let Some(previous) = generation.checked_sub(1) else { return Some((0, reached?)) };
         let begun = stores::initial_revision(&self.record.history, generation);
         if let Some(reached) = reached {
             return Some((generation, reached.max(begun?)));
@@ -160,47 +160,51 @@ impl<'a> Uninterrupted<'a> {
         // The restored cluster had applied nothing before the crash, so only the history of the
         // old cluster can be compared. The runs with and without the crash may have saved their
         // snapshots at different revisions, so the comparison ends at the lower one.
-        let ours = &self.record.history.restored[before];
-        let theirs = &other.history.restored[before];
+        let reference = &self.record.history.restored[previous];
+        let crashed = &other.history.restored[previous];
         // A bump renumbers the revisions. After several restores, the source need not be the
         // previous generation.
-        if ours.bumped > 0 || theirs.bumped > 0 || before > 0 {
+        if reference.bumped > 0 || crashed.bumped > 0 || previous > 0 {
             return None;
         }
         let saved = begun?.min(stores::initial_revision(&other.history, generation)?);
-        let (parent, reached) = self.preserved_revision(other, before, crash)?;
+        let (parent, reached) = self.preserved_revision(other, previous, crash)?;
         Some((parent, reached.min(saved)))
     }
 
     /// Compares the final membership, unless a request may have changed it after the crash.
     fn differing_members(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
-        let last = self.record.history.restored.len();
+        let generation = self.record.history.restored.len();
         let may_change = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
-                let is_over = operation.completed < crash && is_certain(operation);
+                let is_over = operation.completed < crash && is_settled(operation);
                 operation.call.is_membership_change() && !is_over
             })
         };
-        if other.history.restored.len() != last || may_change(self.record) || may_change(other) {
+        if other.history.restored.len() != generation
+            || may_change(self.record)
+            || may_change(other)
+        {
             return None;
         }
-        let ours = configuration(self.record, last)?;
-        let theirs = configuration(other, last)?;
-        if ours == theirs {
+        let reference = configuration(self.record, generation)?;
+        let crashed = configuration(other, generation)?;
+        if reference == crashed {
             return None;
         }
-        let what =
-            format!("the cluster ends with {theirs}, but without the crash it ends with {ours}");
+        let what = format!(
+            "the cluster ends with {crashed}, but without the crash it ends with {reference}"
+        );
         Some(finding(Rule::MembersDiffer, what, Vec::new(), other.history.ended))
     }
 }
 
-/// The first operation before the crash that differs between the reference, which is `ours`, and
-/// the run with the crash.
-fn differing_operation(ours: &History, theirs: &History, crash: Time) -> Option<String> {
+/// The first operation before the crash that differs between the reference run and the run with
+/// the crash.
+fn differing_operation(reference: &History, crashed: &History, crash: Time) -> Option<String> {
     let requested = |operation: &&Operation| operation.invoked < crash;
-    let mut others = theirs.operations.iter().take_while(requested);
-    for operation in ours.operations.iter().take_while(requested) {
+    let mut others = crashed.operations.iter().take_while(requested);
+    for operation in reference.operations.iter().take_while(requested) {
         let Some(same) = others.next() else {
             return Some(format!("{operation} was invoked only in the run without the crash"));
         };
@@ -217,9 +221,9 @@ fn differing_operation(ours: &History, theirs: &History, crash: Time) -> Option<
 }
 
 /// The first response to a watch before the crash that differs between the runs.
-fn differing_watch_response(ours: &History, theirs: &History, crash: Time) -> Option<String> {
-    let mut watched = theirs.watched.iter().filter(|it| it.at < crash);
-    for message in ours.watched.iter().filter(|it| it.at < crash) {
+fn differing_watch_response(reference: &History, crashed: &History, crash: Time) -> Option<String> {
+    let mut watched = crashed.watched.iter().filter(|it| it.at < crash);
+    for message in reference.watched.iter().filter(|it| it.at < crash) {
         if watched.next() != Some(message) {
             return Some(format!(
                 "the watch op {} received different events in the two runs",
@@ -234,13 +238,13 @@ fn differing_watch_response(ours: &History, theirs: &History, crash: Time) -> Op
 }
 
 /// The first entry that only one of the runs has committed before the crash.
-fn differing_entry(ours: &Internals, theirs: &Internals, crash: Time) -> Option<String> {
+fn differing_entry(reference: &Internals, crashed: &Internals, crash: Time) -> Option<String> {
     // An inferred log also has entries that were only written, and that a crash may discard.
-    if theirs.is_inferred {
+    if crashed.is_inferred {
         return None;
     }
-    let mut committed = theirs.committed.iter().filter(|it| it.at < crash);
-    for entry in ours.committed.iter().filter(|it| it.at < crash) {
+    let mut committed = crashed.committed.iter().filter(|it| it.at < crash);
+    for entry in reference.committed.iter().filter(|it| it.at < crash) {
         if committed.next() != Some(entry) {
             return Some(format!(
                 "entry {} ({}) was committed only in the run without the crash",
@@ -255,7 +259,7 @@ fn differing_entry(ours: &Internals, theirs: &Internals, crash: Time) -> Option<
 }
 
 /// The generation, the cluster ID and the index of an applied entry.
-fn place(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
+fn entry_key(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
     (owners.store_at(applied.member, applied.at), applied.cluster, applied.index)
 }
 
@@ -275,12 +279,12 @@ fn is_alike(one: &Operation, other: &Operation, crash: Time) -> bool {
 }
 
 /// Whether an operation cannot take effect after it has ended.
-fn is_certain(operation: &Operation) -> bool {
+fn is_settled(operation: &Operation) -> bool {
     matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
 }
 
 /// The model after replaying the log, if the log is complete and of a single cluster.
-fn model(record: &RunRecord, internals: &Internals) -> Option<Model> {
+fn replay_log(record: &RunRecord, internals: &Internals) -> Option<Model> {
     let log = &internals.committed;
     let cluster = log.first()?.cluster;
     let is_whole = log.iter().zip(1..).all(|(it, at)| (it.cluster, it.index) == (cluster, at));

@@ -53,9 +53,9 @@ impl<'a> Leaders<'a> {
         let states = &self.states[member];
         let before = &states[..states.partition_point(|state| state.at <= at)];
         let last = before.last()?;
-        let is_missed =
+        let is_leaderless =
             |state: &&&RaftState| state.leader == 0 && state.incarnation == last.incarnation;
-        before.iter().rev().take_while(is_missed).last().map(|state| state.at)
+        before.iter().rev().take_while(is_leaderless).last().map(|state| state.at)
     }
 
     /// Whether a member had a leader throughout `from..=to`.
@@ -75,7 +75,7 @@ impl<'a> Leaders<'a> {
 
     /// The exemption for a fault that may have delayed the member within the time for recovery
     /// before `at`.
-    fn delay(&self, member: MemberIndex, at: Time) -> Option<Waiver> {
+    fn delay_waiver(&self, member: MemberIndex, at: Time) -> Option<Waiver> {
         self.health.delay(member, at.before(self.history.recovery_within(at)), at)
     }
 
@@ -94,13 +94,13 @@ impl<'a> Leaders<'a> {
         // A watch that joins a shared stream may get an error raised before it joined.
         if watch.stream != 0 && watch.require_leader {
             from = invoked.before(self.history.recovery_within(invoked));
-            exemption = slow.or_else(|| self.delay(member, invoked));
+            exemption = slow.or_else(|| self.delay_waiver(member, invoked));
         }
         let is_needless = !watch.require_leader || self.had_leader(member, from, completed);
         if report.is_required(Rule::CancelReason, exemption) && is_needless {
             let text = "was cancelled for lack of a leader, although its member had a leader or \
                         the watch did not require one";
-            self.find(Rule::CancelReason, operation, completed, text, report);
+            self.report_violation(Rule::CancelReason, operation, completed, text, report);
         }
     }
 
@@ -120,18 +120,25 @@ impl<'a> Leaders<'a> {
         };
         let overdue = received.iter().map(|message| message.at).filter(is_overdue);
         // `None` sorts first, so this picks a message without an exemption if there is one.
-        let kept = overdue.map(|at| (slow.or_else(|| self.delay(member, at)), at)).min();
+        let kept = overdue.map(|at| (slow.or_else(|| self.delay_waiver(member, at)), at)).min();
         let exemption = kept.map_or(slow, |(exemption, _)| exemption);
         if report.is_required(Rule::KeptWithoutLeader, exemption)
             && let Some((_, at)) = kept
         {
             let text = "requires a leader and is still open, although its member has had no \
                         leader for longer than allowed";
-            self.find(Rule::KeptWithoutLeader, operation, at, text, report);
+            self.report_violation(Rule::KeptWithoutLeader, operation, at, text, report);
         }
     }
 
-    fn find(&self, rule: Rule, operation: &Operation, at: Time, what: &str, report: &mut Report) {
+    fn report_violation(
+        &self,
+        rule: Rule,
+        operation: &Operation,
+        at: Time,
+        what: &str,
+        report: &mut Report,
+    ) {
         let name = describe::member(self.history, operation.member);
         let text = format!("{operation} on {name} {what}");
         report.find_timed(rule, operation, at, text);

@@ -43,7 +43,7 @@ impl<'a> Silences<'a> {
     pub fn note(&mut self, state: &WatchState<'_>, next: Option<&Watched>) {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
-        let silence = health.bounds.silence();
+        let silence_max = health.bounds.silence();
         let mut require = |rule, from: Time, allowed, pending: &str| {
             if from.after(allowed) < until {
                 let fact = format!("has waited {} ms for {pending}", until.since(from).as_millis());
@@ -59,13 +59,13 @@ impl<'a> Silences<'a> {
                 });
             }
         };
-        let delivery = self.last_delivery;
-        let Some(response) = self.last_response.replace(until) else {
+        let previous_delivery = self.last_delivery;
+        let Some(previous_response) = self.last_response.replace(until) else {
             self.last_delivery = until;
             return require(
                 Rule::Undelivered,
                 operation.invoked,
-                silence,
+                silence_max,
                 "the response that confirms its creation",
             );
         };
@@ -74,16 +74,16 @@ impl<'a> Silences<'a> {
             self.last_delivery = until;
         }
         if !is_progress
-            && (next.is_none() || delivery.after(silence) < until)
+            && (next.is_none() || previous_delivery.after(silence_max) < until)
             && let Some(change) = state.first_undelivered(health.acknowledged().by(until))
         {
             let KeyValue { key, mod_revision, .. } = &change.kv;
             let pending = format!("the change of {key:?} at revision {mod_revision}");
             let since = health.acknowledged().first(*mod_revision).max(operation.invoked);
-            require(Rule::Undelivered, since.max(delivery), silence, &pending);
+            require(Rule::Undelivered, since.max(previous_delivery), silence_max, &pending);
             // The watch has received other events since the change, so it is catching up, which
             // must not take longer than recovery.
-            if since < delivery {
+            if since < previous_delivery {
                 require(Rule::Undelivered, since, health.history.recovery_within(until), &pending);
             }
         }
@@ -95,10 +95,11 @@ impl<'a> Silences<'a> {
             let catch_up =
                 health.bounds.watch_catch_up(health.acknowledged().by(until) - next_revision);
             // Two intervals allow for one request that the member has ignored.
-            let allowed = silence + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
+            let allowed =
+                silence_max + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;
             require(
                 Rule::ProgressUnanswered,
-                response,
+                previous_response,
                 allowed,
                 "a response to its progress requests",
             );

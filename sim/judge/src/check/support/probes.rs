@@ -18,6 +18,12 @@ const OF_HEALTH: &[AlarmCheck] = &[
 const OF_READYZ: &[AlarmCheck] =
     &[AlarmCheck { alarm: Alarm::Corrupt, name: "data_corruption", failure: "[-]data_corruption" }];
 
+/// Splits a request's target into its path and its settings, such as `serializable=true`.
+pub(in crate::check) fn split_target(target: &str) -> (&str, Vec<&str>) {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    (path, query.split('&').collect())
+}
+
 /// A health check that has passed, or has failed because of an alarm.
 pub(in crate::check) struct Probe {
     /// The alarms that must make the health check fail, because the request does not exclude them.
@@ -30,7 +36,7 @@ impl Probe {
     /// `None` unless the operation is a health check that passed, or failed because of an alarm.
     pub fn of(operation: &Operation) -> Option<Probe> {
         let Call::Http { path } = &operation.call else { return None };
-        let (path, query) = path.split_once('?').unwrap_or((path, ""));
+        let (path, settings) = split_target(path);
         let checks = match path {
             "/health" => OF_HEALTH,
             "/readyz" => OF_READYZ,
@@ -44,7 +50,7 @@ impl Probe {
             }
         };
         let is_respected =
-            |name: &str| query.split('&').all(|it| it.strip_prefix("exclude=") != Some(name));
+            |name: &str| settings.iter().all(|it| it.strip_prefix("exclude=") != Some(name));
         let heeded = checks.iter().filter(|check| is_respected(check.name));
         Some(Probe { heeded: heeded.map(|check| check.alarm).collect(), blamed })
     }

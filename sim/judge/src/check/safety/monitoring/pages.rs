@@ -3,7 +3,7 @@
 use detsim_record::{Body, Call, Operation, RaftState, Rule};
 
 use crate::check::report::Report;
-use crate::check::support::probes::Probe;
+use crate::check::support::probes::{Probe, split_target};
 
 /// Checks that a health check does not fail for an alarm that the request excludes.
 pub(super) fn check_exclusions(request: &Operation, report: &mut Report) {
@@ -15,16 +15,10 @@ pub(super) fn check_exclusions(request: &Operation, report: &mut Report) {
     }
 }
 
-/// Splits a request's target into its path and its settings, such as `serializable=true`.
-fn parse(target: &str) -> (&str, Vec<&str>) {
-    let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    (path, query.split('&').collect())
-}
-
 /// Whether the body of a successful health check says that it passed, and lists the expected
 /// checks. Other pages need only the right format, and an unknown path may have any body.
 fn is_passing(target: &str, body: &str) -> bool {
-    let (path, settings) = parse(target);
+    let (path, settings) = split_target(target);
     // As in etcd, the value of this parameter does not matter.
     let is_verbose = settings.iter().any(|it| it.split('=').next() == Some("verbose"));
     let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
@@ -67,7 +61,7 @@ pub(super) fn check_health(request: &Operation, states: &[&RaftState], report: &
 
 /// Whether a health check includes a linearizable read.
 fn needs_leader(target: &str) -> bool {
-    let (path, settings) = parse(target);
+    let (path, settings) = split_target(target);
     match path {
         "/health" => !settings.contains(&"serializable=true"),
         "/readyz" | "/readyz/linearizable_read" => !settings.contains(&"exclude=linearizable_read"),

@@ -67,7 +67,8 @@ impl<'a> View<'a> {
         }
         let internals = self.internals.as_deref().map(|internals| {
             let mut own = observations(internals, is_member);
-            // Independent clusters have different IDs. A restored one need not.
+            // A restored cluster may keep the ID of its source, so its generation identifies its
+            // entries. The other stores all have generation 0, but their cluster IDs differ.
             let foreign_states = internals
                 .raft
                 .iter()

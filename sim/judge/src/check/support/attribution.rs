@@ -93,6 +93,9 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
     let is_old =
         |process: &ServerProcess| process.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
+    // The matching predicts permissions from the model. That fails for users and roles that are
+    // older than the history, and for releases that the model does not cover. In a recorded log,
+    // only the entries of applications are matched by content.
     let may_misjudge_permissions = if internals.is_inferred {
         history.preexisting() > 0 || history.processes.iter().any(is_old)
     } else {
@@ -193,7 +196,7 @@ impl Matching<'_> {
             }
             self.model.apply_command(&Command::Restored { bumped: restored.bumped, size_bytes: 0 });
         }
-        // The source's log may be incomplete.
+        // The source's log may be incomplete, so the snapshot's own content wins if it is known.
         if let Some(model) = Model::restored(&history.settings, restored) {
             self.model = model;
             self.replay.alarms = restored.content.iter().flat_map(|it| it.alarms.clone()).collect();

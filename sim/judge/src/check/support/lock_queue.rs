@@ -40,6 +40,7 @@ fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
         if entry.at >= lock.invoked && enqueues(&entry.command, &key) {
             created.get_or_insert(own.create_revision);
         }
+        // The original key is gone, so its turn has come once every contender is newer than it.
         let is_first_in_queue = |created| {
             matches!(model.read_at(&read_owner, revision).body, Body::Range(found)
                 if found.kvs.iter().all(|owner| owner.create_revision > created))

@@ -56,7 +56,8 @@ impl<'a> Progress<'a> {
         let mut progress =
             Progress { history, internals, changes, effects, applied_by, marks, syncs_first };
         for status in &internals.statuses {
-            // The process may have ended at the very instant of its response.
+            // The process may have ended at the very instant of its response, so it is looked up
+            // one nanosecond earlier.
             let sent = Time(status.at.0.saturating_sub(1));
             progress.note(status.member, sent, status.at, status.applied);
         }
@@ -136,7 +137,8 @@ impl<'a> Progress<'a> {
         self.internals.committed.partition_point(|it| it.at <= by || !self.syncs_first) as u64
     }
 
-    /// An index that a member had already applied when the operation began.
+    /// An index that a member had already applied when the operation began. It is the higher of
+    /// what the responses of its process imply and what that process was recorded to apply.
     pub fn reached(&self, member: MemberIndex, operation: &Operation) -> u64 {
         let (_, started) = self.process(member, operation.completed);
         let marks = self.marks.get(&(member, started));
@@ -157,6 +159,8 @@ pub(in crate::check) fn applied_by(history: &History, internals: &Internals) -> 
         let operation = history.operation(entry.op?);
         operation.reply().map(|_| operation.completed)
     };
+    // In a log that was read from WALs, `at` is when the entry was written. Only the response to
+    // its operation shows that it was applied.
     let shown = |entry: &Committed| {
         if internals.is_inferred { answered(entry).unwrap_or(Time::NEVER) } else { entry.at }
     };

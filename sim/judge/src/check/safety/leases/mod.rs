@@ -183,6 +183,8 @@ impl Leases<'_> {
         let Operation { invoked, completed, .. } = *operation;
         let outlasts = |since| completed < self.earliest_expiry(lifetime, since, completed);
         let known = lifetime.renewals_by(invoked).filter(|it| terms.must_know(it, operation));
+        // `unexpired` has the renewals whose TTL outlasts the response as the client counts it. The
+        // lease has `broken` only those whose TTL also outlasts it as a later leader counts it.
         let unexpired = Vec::from_iter(known.filter(|it| outlasts(it.invoked)));
         let broken = unexpired.iter().copied().filter(|it| outlasts(terms.counts_from(it)));
         let broken = broken.max_by_key(|it| it.invoked);
@@ -196,6 +198,7 @@ impl Leases<'_> {
             ));
             return report.exempt(Rule::ExpiredEarly, Exemption::DeposedRenewal.since(elected));
         }
+        // A deposed leader may have let the lease expire because it missed the newest renewal.
         if broken.is_none() && newest.is_some_and(|it| !terms.must_know(it, operation)) {
             return report.exempt(Rule::ExpiredEarly, Exemption::StaleLeader.since(elected));
         }
@@ -292,6 +295,7 @@ impl Leases<'_> {
         // A lease with no time left is reported by the rule `expired-late` instead.
         let left =
             expiry::longest_remaining(lifetime, operation, health).filter(|it| !it.is_zero());
+        // `extended` always bounds the TTL. `left` is a closer bound, where it is known.
         let most = left.map_or(extended, |it| it.min(extended));
         if ttl_s > most.as_secs() as i64 {
             let fact = format!(
@@ -325,6 +329,8 @@ fn stale_leader_waiver(
     if !matches!(answer.call, Call::LeaseKeepAlive { .. }) && !Terms::is_deposed(answer, change) {
         return None;
     }
+    // A leader that has lost its quorum keeps answering until it notices the loss, so the search
+    // for a cause begins an election timeout before the request.
     let cause = health.excuse(
         answer.member,
         Needs::Quorum,
@@ -335,7 +341,9 @@ fn stale_leader_waiver(
 }
 
 /// Whether a renewal may have overtaken a change that a follower has just acknowledged. Since 3.7,
-/// a leader renews a lease that it knows without waiting to apply committed entries.
+/// a leader renews a lease that it knows without waiting to apply committed entries. The leader is
+/// allowed an election timeout to apply the change. It cannot be behind if it is the only member,
+/// or if it acknowledged the change itself and still leads.
 fn may_overtake(answer: &Operation, change: &Operation, health: &Health<'_>) -> bool {
     let leads = |leadership: &Leadership| {
         leadership.member == change.member

@@ -114,10 +114,15 @@ impl Terms {
             Some(elected) => elected.range(served + 1..).map(|(_, at)| *at).min(),
             None => (served < self.newest_term).then_some(last_quorum),
         };
+        // The old leader still had a quorum at `last_quorum`, so its successor cannot have
+        // taken over earlier. A successor that was elected after the renewal counts
+        // from a later time, so the invocation remains a safe bound.
         replaced.map_or(renewal.invoked, |at| at.max(last_quorum).min(renewal.invoked))
     }
 
-    /// Whether the member that served `answer` must have known of an earlier grant or renewal.
+    /// Whether the member that served `answer` must have known of an earlier grant or renewal. Only
+    /// an answer that needs no quorum can come from a leader that missed it, and only the exemption
+    /// `stale-leader` allows that.
     pub fn must_know(&self, renewal: &Operation, answer: &Operation) -> bool {
         let needs_no_quorum =
             matches!(answer.call, Call::LeaseKeepAlive { .. } | Call::LeaseTimeToLive { .. });
@@ -158,6 +163,8 @@ impl Terms {
     /// Whether a leader of term `latest` or earlier served a grant or renewal. A renewal's reply
     /// carries the term in which the request arrived, although a later leader may have served it.
     fn was_served_by_term(&self, renewal: &Operation, latest: u64) -> bool {
+        // No later leader can have served a keep-alive if no later term is known, or if a leader
+        // up to term `latest` still had a quorum after the keep-alive had completed.
         let had_quorum = || {
             let last_quorum = self.last_quorum_up_to(latest);
             latest >= self.newest_term || last_quorum.is_some_and(|last| renewal.completed <= last)

@@ -244,6 +244,8 @@ impl Observed {
                     self.note_key_value(&observation.kv);
                 }
             }
+            // An imported snapshot is recorded with index 1. No cluster of the run has written it,
+            // so the order need not reach its revision.
             &Body::Snapshot { revision, index: 2.., .. } => self.newest = self.newest.max(revision),
             _ => {}
         }

@@ -9,10 +9,7 @@
 //! * An operation of unknown outcome is tried only to fill a missing revision, or to change a lease
 //!   or compaction that blocks a candidate. The likeliest is tried first.
 //!
-//! A state is identified by two 128-bit hash sums, over the placed operations and over the keys.
-//! The placed operations also determine which leases exist and what is compacted, and no item reads
-//! a lease's TTL. Unless an item reads a past revision, only the live keys are hashed, so that all
-//! orders of the same expiries lead to one state.
+//! Long because every step of the search reads and undoes the same private state.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +108,7 @@ struct Search<'a> {
     steps_left: u64,
     /// Calls and returns of the unplaced required items.
     calls: Calls<Moment>,
-    /// Required items, sorted by the highest revision at which they can run.
+    /// Required items, sorted by their limit: the highest revision at which they can run.
     by_limit: Vec<usize>,
     /// The index into `by_limit` before which all items are placed or passed over.
     next_limit: usize,
@@ -126,10 +123,13 @@ struct Search<'a> {
     sums: Sums,
     /// Whether any request reads at a past revision.
     reads_past: bool,
-    /// The sums and the revision of each state that was reached.
+    /// The revision and the two hash sums of each state that was reached. One sum covers the placed
+    /// operations, which also determine the leases and the compactions, and no item reads a lease's
+    /// TTL. The other sum covers the keys. Unless an item reads a past revision, only the live keys
+    /// are hashed, so that all orders of the same expiries lead to one state.
     visited: BTreeSet<(Sums, i64)>,
     obstacle: Option<Obstacle>,
-    /// The path to the obstacle, if the search is for the longest order.
+    /// The path to the obstacle. It is `Some` exactly if the search is for the longest order.
     longest: Option<Vec<usize>>,
 }
 
@@ -221,7 +221,7 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// Records an obstacle when the state has passed the revision that the next unplaced item needs.
+    /// Records an obstacle when the state has passed the limit of the item at `next_limit`.
     fn note_passed_over(&mut self) {
         // The explanation reads the model, so it is built only if it will be kept.
         if self.is_deepest() {
@@ -319,7 +319,8 @@ impl<'a> Search<'a> {
         self.model.disagreement(&item.call, &result, item.claim)
     }
 
-    /// The state-changing items that can be placed next; the best is last.
+    /// The state-changing items that can be placed next; the best is last. Records an obstacle if
+    /// no required item is among them.
     fn continuations(&mut self) -> Vec<usize> {
         let (callable, until) = self.callable();
         let mut without_revision = Vec::new();
@@ -337,7 +338,10 @@ impl<'a> Search<'a> {
                 Effect::Revision => with_revision.push(item),
             }
         }
-        // A reply that is wrong at its own revision does not become right at a later one.
+        // A reply that is wrong at its own revision does not become right at a later one, so no
+        // required item that makes a revision is tried. There are two exceptions: a change of a
+        // lease or a compaction may still make the reply right, and the search for the longest
+        // order continues past wrong replies.
         let revision = self.model.revision();
         let wrong = mismatching
             .iter()
@@ -387,7 +391,8 @@ impl<'a> Search<'a> {
     /// items. The likeliest is last.
     fn optional_continuations(&mut self, mismatching: &[usize], until: Moment) -> Vec<usize> {
         let next_revision = self.model.revision() + 1;
-        // The revisions up to this limit may be missing.
+        // Optional items may fill the revisions up to the limit of the next required item. After
+        // the last required item, they may fill those up to the newest observed revision.
         let limit = match self.unplaced {
             0 => self.observed.map_or(i64::MIN, |observed| observed.newest),
             _ => self.advance_limit(),

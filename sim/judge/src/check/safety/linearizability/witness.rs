@@ -241,6 +241,7 @@ impl<'a> Pass<'a> {
                 _ => {}
             }
         }
+        // `fill_gap` pops from the end. A refusal has no revision, so only its invocation counts.
         let descending =
             |unlogged: &&Operation| Reverse((revision_of(unlogged), unlogged.invocation()));
         self.reads.sort_by_key(descending);
@@ -348,6 +349,8 @@ impl<'a> Pass<'a> {
                     continue;
                 }
             }
+            // A refusal that returned before this gap began fits no later gap either. A read stays
+            // open until `close_revision` settles it.
             match completion(operation) {
                 Completion::Refused(_) if operation.completion() < self.gap_start => {
                     self.report_unplaceable(operation, needless_refusal(operation));
@@ -381,6 +384,7 @@ impl<'a> Pass<'a> {
         let call = &unlogged.call;
         let result = match model.refusals(call).first() {
             Some(refusal) => Err(*refusal),
+            // The only writes that are placed in gaps are refused ones.
             None if call.is_mutation() => return Some(needless_refusal(unlogged)),
             None => Ok(model.read_at(call, model.revision())),
         };

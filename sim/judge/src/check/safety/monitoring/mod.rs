@@ -87,6 +87,7 @@ fn check_member(
         }
         last_scrape = Some(scrape);
         tallies.check(scrape, began, is_simulated, report);
+        // The states are sorted newest first, and leader 0 means that there is none.
         if let Some(state) = states.first().filter(|it| it.leader != 0) {
             renewals::check(history, scrape, began, state.at, report);
         }
@@ -95,7 +96,7 @@ fn check_member(
         check_revision(scrape, answered.map(|(call, _)| *call), report);
         check_leadership(scrape, &states, report);
         // A real server keeps running while it writes its metrics, so they need not agree with
-        // each other.
+        // each other. The oldest state is a lower bound only if it preceded the scrape.
         if is_simulated
             && let Some(state) = states.last()
             && state.at < request.invoked
@@ -180,6 +181,7 @@ pub(super) fn possible_states<'a>(
     let mut from = operation.invoked;
     if internals.is_inferred {
         from = from.before(TIMER_DELAY);
+        // Going from the newest fault to the oldest extends the period across overlapping faults.
         for lasting in history.facts().faults.lasting.iter().rev() {
             if lasting.fault.members.contains(&member) && from <= lasting.felt_until {
                 from = from.min(lasting.from.before(TIMER_DELAY));

@@ -148,6 +148,8 @@ fn check_stale_file(
 /// Checks that a snapshot has the keys that its source cluster had at the snapshot's revision.
 fn check_content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
     let Some(Imported { revision, .. }) = restored.content else { return };
+    // The source's timeline is no reference for imported revisions, whose writes are unknown, nor
+    // if responses contradict it or the search has guessed one of its changes.
     let is_source_known = revision > history.imported
         && source.basis != Basis::ContradictedLog
         && source.is_certain_at(revision);
@@ -160,6 +162,7 @@ fn check_content(history: &History, restored: &Restored, source: &Timeline, repo
         1,
         "restored snapshots compared with the keys at their revision",
     );
+    // The row that a revision bump adds to a database has the empty key, which no client can write.
     let mut keys = source
         .model
         .changes_between(1, revision)
@@ -195,6 +198,7 @@ fn check_revision_at_index(
 ) {
     let Some(revision) = saved_revision(save) else { return };
     let log = timeline.filter(|_| source.source_log(save.id).is_ok());
+    // The snapshot's index does not count the `shift` entries that its cluster has inherited.
     let entries = log.and_then(|log| log.effects.get(..(source.shift + index) as usize));
     let Some(logged) = entries.and_then(<[_]>::last) else {
         return report
@@ -218,6 +222,7 @@ fn check_revision_at_index(
 /// Checks that no member that was left out of a restore has the cluster ID of the restored cluster.
 fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut Report) {
     let store = |operation: &Operation| owners.store_at(operation.member, operation.invoked);
+    // Restored clusters are numbered from 1, so a lower number means data from before this restore.
     for (number, restored) in (1..).zip(&history.restored) {
         let begun = restored.entered.iter().map(|(_, when)| *when).min().unwrap_or(Time::NEVER);
         let mut later = history.operations.iter().filter(|it| begun < it.invoked);
@@ -319,6 +324,7 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
     let mut blamed = BTreeSet::new();
     for reported in &all {
         let before = newest.entry(reported.client).or_insert(reported);
+        // The client knew a revision of an older cluster when it sent this request.
         let is_carried = before.store < reported.store && before.at <= reported.operation.invoked;
         if is_carried {
             carrying.insert(reported.client);
@@ -373,6 +379,7 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
                     kv.key
                 );
                 report.find_in(Rule::TokenGivenAgain, &[shown, operation], text);
+                // Remember the new holder, so that later responses do not report it again.
                 given.insert((name, token), (&kv.key, operation));
             }
         }

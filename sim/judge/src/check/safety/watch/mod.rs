@@ -63,6 +63,7 @@ pub(in crate::check) fn check(
         }
         silences.note(&state, None);
         events += state.events;
+        // Changes from just before the end are not due, because a timer may delay their events.
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);
         has_undelivered |= state.first_undelivered(health.acknowledged().by(end)).is_some();
         for (at, wrong) in state.violations {
@@ -76,6 +77,7 @@ pub(in crate::check) fn check(
         if history.app_of(operation.client).is_some() {
             continue;
         }
+        // A watch without a long gap counts as one check. `liveness::check` counts each long gap.
         report.count(&[Rule::Undelivered], usize::from(silences.overdue.is_empty()));
         if watch.request_progress_ms > 0 {
             report.count(&[Rule::ProgressUnanswered], notifications);

@@ -61,6 +61,7 @@ impl<'a> Leaders<'a> {
     /// Whether a member had a leader throughout `from..=to`.
     fn had_leader(&self, member: MemberIndex, mut from: Time, to: Time) -> bool {
         // etcd's server learns of a leader some time after its raft node has logged it.
+        // So the period is extended back to the last Status response that named a leader.
         if let Some(statuses) = self.statuses {
             let confirmation =
                 statuses.iter().rfind(|it| it.member == member && it.at <= from && it.leader != 0);
@@ -70,6 +71,7 @@ impl<'a> Leaders<'a> {
         let states = &self.states[member];
         let first = states.partition_point(|state| state.at <= from);
         let last = states.partition_point(|state| state.at <= to);
+        // The state at `first - 1` was in effect when the period began.
         first > 0 && states[first - 1..last].iter().all(|state| state.leader != 0)
     }
 

@@ -18,7 +18,7 @@ pub(super) struct Silences<'a> {
     operation: &'a Operation,
     watch: &'a Watch,
     health: &'a Health<'a>,
-    /// When the watch got its last response.
+    /// When the watch got its last response; `None` until its creation is confirmed.
     last_response: Option<Time>,
     /// When the watch got its last response that was not a progress notification.
     last_delivery: Time,
@@ -44,6 +44,7 @@ impl<'a> Silences<'a> {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
         let silence_max = health.bounds.silence();
+        // Records an obligation if the wait that began at `from` took longer than `allowed`.
         let mut require = |rule, from: Time, allowed, pending: &str| {
             if from.after(allowed) < until {
                 let fact = format!("has waited {} ms for {pending}", until.since(from).as_millis());
@@ -69,6 +70,7 @@ impl<'a> Silences<'a> {
                 "the response that confirms its creation",
             );
         };
+        // A progress notification delivers no event, so it does not end a gap between deliveries.
         let is_progress = next.is_some_and(|it| it.message.progress);
         if !is_progress {
             self.last_delivery = until;
@@ -79,6 +81,7 @@ impl<'a> Silences<'a> {
         {
             let KeyValue { key, mod_revision, .. } = &change.kv;
             let pending = format!("the change of {key:?} at revision {mod_revision}");
+            // The event is due once the change is acknowledged and the watch has been requested.
             let since = health.acknowledged().first(*mod_revision).max(operation.invoked);
             require(Rule::Undelivered, since.max(previous_delivery), silence_max, &pending);
             // The watch has received other events since the change, so it is catching up, which

@@ -418,6 +418,7 @@ impl<'a> WatchState<'a> {
                 skipped.kv.mod_revision
             );
             self.missed.get_or_insert(skipped.kv.mod_revision);
+            // A gap before the first event means that the watch began at the wrong revision.
             let rule = if self.events == 1 { Rule::Resumable } else { Rule::Reliable };
             self.violate(rule, text);
         }
@@ -432,6 +433,7 @@ impl<'a> WatchState<'a> {
         let revision = event.kv.mod_revision;
         let changes = timeline.model.changes_at(revision);
         let mut pending = changes.iter().filter(|change| concerns(self.watch, change));
+        // `Basis::Revisions` does not know the order within a revision, so it matches by key.
         let expected = match timeline.basis {
             Basis::Revisions => pending.find(|change| change.kv.key == event.kv.key),
             _ => pending.nth(self.delivered_of_next),
@@ -525,6 +527,7 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::Bookmarkable, text);
         }
+        // Only a notification that precedes all events of the watch is treated as overtaking.
         let may_be_premature = may_be_overtaken && self.last_revision.is_none();
         if !self.has_diverged
             && let Some(missing) = self.undelivered_before(reported + 1)
@@ -549,7 +552,8 @@ impl<'a> WatchState<'a> {
         }
     }
 
-    /// Whether the range end is not above the key, so that no key can match.
+    /// Whether the range end is not above the key, so that no key can match. In a watch, an empty
+    /// key means the smallest key, and such a range never counts as empty.
     fn has_empty_range(&self) -> bool {
         let Watch { key, range_end, .. } = self.watch;
         !key.is_empty() && Span::new(key, range_end).bounds().is_none()

@@ -84,8 +84,19 @@ struct Split<'a> {
     rest: &'a str,
 }
 
-/// Splits off the first command. The body of a here-document is skipped, up to the first occurrence
-/// of its delimiter. Unlike a shell, this does not require the delimiter to be alone on its line.
+/// The word that ends a command's here-document, if the command has one. A `<<` within quotes or an
+/// expansion, as in `$((8<<30))`, begins none.
+fn here_document_delimiter(mut command: &str) -> Option<&str> {
+    while !command.is_empty() && !command.starts_with("<<") {
+        command = &command[unit_length(command)..];
+    }
+    let word = command.strip_prefix("<<")?.split_whitespace().next()?;
+    // `<<<` begins a here-string, which has no body.
+    (!word.starts_with('<')).then(|| word.trim_matches(['-', '"', '\'', '\\']))
+}
+
+/// Splits off the first command. The body of a here-document is skipped, up to the line that has
+/// only its delimiter.
 fn split_command(text: &str) -> Split<'_> {
     let mut at = 0;
     let is_end = |at: usize| {
@@ -98,10 +109,11 @@ fn split_command(text: &str) -> Split<'_> {
         at += unit_length(&text[at..]);
     }
     let (command, rest) = text.split_at(at);
-    let marker = command.split_once("<<").and_then(|(_, marker)| marker.split_whitespace().next());
-    // `<<<` begins a here-string, which has no body.
-    let length = match marker.filter(|marker| !marker.starts_with('<')) {
-        Some(marker) => rest.find(marker.trim_matches(['-', '"', '\'', '\\'])),
+    let length = match here_document_delimiter(command) {
+        Some(delimiter) => {
+            let body = rest.split_inclusive('\n').take_while(|line| line.trim() != delimiter);
+            Some(body.map(str::len).sum())
+        }
         None if rest.starts_with('#') => rest.find('\n'),
         None => rest.find(|letter| !"\n;&| \t".contains(letter)),
     };

@@ -278,3 +278,10 @@ fn a_time_span_may_spell_out_its_units() {
         assert_eq!(printed(span), printed("90"), "{span}");
     }
 }
+
+#[test]
+fn only_the_body_of_a_here_document_is_skipped() {
+    for before in ["QUOTA=$((8<<30))", "cat <<END\nENDPOINTS\netcd --name no\nEND"] {
+        assert_has(&read(&format!("{before}\netcd --name a")), &["cluster a\n"]);
+    }
+}

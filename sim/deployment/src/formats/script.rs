@@ -24,7 +24,7 @@ const DEPTH_MAX: usize = 4;
 struct Scope {
     variables: Vec<Setting>,
     exported: BTreeSet<String>,
-    /// Whether `set -a` has been run. Combined options such as `-ea`, and `set +a`, are not read.
+    /// Whether `set -a` is in effect, which exports each variable that is assigned.
     exports_all: bool,
 }
 
@@ -168,9 +168,12 @@ impl Reader<'_> {
         for command in shell::commands(&script.replace("\r\n", "\n")) {
             let line = begins + command.offset;
             let words = shell::words(&command.text, &scope.variables);
-            scope.exports_all |= words == ["set", "-a"];
             match &words[..] {
                 _ if only_assigns(&words) => scope.assign(text, line, &command, &words),
+                // Options can be combined, as in `-ea`, and `+` turns them off.
+                [verb, options, ..] if verb == "set" && options.contains('a') => {
+                    scope.exports_all = options.starts_with('-');
+                }
                 [verb, named, ..] if verb == "source" || verb == "." => {
                     match self.named_file(text, named)?.filter(|_| depth < DEPTH_MAX) {
                         // Only the variables of a sourced file count, and not its commands.

@@ -285,3 +285,9 @@ fn only_the_body_of_a_here_document_is_skipped() {
         assert_has(&read(&format!("{before}\netcd --name a")), &["cluster a\n"]);
     }
 }
+
+#[test]
+fn a_script_can_turn_the_export_of_all_variables_on_and_off() {
+    let printed = read("set -ea\nETCD_NAME=a\nset +a\nETCD_CORS=c\nexec etcd");
+    assert_has(&printed, &["flags a ETCD_NAME=a\n"]);
+}

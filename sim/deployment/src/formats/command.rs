@@ -56,7 +56,8 @@ pub fn unwrapped(words: &[String]) -> &[String] {
     // In `sudo -u etcd` and in `env BIN=/bin/etcd`, the word `etcd` is not the program.
     let is_program = |at: &usize| {
         let is_known = is_server(&words[*at]) || docker::service_of(&words[*at..]).is_some();
-        is_known && assignment(&words[*at]).is_none() && words[at - 1] != "-u"
+        let is_account = matches!(&*words[at - 1], "-u" | "--user" | "-g" | "--group");
+        is_known && assignment(&words[*at]).is_none() && !is_account
     };
     &words[(1..words.len()).find(is_program).unwrap_or(0)..]
 }

@@ -291,3 +291,8 @@ fn a_script_can_turn_the_export_of_all_variables_on_and_off() {
     let printed = read("set -ea\nETCD_NAME=a\nset +a\nETCD_CORS=c\nexec etcd");
     assert_has(&printed, &["flags a ETCD_NAME=a\n"]);
 }
+
+#[test]
+fn a_user_or_a_group_named_etcd_is_not_the_program() {
+    assert_has(&read("sudo --user etcd -g etcd etcd --name a"), &["cluster a\n"]);
+}

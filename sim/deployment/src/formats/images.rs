@@ -70,16 +70,16 @@ pub fn is_etcd(container: &Value) -> bool {
     let mut words = strings(&container["entrypoint"]).chain(strings(&container["command"]));
     let first = words.next().unwrap_or_default();
     let executable = first.split_whitespace().next().unwrap_or_default();
-    // The suffixes cover the shells and `.sh` files, and clients such as `etcdctl`.
+    // This suffix covers the shells and `.sh` files.
     let is_shell = executable.ends_with("sh");
-    let is_client = executable.ends_with("ctl");
+    let is_tool = executable.ends_with("ctl") || executable.ends_with("etcdutl");
     let (name, _) = image(container);
     // Old releases of Kubernetes have an image for each architecture, such as `etcd-amd64`.
     let is_etcd_image =
         name.ends_with("etcd") || (name.starts_with("etcd-a") && name.ends_with("64"));
     is_server(executable)
         || (is_shell && has_script_that_starts_etcd(container))
-        || (is_etcd_image && !is_client)
+        || (is_etcd_image && !is_tool)
 }
 
 /// Whether any word of a container's command line, read as a shell script, starts etcd.

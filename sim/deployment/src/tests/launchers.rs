@@ -296,3 +296,9 @@ fn a_script_can_turn_the_export_of_all_variables_on_and_off() {
 fn a_user_or_a_group_named_etcd_is_not_the_program() {
     assert_has(&read("sudo --user etcd -g etcd etcd --name a"), &["cluster a\n"]);
 }
+
+#[test]
+fn a_container_that_runs_etcdutl_is_not_a_member() {
+    let printed = read("docker run etcd etcdutl version\n[ -d /d ] && etcd --name a");
+    assert_has(&printed, &["cluster a\n"]);
+}

@@ -10,13 +10,14 @@ use crate::files::Text;
 use crate::{Member, Setting, Unreadable};
 
 /// The common long options that take no value. Any other option is assumed to take one.
-const SWITCHES: [&str; 9] = [
+const SWITCHES: [&str; 10] = [
     "detach",
     "init",
     "interactive",
     "no-healthcheck",
     "oom-kill-disable",
     "privileged",
+    "read-only",
     "replace",
     "rm",
     "tty",
@@ -26,7 +27,7 @@ const SWITCHES: [&str; 9] = [
 const SHORT_SWITCHES: &str = "ditP";
 
 /// Returns the Compose service that is equivalent to a command line, or `None` if the command runs
-/// no container.
+/// no container. An option that Compose lacks, such as `--rm`, becomes a key of its own name.
 pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
@@ -39,11 +40,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
     while let Some(option) = words.next_if(|word| word.starts_with('-')) {
         let option = option.trim_start_matches('-');
-        if option == "read-only" {
-            service["read_only"] = true.into();
-            continue;
-        }
-        if SWITCHES.contains(&option) || option.chars().all(|it| SHORT_SWITCHES.contains(it)) {
+        if SWITCHES.contains(&option)
+            || option.chars().all(|letter| SHORT_SWITCHES.contains(letter))
+        {
+            service[option.replace('-', "_")] = true.into();
             continue;
         }
         let (name, value) = match option.split_once('=') {
@@ -119,9 +119,8 @@ impl Reader<'_> {
         if service["networks"].is_null() {
             member.aliases = None;
         }
-        // Docker refuses `--restart` together with `--rm`. The service does not record switches, so
-        // `--rm` anywhere in the file withholds the edit.
-        let may_restart = service["restart"].is_null() && !text.text.contains("--rm");
+        // Docker refuses `--restart` together with `--rm`.
+        let may_restart = service["restart"].is_null() && service["rm"].is_null();
         member.launcher.enable_restart =
             may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));
         Ok(Some(member))

@@ -302,3 +302,18 @@ fn a_container_that_runs_etcdutl_is_not_a_member() {
     let printed = read("docker run etcd etcdutl version\n[ -d /d ] && etcd --name a");
     assert_has(&printed, &["cluster a\n"]);
 }
+
+#[test]
+fn only_its_own_rm_keeps_a_container_from_getting_a_restart_policy() {
+    let has_edit = |script| {
+        with_files(1, &[("e", script)], |request| {
+            Deployment::read(request).unwrap().members[0]
+                .launcher
+                .enable_restart
+                .is_some()
+                .to_string()
+        })
+    };
+    assert_eq!(has_edit("docker run --rm busybox true\ndocker run etcd etcd --name a"), "true");
+    assert_eq!(has_edit("docker run --rm etcd etcd --name a"), "false");
+}

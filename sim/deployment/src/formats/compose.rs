@@ -32,17 +32,20 @@ fn in_service_or_anchor(line: usize, find: impl Fn(usize) -> Place) -> Place {
     if place.line == line { find(1) } else { place }
 }
 
-/// The restart policy of a service, and the edit that would give it one. Any `restart_policy` under
-/// `deploy` counts as always restarting, because its `condition` is not read.
+/// The restart policy of a service, and the edit that would give it one. A `restart_policy` under
+/// `deploy` overrides `restart`.
 fn launcher(text: &Text, line: usize, service: &Value) -> Launcher {
-    let restart = match service["restart"].as_str().unwrap_or_default() {
-        "always" | "unless-stopped" => Some(Restart::Always),
+    let condition = service["deploy"]
+        .get("restart_policy")
+        .map(|policy| policy["condition"].as_str().unwrap_or("any"));
+    let policy = condition.or(service["restart"].as_str());
+    let restart = match policy.unwrap_or_default() {
+        "always" | "unless-stopped" | "any" => Some(Restart::Always),
         policy if policy.starts_with("on-failure") => Some(Restart::OnFailure),
-        _ => service["deploy"].get("restart_policy").map(|_| Restart::Always),
+        _ => None,
     };
     let image = in_service_or_anchor(line, |from| text.find_key("image", from));
-    let enable_restart =
-        service["restart"].is_null().then(|| image.insert("image", "restart: unless-stopped"));
+    let enable_restart = policy.is_none().then(|| image.insert("image", "restart: unless-stopped"));
     Launcher { kind: LauncherKind::Container, restart, enable_restart, ..Launcher::default() }
 }
 

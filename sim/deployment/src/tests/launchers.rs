@@ -317,3 +317,19 @@ fn only_its_own_rm_keeps_a_container_from_getting_a_restart_policy() {
     assert_eq!(has_edit("docker run --rm busybox true\ndocker run etcd etcd --name a"), "true");
     assert_eq!(has_edit("docker run --rm etcd etcd --name a"), "false");
 }
+
+#[test]
+fn the_condition_of_a_restart_policy_is_read() {
+    for (condition, restart) in
+        [("none", "None"), ("on-failure", "Some(OnFailure)"), ("any", "Some(Always)")]
+    {
+        let text = format!(
+            "services:\n  db:\n    image: etcd\n    command: etcd --name a\n    \
+             deploy: {{restart_policy: {{condition: {condition}}}}}\n"
+        );
+        let found = with_files(1, &[("e", &text)], |request| {
+            format!("{:?}", Deployment::read(request).unwrap().members[0].launcher.restart)
+        });
+        assert_eq!(found, restart);
+    }
+}

@@ -148,7 +148,8 @@ impl Reader<'_> {
             let spelled = flag.spelled();
             // The first dash is skipped, because Go also accepts a flag with one dash.
             if !text.text.contains(&spelled[1..])
-                && let Some(variable) = variables.iter().rfind(|it| it.value.contains(&spelled))
+                && let Some(variable) =
+                    variables.iter().rfind(|known| known.value.contains(&spelled))
             {
                 flag.place = variable.place.clone();
             }
@@ -159,7 +160,7 @@ impl Reader<'_> {
             set_by(&variable.name).is_some() || !is_referenced(&variable.name, &text.text)
         });
         for setting in variables.into_iter().chain(flags) {
-            self.add(&mut member, setting)?;
+            self.add_setting(&mut member, setting)?;
         }
         Ok(member)
     }
@@ -178,7 +179,7 @@ impl Reader<'_> {
 
     /// Adds a flag or variable to a member. It withholds secrets, drops variables that are not for
     /// etcd, and fails if etcd needs a value that only running a command could reveal.
-    fn add(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
+    fn add_setting(&mut self, member: &mut Member, mut setting: Setting) -> Result<(), Unreadable> {
         let name = &setting.name;
         let place = &setting.place;
         if setting.source == Source::Variable && !is_for_etcd(name) {

@@ -100,13 +100,15 @@ impl Reader<'_> {
     fn log(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let entry = |(number, line)| Some(Entry { number, line, fields: fields(line)? });
         let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
-        let Some(at) = entries.iter().rposition(|entry| entry.line.contains(STARTING)) else {
+        let Some(last_start) = entries.iter().rposition(|entry| entry.line.contains(STARTING))
+        else {
             return text
                 .find(STARTING, 1)
                 .refuse("this log line is truncated: pass the whole line");
         };
-        let previous_start = entries[..at].iter().rposition(|entry| entry.line.contains(STARTING));
-        let Entry { number: line, fields: settings, .. } = &entries[at];
+        let previous_start =
+            entries[..last_start].iter().rposition(|entry| entry.line.contains(STARTING));
+        let Entry { number: line, fields: settings, .. } = &entries[last_start];
         // etcd logs its arguments and variables before `STARTING`, so keep the lines before it too.
         let entries = &entries[previous_start.map_or(0, |previous| previous + 1)..];
         let mut member = match self.logged_command(text, *line, entries)? {
@@ -133,7 +135,7 @@ impl Reader<'_> {
     fn logged_command(
         &mut self,
         text: &Text,
-        line: usize,
+        start_line: usize,
         entries: &[Entry<'_>],
     ) -> Result<Option<Member>, Unreadable> {
         let mut words = Vec::new();
@@ -154,7 +156,7 @@ impl Reader<'_> {
         // The binary may have any name, and `member` recognizes only the usual ones.
         let Some(program) = words.first_mut() else { return Ok(None) };
         *program = "etcd".to_owned();
-        self.member(text, line, &words, variables).map(Some)
+        self.member(text, start_line, &words, variables).map(Some)
     }
 
     /// Reconstructs `initial-cluster` from the peers in the log. A member that already has data

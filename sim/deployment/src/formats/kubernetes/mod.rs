@@ -121,7 +121,7 @@ impl Reader<'_> {
             pod.spec()["terminationGracePeriodSeconds"].as_u64().map(Duration::from_secs);
         member.launcher.probes = ["livenessProbe", "startupProbe"]
             .into_iter()
-            .filter_map(|key| self.probe(pod, key, &member))
+            .filter_map(|key| self.check_probe(pod, key, &member))
             .collect();
 
         if !pod.has_host_network() {
@@ -187,8 +187,8 @@ impl Reader<'_> {
             self.reject(&place, what, Remedy::new(format!("Set replicas to {wanted}."), [edit]));
         }
         if replicas == 1 {
-            // Reading the probe records its problems. The probe itself is not needed.
-            self.probe(first, "readinessProbe", &members[0]);
+            // A single pod has no peers to discover, so only the probe's own problems matter.
+            self.check_probe(first, "readinessProbe", &members[0]);
             return;
         }
         if let Some(data) = members[0].get("data-dir")

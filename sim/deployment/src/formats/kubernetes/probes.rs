@@ -20,7 +20,12 @@ impl Reader<'_> {
     /// Reads the probe under `key`, such as `livenessProbe`. Returns `None` if there is none, or if
     /// it only opens a TCP connection. It also returns `None`, after recording a problem or a
     /// guess, if the probe always fails or is not understood.
-    pub(super) fn probe(&mut self, pod: &Pod<'_>, key: &str, member: &Member) -> Option<Probe> {
+    pub(super) fn check_probe(
+        &mut self,
+        pod: &Pod<'_>,
+        key: &str,
+        member: &Member,
+    ) -> Option<Probe> {
         let probe = &pod.container[key];
         if !probe.is_object() || !probe["tcpSocket"].is_null() {
             return None;
@@ -39,8 +44,9 @@ impl Reader<'_> {
             .into_iter()
             .any(serves);
         // A sidecar, an unread configuration file or an image's script may open further ports.
+        let has_read_config = member.file_path().is_some() == member.file.is_some();
         let knows_all_ports = items(&pod.spec()["containers"]).len() == 1
-            && member.file_path().is_some() == member.file.is_some()
+            && has_read_config
             && !pod.to_container().has_scripts;
         if request.is_object() && knows_all_ports && (!is_served || needs_certificate) {
             let why = if is_served {

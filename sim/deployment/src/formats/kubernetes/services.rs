@@ -24,7 +24,7 @@ impl Reader<'_> {
     /// `host` is the name that they dial.
     pub(super) fn check_discovery(&mut self, pod: &Pod<'_>, member: &Member, host: &str) {
         let owner = pod.owner;
-        let readiness = self.probe(pod, "readinessProbe", member);
+        let readiness = self.check_probe(pod, "readinessProbe", member);
         // A member that waits for a quorum does not answer on its client port.
         let readiness_needs_quorum =
             readiness.is_some_and(|probe| probe.needs_quorum() || !probe.is_on_metrics_port);
@@ -67,13 +67,13 @@ impl Reader<'_> {
         let owner = pod.owner;
         let name = &owner.value["spec"]["serviceName"];
         let Some(service) = named(pod.all, "Service", name) else {
-            let what =
-                format!("The Service {} is assumed to publish the pods' names.", plain(name));
+            let name = plain(name);
+            let what = format!("The Service {name} is assumed to publish the pods' names.");
             return self.guess(
                 &owner.at("serviceName"),
                 Topic::FirstStart,
                 &what,
-                &format!("Pass the Service {} too.", plain(name)),
+                &format!("Pass the Service {name} too."),
             );
         };
         if !pod.is_selected_by(service) {
@@ -85,9 +85,8 @@ impl Reader<'_> {
             let remedy = Remedy::new(
                 "Make the governing Service headless.",
                 [set(service, "clusterIP", "None", "selector")],
-            );
-            let remedy =
-                remedy.then("That field is immutable, so delete the Service and create it again.");
+            )
+            .then("That field is immutable, so delete the Service and create it again.");
             self.found.problems.push(service.at("spec").warn(
                 "Kubernetes guarantees DNS names for pods only with a headless Service.",
                 remedy,

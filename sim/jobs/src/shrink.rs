@@ -19,7 +19,7 @@ use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 use crate::source::{Source, find};
 
 /// How many seeds are searched for a failure if none is given.
-const SEEDS: u64 = 100;
+const SEARCHED_SEEDS: u64 = 100;
 /// The most kinds of failure that are shrunk automatically, worst first.
 const KINDS_MAX: usize = 5;
 
@@ -159,9 +159,9 @@ fn failing_run(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<Ru
     let name = &loaded.name;
     let has_failed = |record: &RunRecord| record.verdict >= Verdict::Unmet;
     let Some(seed) = seed else {
-        let found = (1..=SEEDS).map(|seed| run_in(choice, loaded, seed)).find(has_failed);
+        let found = (1..=SEARCHED_SEEDS).map(|seed| run_in(choice, loaded, seed)).find(has_failed);
         return found.ok_or_else(|| {
-            Usage(format!("{name} does not fail with any of the seeds 1..{SEEDS}"))
+            Usage(format!("{name} does not fail with any of the seeds 1..{SEARCHED_SEEDS}"))
         });
     };
     let record = run_in(choice, loaded, seed);

@@ -64,7 +64,7 @@ pub struct Replayed {
 pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<Replayed, Usage> {
     let (mut named, recorded) = find(context, source)?;
     let original = match &options.archive {
-        Some(archive) => Some(look_up(context, archive, &mut named)?),
+        Some(archive) => Some(adopt_archived_run(context, archive, &mut named)?),
         None => recorded.map(Original::of_record),
     };
     warn_of_other_version(context, &mut named, original.as_ref());
@@ -130,7 +130,11 @@ fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(
 
 /// Finds the archived run of the named scenario and seed. If that run's trace hash covered the
 /// servers' memory, the replay is set up to cover it too.
-fn look_up(context: &Context, archive: &Path, named: &mut Named) -> Result<Original, Usage> {
+fn adopt_archived_run(
+    context: &Context,
+    archive: &Path,
+    named: &mut Named,
+) -> Result<Original, Usage> {
     named.choice.require_deterministic("--archive")?;
     let (night, result) =
         nightly::find_run(archive, &named.loaded.name, named.job()?.seed, context.monitor)?;
@@ -196,12 +200,12 @@ fn judge_against_original(
     let difference = difference + &cause.unwrap_or_default();
     // A plan of the loop world names no world.
     let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;
-    let is_elsewhere = choice.replacement.is_some()
+    let has_other_world = choice.replacement.is_some()
         || original.map_or(has_left_loop, |then| then.run.world != replay.world);
     // A user who names another release, world or seed expects a different run.
     let names_world = context.world.is_some() || !context.server.is_empty();
-    let names_seed = original.is_some_and(|then| then.run.seed != replay.seed);
-    let is_expected = (is_elsewhere && names_world) || names_seed;
+    let names_other_seed = original.is_some_and(|then| then.run.seed != replay.seed);
+    let is_expected = (has_other_world && names_world) || names_other_seed;
     if is_expected || !has_passed {
         return Some(difference);
     }

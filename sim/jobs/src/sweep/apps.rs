@@ -150,7 +150,7 @@ pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, L
 
 /// Keeps a run from counting as a test if one of its applications has never reached etcd. The
 /// reason replaces the run's other remarks.
-pub(super) fn note_unconnected(record: &mut RunRecord) {
+pub(super) fn mark_vacuous_if_unconnected(record: &mut RunRecord) {
     let history = &record.history;
     if let Some(app) = history.unconnected_app()
         && record.verdict.is_green()

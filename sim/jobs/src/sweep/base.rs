@@ -31,8 +31,9 @@ impl Base {
     /// If that server cannot replace the patched one.
     pub fn new(context: &Context, server: &str, patched: &Choice) -> Result<Base, Usage> {
         let choice = patched.with_server("--base", server)?;
-        let [own, other] = [&choice, patched].map(|world| world.servers().first()?.sha256().ok());
-        if own == other {
+        let [base_digest, patched_digest] =
+            [&choice, patched].map(|world| world.servers().first()?.sha256().ok());
+        if base_digest == patched_digest {
             context.monitor.note("--base and --server are the same binary, so no patch is tested");
         }
         Ok(Base { choice })

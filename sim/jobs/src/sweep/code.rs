@@ -76,8 +76,8 @@ impl Meter {
             at.checked_sub(1).is_none_or(|before| code.lines[before].function != function)
                 && entered.iter().any(|end| code.functions[function].name.ends_with(end))
         };
-        let counted = (0..code.lines.len()).filter(is_entry_line);
-        let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(counted)));
+        let entry_lines = (0..code.lines.len()).filter(is_entry_line);
+        let coverage = Arc::new(Coverage::new(program, &Vec::from_iter(entry_lines)));
         Ok(Some(Meter { coverage, changed, unmatched, runs: AtomicU64::new(0) }))
     }
 
@@ -148,11 +148,11 @@ fn changed_since(base: &str, code: &Code) -> Result<Vec<usize>, Usage> {
     let old = BTreeSet::from_iter(
         old.functions.iter().map(|function| (&function.name, function.fingerprint)),
     );
-    let is_new = code
+    let is_new: Vec<bool> = code
         .functions
         .iter()
-        .map(|function| !old.contains(&(&function.name, function.fingerprint)));
-    let is_new = Vec::from_iter(is_new);
+        .map(|function| !old.contains(&(&function.name, function.fingerprint)))
+        .collect();
     Ok(lines_where(code, |line| is_new[line.function]))
 }
 

@@ -62,7 +62,7 @@ const HTML_FILE: &str = "index.html";
 pub(crate) const OWN_FILES: [&str; 6] =
     [Campaign::UNFINISHED, state::NAME, code::NAME, PROFILE, JSON_FILE, HTML_FILE];
 /// The default budget for an unbounded seed range.
-const BUDGET: Duration = Duration::from_secs(60);
+const DEFAULT_BUDGET: Duration = Duration::from_secs(60);
 
 /// What to sweep. By default, generated scenarios run for a minute, and no failure is shrunk.
 #[derive(Clone, Debug, Default)]
@@ -114,7 +114,7 @@ impl Options {
     }
 
     fn budget(&self) -> Option<Duration> {
-        self.budget.or(self.seeds().last.is_none().then_some(BUDGET))
+        self.budget.or(self.seeds().last.is_none().then_some(DEFAULT_BUDGET))
     }
 
     /// Describes the seeds and the budget, as in `seeds 1.., shard 3/8 for 10m`.
@@ -219,9 +219,9 @@ pub(crate) fn execute(
     let gate = Gate::new(suite.demands.clone(), &context.criteria);
     let out = context.out.as_deref();
     let extent = options.extent();
-    let key = format!("{extent}; {:?}", suite.demands);
+    let resume_key = format!("{extent}; {:?}", suite.demands);
     // An unfinished sweep with the same key is resumed, with the time that it has already used.
-    let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
+    let spent = out.and_then(|out| Campaign::find_unfinished(out, &resume_key));
     let mut recorder = if options.resume || spent.is_some() {
         let recorder = SweepRecorder::resume(head, out)?;
         let runs = counted(recorder.results.runs.len(), "runs");
@@ -238,7 +238,7 @@ pub(crate) fn execute(
         .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
     // With an explicit `--resume`, the sweep gets its whole time budget again.
     let spent = if options.resume { Duration::ZERO } else { spent.unwrap_or_default() };
-    let campaign = Campaign::new(workers, directory, gate).resumable(key, spent);
+    let campaign = Campaign::new(workers, directory, gate).resumable(resume_key, spent);
     run(context, options, suite, &mut recorder, &campaign);
     recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
     let is_finished = !interrupt::is_requested();
@@ -275,12 +275,13 @@ fn run(
     let fixed: Vec<Job<'_>> = suite.fixed_jobs().filter(|_| shard.is_first()).collect();
     // Before any run has been skipped, every seed has the same number of runs.
     let per_seed = (suite.jobs_with_seed(0).len() + usize::from(suite.generates)) as u64;
-    let all = shard
+    let runs_in_all = shard
         .count(seeds)
         .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
-    let runs = all.map(|all| all.saturating_sub(done.len() as u64));
+    let runs_left = runs_in_all.map(|all| all.saturating_sub(done.len() as u64));
     // Each scenario runs once, whatever the budget.
-    let goal = Goal { runs, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
+    let goal =
+        Goal { runs: runs_left, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
     let given =
         own_seeds().map(|seed| suite.jobs_with_seed(seed)).take_while(|jobs| !jobs.is_empty());
     let is_job_left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
@@ -316,13 +317,13 @@ fn interleave<'a>(
     mut generated: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = Task<'a>> {
     let mut given = given.peekable();
-    let mut reached = 0;
+    let mut last_generated = 0;
     std::iter::from_fn(move || {
-        if let Some(job) = given.next_if(|job| job.seed <= reached) {
+        if let Some(job) = given.next_if(|job| job.seed <= last_generated) {
             return Some(Task::Given(job));
         }
         let Some(seed) = generated.next() else { return given.next().map(Task::Given) };
-        reached = seed;
+        last_generated = seed;
         Some(Task::Generated(seed))
     })
 }
@@ -371,7 +372,7 @@ fn sweep_one(
         script = strict.text();
         record.remarks.push(why.clone());
     }
-    apps::note_unconnected(&mut record);
+    apps::mark_vacuous_if_unconnected(&mut record);
     let lines = line_coverage.map(|coverage| coverage.lines()).unwrap_or_default();
     let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {

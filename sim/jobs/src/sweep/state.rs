@@ -208,7 +208,7 @@ impl StateFile {
     pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
         let path = directory.join(NAME);
         let mut done = Distinct::default();
-        let Contents { head: then, lines, .. } =
+        let Contents { head: then, run_bytes, .. } =
             read(&path, |run| done.add(run)).about("--resume")?;
         // `difference` ignores the shard, because the sweeps of a merge have different ones.
         let other_shard = (then.shard != head.shard)
@@ -222,7 +222,7 @@ impl StateFile {
         }
         let state = StateFile::open(path)?;
         // This removes a torn last line, and the line that marks the sweep as finished.
-        state.file.set_len(lines.end).in_file(&state.path)?;
+        state.file.set_len(run_bytes.end).in_file(&state.path)?;
         Ok((state, done.sorted()))
     }
 
@@ -259,15 +259,17 @@ impl StateFile {
                 )));
             }
             first.demands.add(contents.head.demands);
-            logs.push((path, contents.lines));
+            logs.push((path, contents.run_bytes));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
         let head = Head { shard: Shard::ALL, ..head };
         let mut state = StateFile::begin(into, &head)?;
-        for (path, lines) in logs {
-            state.copy_from(&path, lines).in_file(&state.path)?;
+        for (path, run_bytes) in logs {
+            state.copy_from(&path, run_bytes).in_file(&state.path)?;
         }
-        gaps.extend(Shard::missing(&shards).iter().map(|it| format!("shard {it} is missing")));
+        gaps.extend(
+            Shard::missing(&shards).iter().map(|shard| format!("shard {shard} is missing")),
+        );
         if gaps.is_empty() {
             state.finish()?;
         }
@@ -329,7 +331,7 @@ impl Distinct {
 struct Contents {
     head: Head,
     /// The byte range of the complete lines of runs.
-    lines: Range<u64>,
+    run_bytes: Range<u64>,
     is_finished: bool,
 }
 
@@ -341,15 +343,15 @@ fn read(path: &Path, mut visit: impl FnMut(SeedResult)) -> Result<Contents, Usag
     let first = complete_line(&mut file).in_file(path)?;
     let head =
         serde_json::from_slice(&first).about(format!("{} is not a sweep log", shown(path)))?;
-    let mut lines = first.len() as u64..first.len() as u64;
+    let mut run_bytes = first.len() as u64..first.len() as u64;
     loop {
         let line = complete_line(&mut file).in_file(path)?;
         // Nothing after a torn line can be trusted.
         let Ok(swept) = serde_json::from_slice(&line) else {
-            return Ok(Contents { head, lines, is_finished: line == FINISHED.as_bytes() });
+            return Ok(Contents { head, run_bytes, is_finished: line == FINISHED.as_bytes() });
         };
         visit(swept);
-        lines.end += line.len() as u64;
+        run_bytes.end += line.len() as u64;
     }
 }
 

@@ -184,7 +184,8 @@ fn find_or_add_authority(all: &mut Vec<Authority>, identity: &Identity) -> usize
     all.len() - 1
 }
 
-/// Why a chain of certificates is unusable, if it is.
+/// Why a chain of certificates is unusable, if it is. Go takes the first certificate as the leaf,
+/// so the order is wrong if that one has issued another in the chain.
 fn flaw_of(chain: &[Parsed]) -> Option<&'static str> {
     let first = &chain.first()?.subject;
     if chain.iter().any(|parsed| parsed.issuer.matches(first) && !parsed.subject.matches(first)) {
@@ -211,6 +212,7 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             }
         }
     }
+    // All trusted authorities are known now, so a chain can end at that of any member.
     for member in members {
         for (flag, key, _) in KEY_PAIRS {
             let chain = parse(files, member, flag, now_s)?;
@@ -252,6 +254,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
             else {
                 continue;
             };
+            // `read` records only files that have at least one authority.
             let issuer = match member.trusted_by(side) {
                 Some(trusted) => trusted.authorities[0],
                 None => find_or_add_authority(
@@ -259,6 +262,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
                     &Identity { common_name: "assumed-ca".into(), ..Identity::default() },
                 ),
             };
+            // The certificate gets every name that a peer or a client may check.
             let mut names = BTreeSet::from_iter(member.hosts());
             names.remove("0.0.0.0");
             names.extend(member.addresses.iter().map(ToString::to_string));

@@ -16,8 +16,11 @@ impl Deployment {
         let said = |what: &str| format!("This certificate {what}.");
         for member in &self.members {
             for (side, certificate) in member.in_use() {
+                // Only a certificate that was read has an expiry. An assumed one has no problems.
                 let Some(Expiry { file, .. }) = &certificate.expiry else { continue };
                 let place = Place { file: file.clone(), line: 0 };
+                // A stand-in does not reproduce a flaw, so no run would reveal it. A stand-in does
+                // have the same names, usages and issuer, so a mismatch is only a warning.
                 match certificate.flaw {
                     Some(flaw) => problems.push(place.reject(said(flaw), reissue(file))),
                     None => problems.extend(
@@ -28,6 +31,7 @@ impl Deployment {
                 }
             }
         }
+        // A negative number of days is in the past.
         if let Some((file, ..0)) = self.first_expiry() {
             let remedy = reissue(&file);
             problems.push(Place { file, line: 0 }.warn(said("has expired"), remedy));
@@ -56,6 +60,7 @@ impl Deployment {
             }
         }
         for usage in ["server"].into_iter().chain(dials.then_some("client")) {
+            // An empty list of usages does not restrict the certificate.
             if !certificate.usages.is_empty() && !certificate.usages.contains(&usage) {
                 problems.push(format!("lacks the extended key usage for a {usage}"));
             }

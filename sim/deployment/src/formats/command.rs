@@ -183,7 +183,8 @@ impl Reader<'_> {
         let name = &setting.name;
         let place = &setting.place;
         if setting.source == Source::Variable && !is_for_etcd(name) {
-            // An operator's script may rely on these variables of `etcdctl`.
+            // An operator's script may rely on these variables of `etcdctl`. A value with `@` may
+            // hold a password, and one with `$` was not expanded.
             let of_tools = ["API", "ENDPOINTS", "CACERT", "CERT", "KEY"];
             if name.strip_prefix("ETCDCTL_").is_some_and(|name| of_tools.contains(&name))
                 && !setting.value.contains(['@', '$'])
@@ -197,6 +198,7 @@ impl Reader<'_> {
                 .into_iter()
                 .find(|flag| *flag == setting.flag());
             match flag {
+                // The flags that bootstrap a cluster can be assumed, unlike any other flag.
                 Some(flag) => {
                     member.origins.insert(flag, Origin::Assumed);
                     self.guess(

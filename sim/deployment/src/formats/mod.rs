@@ -93,7 +93,8 @@ pub fn read_all(
 /// deletes it. Returns `None` if the directory is persistent.
 fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
     let data = member.get(flag)?;
-    // A unit removes the data if it deletes the subdirectory `member`, or a directory above it.
+    // A unit removes the data if it deletes the subdirectory `member`, or a directory above it. A
+    // trailing `*` is dropped, so that `/var/lib/etcd/*` counts as that directory.
     let is_removed_by =
         |path: &String| Path::new(&data).join("member").starts_with(path.trim_end_matches('*'));
     match &member.container {

@@ -166,12 +166,14 @@ impl Reader<'_> {
         let mut peers = BTreeMap::new();
         for Entry { fields, .. } in entries {
             for kind in ["recovered-remote-peer", "added-peer"] {
+                // The fields are `recovered-remote-peer-urls` and `added-peer-peer-urls`.
                 let urls =
                     fields.get(format!("{kind}-urls")).or(fields.get(format!("{kind}-peer-urls")));
                 if let Some(urls) = urls {
                     peers.insert(plain(&fields[format!("{kind}-id")]), plain(&urls[0]));
                 }
             }
+            // Any other entry lacks this field, which then reads as `null` and matches no ID.
             peers.remove(&plain(&fields["removed-remote-peer-id"]));
         }
         let own_id = entries.iter().find_map(|entry| entry.fields["local-member-id"].as_str());

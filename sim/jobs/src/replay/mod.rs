@@ -198,7 +198,7 @@ fn judge_against_original(
         }
     };
     let difference = difference + &cause.unwrap_or_default();
-    // A plan of the loop world names no world.
+    // A plan whose header names no world was recorded in the loop world.
     let has_left_loop = header::read(&loaded.story) == Ok(None) && replay.world != LOOP;
     let has_other_world = choice.replacement.is_some()
         || original.map_or(has_left_loop, |then| then.run.world != replay.world);

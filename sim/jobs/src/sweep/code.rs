@@ -51,6 +51,7 @@ impl Meter {
         choice: &Choice,
         entered: &[&str],
     ) -> Result<Option<Meter>, Usage> {
+        // Only the sandbox can stall threads, so that capability identifies it.
         let is_wanted = choice.kind().has(Capability::Stalls) && !options.no_coverage;
         let program = choice.servers().first().map(|server| &server.program);
         let Some(program) =
@@ -111,7 +112,8 @@ impl Meter {
             let own = all.functions.entry(self.function(index).to_owned()).or_default();
             let runs = self.coverage.runs(index);
             if own.lines.is_empty() {
-                // A function has run as often as its first line.
+                // The first line stands for the function's entry. Its count is a lower bound,
+                // because `Coverage` stops watching a function that is entered often.
                 own.package = package(file).to_owned();
                 own.runs = runs.into();
             }
@@ -227,14 +229,17 @@ fn read_diff(text: &str) -> Result<BTreeMap<&str, BTreeSet<u32>>, String> {
         } else if let Some(at) = &mut next {
             let changed = files.entry(path).or_default();
             match line.chars().next() {
-                // The last of the lines that are removed or replaced marks the place.
+                // A removed line is ignored if the next line is removed or added, because that line
+                // marks the same place. `--- ` begins the next file instead.
                 Some('-')
                     if following.starts_with(['-', '+']) && !following.starts_with("--- ") => {}
+                // `at` is the line after the removal, so these are two lines on either side.
                 Some('-') => changed.extend(at.saturating_sub(2)..*at + 2),
                 Some('+') => {
                     changed.insert(*at);
                     *at += 1;
                 }
+                // An empty line is a line of context that has lost its leading space.
                 Some(' ') | None => *at += 1,
                 Some(_) => {}
             }

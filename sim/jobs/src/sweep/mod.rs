@@ -164,6 +164,7 @@ fn save_warnings(
             if !seen.insert(warning) {
                 continue;
             }
+            // The name of a warning includes its checker, but `failing_on` takes only the rule.
             let rule = warning.trim_start_matches("app/");
             let strict = scenario.drawn(failing_on(&suite.draw(scenario, run.seed).script, rule));
             let task = Task::Given(Job { scenario: &strict, seed: run.seed });
@@ -241,6 +242,7 @@ pub(crate) fn execute(
     let campaign = Campaign::new(workers, directory, gate).resumable(resume_key, spent);
     run(context, options, suite, &mut recorder, &campaign);
     recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
+    // A signal during shrinking leaves no seed undone, so this is decided before it.
     let is_finished = !interrupt::is_requested();
     shrink_failures(context, &mut recorder.results.runs, &campaign, &suite.choice, options.shrink);
     recorder.log_shrunk_runs();
@@ -272,8 +274,10 @@ fn run(
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
+    // A scenario with a `seed` line has only one run, so only the first shard does it.
     let fixed: Vec<Job<'_>> = suite.fixed_jobs().filter(|_| shard.is_first()).collect();
-    // Before any run has been skipped, every seed has the same number of runs.
+    // Before any run has been skipped, every seed has the same number of runs, so seed 0 stands for
+    // all of them.
     let per_seed = (suite.jobs_with_seed(0).len() + usize::from(suite.generates)) as u64;
     let runs_in_all = shard
         .count(seeds)

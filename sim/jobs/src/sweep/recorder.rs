@@ -99,7 +99,8 @@ impl SweepRecorder {
         }
     }
 
-    /// The coverage goals that the runs could reach in their world.
+    /// The coverage goals that the runs could reach in their world. A sweep without real servers
+    /// has no environment, and gets the goals of the default world.
     pub fn coverage(&self) -> CoverageGoals<'static> {
         let named = self
             .head
@@ -149,6 +150,7 @@ impl SweepRecorder {
         record: &RunRecord,
     ) -> Result<(), Usage> {
         let run = &mut swept.summary;
+        // Only a run of a generated scenario or of a profile carries its script.
         let is_generated = !swept.script.is_empty();
         let needs_file = run.command.is_empty();
         let is_dropped = record.scenario != NAME && !self.saved.admit(run, SAVED_MAX);

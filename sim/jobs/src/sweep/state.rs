@@ -28,7 +28,8 @@ const FORMAT: u32 = 2;
 /// The last line of a sweep that was neither interrupted nor killed.
 const FINISHED: &str = "{\"finished\":true}\n";
 
-/// The header: everything that determines what a seed does.
+/// The first line of the file. It has everything that determines what a seed does, so that only
+/// compatible sweeps are resumed or merged, and what the report of a merge needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Head {
     format: u32,
@@ -45,7 +46,7 @@ pub struct Head {
     accept: Option<String>,
     /// The demands on the runs, which a merge applies too. They do not affect what a run does.
     pub demands: Demands,
-    /// The `world` and `environment` of each scenario that runs in another world than the sweep.
+    /// The `world` and `environment` of each scenario whose environment differs from the sweep's.
     own_worlds: BTreeMap<String, (String, Option<Environment>)>,
     /// The shard of the seeds.
     shard: Shard,
@@ -64,7 +65,8 @@ pub struct Head {
 }
 
 impl Head {
-    /// Creates a header for this build of detsim, without any scenario.
+    /// Creates a header for this build of detsim, without any scenario. `faults` and
+    /// `check_determinism` are the values of those options as text, such as `60s` and `0%`.
     pub fn new(faults: String, check_determinism: String, shard: Shard) -> Head {
         Head {
             format: FORMAT,
@@ -125,7 +127,7 @@ impl Head {
         self.environment_of(self.scenarios.keys().find(|name| self.test_name(name) == test)?)
     }
 
-    /// A digest of a scenario's text, or 0 for a scenario that has no file.
+    /// A digest of a scenario's text, or 0 for the generated scenarios and for an unknown name.
     pub fn digest(&self, scenario: &str) -> u64 {
         self.scenarios.get(scenario).map_or(0, |(digest, _)| *digest)
     }
@@ -203,7 +205,7 @@ impl StateFile {
         Ok(StateFile { file, path })
     }
 
-    /// Reopens a sweep's file and returns its finished seeds. Fails if the file cannot be read, or
+    /// Reopens a sweep's file and returns its finished runs. Fails if the file cannot be read, or
     /// if the sweep had another build, shard, options or scenarios than `head`.
     pub(crate) fn resume(directory: &Path, head: &Head) -> Result<(StateFile, Results), Usage> {
         let path = directory.join(NAME);
@@ -293,7 +295,7 @@ impl StateFile {
         self.file.write_all(FINISHED.as_bytes()).in_file(&self.path)
     }
 
-    /// Appends a finished seed.
+    /// Appends a finished run.
     pub(crate) fn add(&mut self, swept: &SeedResult) -> Result<(), Usage> {
         self.file.write_all(json_line(swept).as_bytes()).in_file(&self.path)
     }

@@ -111,6 +111,8 @@ impl Reader<'_> {
         }
         self.mounted.clear();
 
+        // A manifest does not say that its Pod is static. Like kubeadm's, such a Pod is expected to
+        // use the host's network, and to come without other kinds of object.
         let is_static = pod.owner.is("Pod")
             && pod.all.iter().all(|object| object.is("Pod"))
             && pod.has_host_network();

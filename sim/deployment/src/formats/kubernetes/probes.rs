@@ -9,7 +9,7 @@ use crate::formats::Reader;
 use crate::formats::images::{items, plain, strings};
 use crate::{Member, Place, Probe, Remedy, Topic, url};
 
-/// The first path components of etcd's HTTP endpoints.
+/// The first path components of etcd's HTTP endpoints, without the leading slash.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
 
 /// Caps the seconds and the failure threshold of a probe, so that their product cannot overflow.
@@ -33,7 +33,7 @@ impl Reader<'_> {
         let place = pod.owner.at(key);
         let request = &probe["httpGet"];
         let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
-        // The script is that of Bitnami's image.
+        // `etcdctl endpoint health` and the script of Bitnami's image both count as `/health`.
         let is_command =
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
         let dialed = dialed_url(pod, request);
@@ -116,6 +116,7 @@ fn reaches(request: &Value, dialed: &str, listening: &[String]) -> bool {
 fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
     let flag = "listen-metrics-urls";
     let port = format!(":{}", url::port(dialed));
+    // The port is searched as text. A longer port that begins alike only withholds the edit.
     let is_free = dialed.starts_with("http:")
         && member
             .written()
@@ -132,6 +133,7 @@ fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
 /// Builds an HTTP probe of the client port, with the timing of the manifest or Kubernetes'
 /// defaults.
 fn http_probe(probe: &Value, key: &str, place: Place, path: String) -> Probe {
+    // Kubernetes replaces 0 with the default.
     let number = |key: &str, default| {
         probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(NUMBER_MAX)
     };
@@ -150,6 +152,7 @@ fn http_probe(probe: &Value, key: &str, place: Place, path: String) -> Probe {
 }
 
 /// Removes the query parameters that etcd does not read from a path, because they may be secret.
+/// The result always begins with a slash.
 fn without_secrets(written: &str) -> String {
     let (endpoint, query) = written.split_once('?').unwrap_or((written, ""));
     let known = query.split('&').filter(|parameter| {

@@ -86,8 +86,8 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     if let Some(Step { statement, .. }) = cannot {
         return Err(format!("`{statement}` has no equivalent on real processes"));
     }
-    // If a lost write is missing only from the Raft log, no later read shows the loss, and the
-    // script could not see it.
+    // A lost write needs two cited operations: the write, and a later one that shows the loss. If
+    // the write is missing only from the Raft log, the script could not see that.
     let proof_min = if finding.is(Rule::LostWrite) { 2 } else { 1 };
     if !IN_RESPONSES.iter().any(|rule| finding.is(*rule)) || finding.operations.len() < proof_min {
         return Err("the responses to requests do not prove this failure".to_owned());
@@ -159,7 +159,8 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         let is_wait = [AWAIT_EXIT, AWAIT_READY, AWAIT_LEADER].contains(&command);
         events.push(Event { at, commands, is_wait });
     };
-    // Events at the same instant stay in this order.
+    // `write` sorts the events stably, so those at the same instant keep the order in which they
+    // are added here. A process must end, for example, before the next one starts.
     let paused = || {
         facts
             .faults
@@ -247,6 +248,8 @@ fn argument(record: &RunRecord, name: &str, value: &str) -> Result<String, Obsta
     let rest = with_urls(record, flag, |_| String::new());
     let is_plain =
         rest.chars().all(|letter| letter.is_ascii_alphanumeric() || "-_=,.".contains(letter));
+    // `..` leaves the member's directory. Flags about discovery or addresses name hosts without a
+    // slash or a colon, so their values can look plain.
     if is_plain && ["..", "discovery", "address"].iter().all(|part| !rest.contains(part)) {
         Ok(format!(" \\\n    {word}"))
     } else {
@@ -299,6 +302,7 @@ fn requests(
     let summary = if is_compared { responses::summary(&record.history, operation) } else { None };
     let is_unknown = matches!(operation.outcome, None | Some(Outcome::Unknown(_)));
     let is_watch = matches!(call, Call::Watch(_));
+    // The events of a watch are evidence even if the watch has no definite outcome.
     let needs_response = is_cited && (is_watch || !is_unknown);
     if (needs_response && summary.is_none()) || operation.login.is_some() {
         return Err(format!("curl cannot show the response to `{what}`"));
@@ -324,8 +328,10 @@ fn requests(
     let (path, body) = gateway_request(&convert::shape(call))
         .filter(|(_, body)| !with_urls(record, body, |_| String::new()).contains("://"))
         .ok_or_else(|| format!("curl cannot send `{what}`"))?;
+    // A single quote would end the shell's quoting, so it is written as an escape of JSON.
     let body = with_ids(record, &quoted(record, &body.replace('\'', "\\u0027")));
     let request = format!("{member} {} {body}", path.trim_start_matches("/v3/"));
+    // The prelude's `request` uses the number 0.
     let number = id.0 + 1;
     Ok(if is_watch {
         // The watch must be open before the next step, and its events need time to arrive.
@@ -357,6 +363,7 @@ fn with_ids(record: &RunRecord, body: &str) -> String {
             _ => None,
         });
     lists.flatten().fold(body.to_owned(), |body, member| {
+        // Quoting leaves an empty `''` on each side of a URL that has become a variable.
         let url =
             quoted(record, member.peer_urls.first().map_or("", String::as_str)).replace("''", "");
         body.replace(&format!("\"{}\"", member.id), &format!("\"'\"$(id_of {url})\"'\""))

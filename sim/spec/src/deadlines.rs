@@ -125,7 +125,7 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     }
     // The check is slow only while it waits for a peer that does not answer.
     let has_peer = history.processes.iter().any(|it| it.member != member);
-    let is_checking = !matches!(process.flag("corrupt-check-time"), None | Some("0" | "0s"));
+    let is_checking = process.is_nonzero("corrupt-check-time");
     (has_peer && is_checking).then_some("its periodic corruption check")
 }
 
@@ -416,6 +416,7 @@ mod tests {
         let etcd = Release::parse("3.7.5");
         assert!(is_explained(etcd, true, 0, "0s") && is_explained(etcd, false, 0, "5m"));
         assert!(!is_explained(etcd, false, 0, "0s") && !is_explained(etcd, true, 1, "0s"));
+        assert!(!is_explained(etcd, false, 0, "0m") && !is_explained(etcd, false, 0, "0ns"));
         assert!(!is_explained(None, true, 0, "5m"));
     }
 }

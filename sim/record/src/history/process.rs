@@ -91,9 +91,13 @@ impl ServerProcess {
 
     /// Whether it compacts the history of keys by itself when it leads.
     pub fn compacts_automatically(&self) -> bool {
-        let retention = self.flag("auto-compaction-retention");
-        // The value is a number or a duration, and any form of zero turns compaction off.
-        retention.is_some_and(|value| value.contains(|digit| matches!(digit, '1'..='9')))
+        self.is_nonzero("auto-compaction-retention")
+    }
+
+    /// Whether a flag that takes a number or a duration was given, and is no form of zero such as
+    /// `0m` or `0.0s`.
+    pub fn is_nonzero(&self, name: &str) -> bool {
+        self.flag(name).is_some_and(|value| value.contains(|digit| matches!(digit, '1'..='9')))
     }
 }
 

@@ -63,6 +63,7 @@ pub fn judge(mut run: RunRecord, custom: &[(&str, Check)]) -> RunRecord {
     // Label the remaining findings. They fail the run, so none of these labels counts as accepted.
     let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &cache, it));
     let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
+    // These labels go before the accepted ones.
     run.labels.splice(..0, labels);
 
     run.remarks = warnings;
@@ -93,8 +94,9 @@ fn take_consequences(run: &mut RunRecord) {
     use Checker::{Headers, Linearizability, Raft, Replicas};
     let RunRecord { policy, history, internals, expected, findings, .. } = run;
     let owners = check::Owners::of(history, Some(internals));
-    // A restored cluster inherits the damage of its source, but an independent one does not.
-    let cluster = |finding: &Finding| {
+    // A restored cluster inherits the damage of its source, but an independent one does not. So
+    // hosts are compared by the store of generation 0, which they had before any restore.
+    let original_store = |finding: &Finding| {
         finding.members.first().map(|host| owners.store_of_generation(*host, 0))
     };
     let causes = Vec::from_iter(
@@ -118,8 +120,10 @@ fn take_consequences(run: &mut RunRecord) {
         let is_in_order = cause_rule <= rule || history.has_lost_quorum_data(since, finding.at);
         let spoils_data = matches!(cause_checker, Linearizability | Raft | Replicas | Headers)
             || cause_rule == Rule::SharedCluster;
-        let is_same_cluster =
-            cluster(cause).zip(cluster(finding)).is_none_or(|(one, other)| one == other);
+        // A finding that names no member may be about any cluster.
+        let is_same_cluster = original_store(cause)
+            .zip(original_store(finding))
+            .is_none_or(|(one, other)| one == other);
         is_about_cluster
             && since <= finding.at
             && is_same_cluster

@@ -92,14 +92,14 @@ impl<'a> Case<'a> {
             None if log.is_empty() => (cited.invoked, self.finding.at),
             None => return false,
         };
-        let renewals = Vec::from_iter(self.earlier().filter(|it| promised_ttl(it, id).is_some()));
-        let Some(first) = renewals.first() else { return false };
+        let promises = Vec::from_iter(self.earlier().filter(|it| promised_ttl(it, id).is_some()));
+        let Some(first_promise) = promises.first() else { return false };
         let has_revoked = |member: MemberIndex, fault: &LastingFault| {
             let resumed = self.resumed_at(member, fault);
             // The member has missed the renewals since the fault began, so its own deadline for the
             // lease is too early.
             let last_known =
-                renewals.iter().rfind(|it| it.completed <= fault.from).unwrap_or(first);
+                promises.iter().rfind(|it| it.completed <= fault.from).unwrap_or(first_promise);
             let own_deadline = last_known.invoked.after(seconds(ttl_s));
             // That deadline must have passed at the revocation, and also when the member resumed.
             let had_expired = own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS));
@@ -111,7 +111,7 @@ impl<'a> Case<'a> {
                 && is_prompt
         };
         let mut faults = self.facts().faults.lasting.iter().filter(|it| it.from <= revoked_by);
-        !self.is_data_destroyed(first.invoked)
+        !self.is_data_destroyed(first_promise.invoked)
             && faults
                 .any(|lasting| lasting.fault.members.iter().any(|it| has_revoked(*it, lasting)))
     }
@@ -168,6 +168,7 @@ impl<'a> Case<'a> {
             // The race with a checkpoint: the leader applies the checkpoint during the keep-alive,
             // and then restarts the lease with the saved TTL instead of the promised one.
             let promised = renewal.invoked.after(lease.ttl);
+            // Only the checkpoints after the last one that saves 0 can still be in effect.
             let uncleared = checkpoints.iter().rev().take_while(|it| it.ttl_s > 0);
             let deadlines = uncleared.map(|it| it.at.max(renewal.invoked).after(seconds(it.ttl_s)));
             lease.earliest_expiry = deadlines.fold(promised, Time::min);
@@ -285,6 +286,8 @@ impl<'a> Case<'a> {
         }
         let (id, _) = promise(cited)?;
         let mut log = self.internals.committed.iter().rev().filter(|it| it.at <= self.finding.at);
+        // A lease that expired early ends with the entry of its expiry. Otherwise the finding is
+        // about the last checkpoint, and the lease ends when the saved TTL runs out.
         let end = if self.finding.is_named(Rule::ExpiredEarly.name()) {
             log.find(|it| it.command == Command::LeaseExpired { id })?.at
         } else {
@@ -311,6 +314,8 @@ impl<'a> Case<'a> {
                 && self.was_replaced(member, hang)
         });
         match fault.fault.kind {
+            // `guards_revocations` helps only while the raft timer has not ticked again, so it does
+            // not stop a leader that resumes after a pause or is merely slow.
             FaultKind::Pause => true,
             FaultKind::Stall | FaultKind::Processor | FaultKind::Disk => !is_stuck,
             FaultKind::Hang => !guards_revocations(release),

@@ -23,8 +23,9 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                 Call::Auth(_) | Call::AlarmDisarm(_) | Call::Downgrade { .. }
             )
     };
-    let unused = history.operations.iter().filter(is_of_operator).collect();
-    let mut reasons = Reasons { history, unused, names: BTreeMap::new(), version: 0, target: None };
+    let unmatched = history.operations.iter().filter(is_of_operator).collect();
+    let mut reasons =
+        Reasons { history, unmatched, names: BTreeMap::new(), version: 0, target: None };
     for entry in log.own() {
         if may_be_forced(history, entry) {
             report.not_checked(
@@ -42,7 +43,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
                 report.find_at(Rule::UnowedEntry, entry.at, text);
             }
         }
-        reasons.note(&entry.command);
+        reasons.advance(&entry.command);
     }
 }
 
@@ -64,10 +65,10 @@ struct Reason {
 struct Reasons<'a> {
     history: &'a History,
     /// The requests that have not been matched to an entry yet.
-    unused: Vec<&'a Operation>,
+    unmatched: Vec<&'a Operation>,
     /// The names that the current members have published, by ID.
     names: BTreeMap<u64, &'a str>,
-    /// The cluster's minor version.
+    /// The cluster's minor version; 0 until an entry sets it.
     version: u32,
     /// The target version of the latest downgrade.
     target: Option<u32>,
@@ -99,7 +100,9 @@ impl<'a> Reasons<'a> {
             }
             // A history that was made without the runner has no flags and releases.
             _ if self.history.processes.is_empty() => return None,
-            // A leader proposes 3.0 while it knows neither the cluster's version nor a member's.
+            // Only a downgrade lowers the version, but a restored cluster may have inherited one.
+            // Version 3.0 is left to the next arm, because a leader proposes it while it knows
+            // neither the cluster's version nor a member's.
             &Command::ClusterVersion(new @ 1..) if new < self.version => Reason {
                 holds: self.target == Some(new) || entry.generation > 0,
                 otherwise: "no downgrade to that version was enabled",
@@ -124,7 +127,7 @@ impl<'a> Reasons<'a> {
     }
 
     /// Follows the members and versions past an entry.
-    fn note(&mut self, command: &'a Command) {
+    fn advance(&mut self, command: &'a Command) {
         match command {
             Command::Attributes { member, name, .. } => {
                 self.names.insert(*member, name);
@@ -138,16 +141,16 @@ impl<'a> Reasons<'a> {
         }
     }
 
-    /// Finds an unused request for the entry, and marks it as used. A promotion stays unused,
+    /// Finds an unmatched request for the entry, and uses it up. A promotion is never used up,
     /// because a member may forward it several times.
     fn take_request(&mut self, entry: &Committed) -> bool {
         let found = self
-            .unused
+            .unmatched
             .iter()
             .position(|it| it.invoked <= entry.at && asks_for(&it.call, &entry.command));
         let Some(at) = found else { return false };
-        if !matches!(self.unused[at].call, Call::MemberPromote { .. }) {
-            self.unused.remove(at);
+        if !matches!(self.unmatched[at].call, Call::MemberPromote { .. }) {
+            self.unmatched.remove(at);
         }
         true
     }

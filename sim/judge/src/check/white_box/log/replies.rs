@@ -65,6 +65,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
     let leaders = history.facts().leaderships(&internals.raft);
     let claims = Claims { log, leaders: leaders.iter().map(|led| led.member).collect() };
+    // The claims whose first index the replay has not reached yet.
     let mut coming = Vec::new();
     for operation in &history.operations {
         let Some(claim) = claims.of(operation) else { continue };
@@ -200,9 +201,9 @@ impl<'a> Claims<'a> {
         // A local response shows at least what its member had applied. A linearizable one shows at
         // least what was committed.
         let local = self.log.reached(operation.member, operation);
-        let current = self.log.committed(operation.invoked);
+        let linearizable = self.log.committed(operation.invoked);
         match (&operation.call, &reply.body) {
-            (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, current, move |state| {
+            (call, Body::Alarms(listed)) => claim(Rule::WrongAlarms, linearizable, move |state| {
                 let active = &state.replay.alarms;
                 match call {
                     Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
@@ -236,7 +237,7 @@ impl<'a> Claims<'a> {
             (_, &Body::AuthStatus { is_enabled, revision })
                 if self.log.history.preexisting() == 0 =>
             {
-                claim(Rule::WrongStatus, current, move |state| {
+                claim(Rule::WrongStatus, linearizable, move |state| {
                     let access = &state.replay.access;
                     access.is_enabled() == is_enabled && access.revision() == revision
                 })
@@ -251,7 +252,7 @@ impl<'a> Claims<'a> {
             (Call::Concurrency(call), body) => {
                 let process = self.log.history.process_of(operation);
                 let is_etcd = process.is_none_or(|process| process.release.is_some());
-                claim(Rule::WrongOwner, current, move |state| {
+                claim(Rule::WrongOwner, linearizable, move |state| {
                     state.agrees_with(call, body, is_etcd)
                 })
             }

@@ -24,7 +24,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
                 "returned the members {}; after --force-new-cluster at {} ms, there can be at \
                  most {most}",
                 super::log::describe_entries(members),
-                forced.0 / 1_000_000
+                forced.since(Time::ZERO).as_millis()
             );
             report.blame(Rule::WrongList, operation, fact);
         }
@@ -39,10 +39,11 @@ fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
     let processes = &history.facts().processes;
     let &Uptime { from: forced, to: ended, .. } =
         processes.forced().rfind(|up| up.host == member && up.from <= operation.invoked)?;
-    let earlier =
+    let previous_process =
         history.processes.iter().rfind(|it| it.member == member && it.started < forced)?;
-    let is_replaced =
-        processes.data_changed(member).any(|at| earlier.started < at && at <= operation.completed);
+    let is_replaced = processes
+        .data_changed(member)
+        .any(|at| previous_process.started < at && at <= operation.completed);
     let mut answered = history.sent_to(member).filter(|other| other.reply().is_some());
     let mut stops = history.exits.iter().filter(|exit| exit.is_orderly_stop());
     let has_served = operation.completed < ended

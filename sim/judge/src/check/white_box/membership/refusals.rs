@@ -7,14 +7,14 @@ use detsim_spec::errors::LEARNER;
 use super::log::{Change, Configuration, Members};
 use crate::check::report::Report;
 
-/// Checks an operation that failed with `text`. `states` returns the configurations that its member
-/// can have had, and is called only if the error is about members.
+/// Checks an operation that failed with `text`. `configurations` returns those that its member can
+/// have had, and is called only if the error is about members.
 pub(super) fn check<'a>(
     history: &History,
     internals: &Internals,
     operation: &Operation,
     text: &str,
-    states: impl Fn() -> &'a [Configuration],
+    configurations: impl Fn() -> &'a [Configuration],
     report: &mut Report,
 ) {
     let holds_for = |members: &Members| holds(history, internals, operation, text, members);
@@ -25,15 +25,15 @@ pub(super) fn check<'a>(
     report.count(&[Rule::FalseError], 1);
     // If only this request can have removed the member, that removal does not justify refusing the
     // request.
-    let is_alone =
+    let is_only_such_request =
         || history.operations.iter().all(|it| it.id == operation.id || it.call != operation.call);
-    let is_own = |configuration: &Configuration| {
+    let is_own_removal = |configuration: &Configuration| {
         matches!(operation.call, Call::MemberRemove { id }
             if configuration.change == Some(Change::Remove(id)))
             && operation.invoked <= configuration.at
-            && is_alone()
+            && is_only_such_request()
     };
-    let before_own = states().split(is_own).next().unwrap_or_default();
+    let before_own = configurations().split(is_own_removal).next().unwrap_or_default();
     let Some(last) = before_own.last() else { return };
     if before_own.iter().all(|it| holds_for(&it.members) == Some(false)) {
         let fact = format!("failed with {text:?}, but the log implies {}", last.members.describe());

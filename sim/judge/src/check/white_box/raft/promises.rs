@@ -76,7 +76,7 @@ impl Raft<'_> {
                 self.blame(Rule::LogLost, fact.member, fact.at, text);
             }
             let is_other_vote = synced_vote != 0 && start_vote != synced_vote;
-            if start_term < synced_term || start_term == synced_term && is_other_vote {
+            if start_term < synced_term || (start_term == synced_term && is_other_vote) {
                 let text = format!(
                     "had synced term {synced_term} and a vote for {synced_vote:x}, but it starts \
                      in term {start_term} with a vote for {start_vote:x}"

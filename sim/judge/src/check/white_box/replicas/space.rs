@@ -165,10 +165,11 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     // skipped, because their databases do not start empty.
     let first = raised(log.own(), Alarm::NoSpace).find(|(entry, _)| entry.generation == 0);
     if let Some((alarm, member)) = first {
-        let rows: u64 = request_bytes(log.history, alarm.at).sum();
+        let sent_bytes: u64 = request_bytes(log.history, alarm.at).sum();
         // A commit writes the last rows again, and frees their old pages only afterwards. So
-        // two copies of a row can exist at once, and the third is a margin.
-        let bound = 3 * rows + alarm.index * COPIED_BYTES;
+        // two copies of a row can exist at once, and the third is a margin. Each entry may also
+        // have had a commit of its own, whose copied pages were never reused.
+        let bound = 3 * sent_bytes + alarm.index * COPIED_BYTES;
         let quota = log.history.settings.quota_bytes;
         report.count(&[Rule::FalseAlarm], 1);
         if bound < quota {

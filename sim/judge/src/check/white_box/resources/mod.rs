@@ -108,22 +108,23 @@ impl Process<'_> {
     /// Checks that the in-memory log keeps only the configured catch-up entries below the
     /// database's index.
     fn check_log(&self, report: &mut Report) {
-        // The statistics at the last check, or when the log was last found not to be retained.
-        let mut since: Option<&LogStats> = None;
+        // The sample after which a compaction is awaited. It stays the same until one was due or
+        // the log was retained, so it can be many samples old.
+        let mut baseline: Option<&LogStats> = None;
         for sample in self.samples {
             let log = &sample.log;
             // A log that is retained for a peer need not be compacted, so start anew after that.
             if log.is_held {
-                since = None;
+                baseline = None;
                 continue;
             }
             // `holds` also reveals a retention that began and ended between two samples.
-            let Some(before) = since.filter(|before| before.holds == log.holds) else {
-                since = Some(log);
+            let Some(before) = baseline.filter(|before| before.holds == log.holds) else {
+                baseline = Some(log);
                 continue;
             };
-            let Some(covered) = covered_at_compaction(before, log) else { continue };
-            since = Some(log);
+            let Some(covered) = min_compacted_index(before, log) else { continue };
+            baseline = Some(log);
             report.count(&[Rule::LogKept], 1);
             let due = covered.saturating_sub(log.catchup_entries);
             if log.base < due {
@@ -260,7 +261,7 @@ fn has_put(operation: &Operation) -> bool {
 
 /// The index that the database covered at the last log compaction between two samples. `None`
 /// unless a compaction was certainly due.
-fn covered_at_compaction(before: &LogStats, now: &LogStats) -> Option<u64> {
+fn min_compacted_index(before: &LogStats, now: &LogStats) -> Option<u64> {
     // Prefer the snapshot. Saving one restarts the count of entries, although on a slow disk the
     // snapshot is older than the database.
     if now.snapshot > before.snapshot {

@@ -12,7 +12,7 @@ use detsim_record::{
 };
 
 use super::Raft;
-use crate::check::white_box::membership::logs;
+use crate::check::white_box::membership;
 
 /// The voters of one cluster, and what their WALs have held.
 struct Cluster<'a> {
@@ -22,10 +22,17 @@ struct Cluster<'a> {
     voters: Vec<(u64, Vec<u64>)>,
     /// The states of all WALs, in the order of time.
     syncs: Vec<&'a WalSync>,
-    /// For each member, the syncs that took its log further than it had ever been.
+    /// For each member, the syncs that took its log further than it had ever been. Logs are
+    /// compared as in Raft: by the term of their last entry, and then by its index.
     advances: BTreeMap<MemberIndex, Vec<&'a WalSync>>,
     /// Each member ID with each host on which it has run.
     hosts: BTreeSet<(u64, MemberIndex)>,
+}
+
+/// The index of the last entry of a WAL.
+fn last_index(sync: &WalSync) -> u64 {
+    let (_, index) = sync.last;
+    index
 }
 
 /// Selects the syncs for `Cluster::advances`.
@@ -83,11 +90,13 @@ impl Raft<'_> {
     /// Checks the WALs of each cluster whose log is complete.
     pub(super) fn check_wals(&mut self, internals: &Internals) {
         self.check_hard_states(&internals.syncs);
-        let logs = logs(self.history, internals, &mut self.report);
+        let member_lists = membership::logs(self.history, internals, &mut self.report);
         for log in internals.committed.chunk_by(|one, next| one.cluster == next.cluster) {
             let id = log[0].cluster;
             let syncs = Vec::from_iter(internals.syncs.iter().filter(|sync| sync.cluster == id));
-            let Some(members) = logs.get(&id).filter(|_| !syncs.is_empty()) else { continue };
+            let Some(members) = member_lists.get(&id).filter(|_| !syncs.is_empty()) else {
+                continue;
+            };
             let states = internals.raft.iter().filter(|state| state.cluster == id);
             let hosts = states.clone().map(|state| (state.identity, state.member)).collect();
             let mut voters =
@@ -112,7 +121,7 @@ impl Raft<'_> {
         let Facts { faults, processes, .. } = self.history.facts();
         let mut last = BTreeMap::new();
         // A member may have got its last entries in a snapshot, but some WAL has had each of them.
-        let highest_index = syncs.iter().map(|sync| sync.last.1).max();
+        let highest_index = syncs.iter().map(last_index).max();
         for next in syncs {
             let Some(before) = last.insert((next.cluster, next.member), next) else { continue };
             let is_between = |at: Time| (before.at..=next.at).contains(&at);
@@ -127,7 +136,6 @@ impl Raft<'_> {
             }
             let (term, vote) = before.vote;
             let (next_term, next_vote) = next.vote;
-            let (_, last_index) = next.last;
             self.report.count(&[Rule::TermMonotone, Rule::VoteOnce, Rule::CommitMonotone], 1);
             let (rule, what) = if next_term < term {
                 (Rule::TermMonotone, format!("term {next_term} after term {term}"))
@@ -141,10 +149,12 @@ impl Raft<'_> {
                     Rule::CommitMonotone,
                     format!("commit index {} after {}", next.commit, before.commit),
                 )
-            } else if last_index < before.commit.min(before.last.1) && !has_restarted {
+            } else if last_index(next) < before.commit.min(last_index(before)) && !has_restarted {
+                // A WAL's last index falls only if entries are overwritten. The `min` is needed
+                // because a snapshot raises the commit index, but not the last index.
                 (
                     Rule::CommittedReplaced,
-                    format!("entry {last_index} again, although that entry was committed,"),
+                    format!("entry {} again, although that entry was committed,", last_index(next)),
                 )
             } else if highest_index < Some(next.commit) && before.commit < next.commit {
                 (
@@ -166,6 +176,7 @@ impl Raft<'_> {
             let mut before = cluster.syncs.iter().take_while(|sync| sync.at <= at);
             before.any(|sync| sync.member == host && sync.vote == (term, identity))
         };
+        // The voters that decide are those at the first entry of the leader's term.
         let first_index = cluster.log.partition_point(|entry| entry.term < term) as u64 + 1;
         self.report.count(&[Rule::ElectionQuorum], 1);
         if let Some(too_few) = cluster.shortfall(first_index, has_voted) {
@@ -194,10 +205,10 @@ impl Raft<'_> {
         }
         self.report.count(&[Rule::LeaderCompleteness], 1);
         if !is_complete {
-            let (last_term, last_index) = own.last;
+            let (own_term, own_index) = own.last;
             let text = format!(
-                "becomes leader of term {term} with a log that ends at entry {last_index} of \
-                 term {last_term}, although entry {} was committed",
+                "becomes leader of term {term} with a log that ends at entry {own_index} of \
+                 term {own_term}, although entry {} was committed",
                 entry.index
             );
             self.blame(Rule::LeaderCompleteness, member, at, text);

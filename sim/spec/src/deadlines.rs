@@ -85,6 +85,8 @@ pub fn patient_timeout(election: Duration) -> Duration {
     let settings =
         Settings { election_timeout_ms: election.as_millis() as u64, ..Settings::default() };
     let bounds = Bounds { settings, ..Bounds::default() };
+    // The member catches up with its new leader, the lost proposal times out on a timer that may
+    // fire late, and a raft round is allowed for the request itself.
     let latest = bounds.catch_up() + bounds.round() + bounds.lost_proposal() + TIMER_DELAY;
     // The timeout is the next whole second.
     Duration::from_secs(latest.as_secs() + 1)
@@ -129,7 +131,8 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     (has_peer && is_checking).then_some("its periodic corruption check")
 }
 
-/// How long a link with this bandwidth takes to carry all the data that clients have put.
+/// How long a link with this bandwidth takes to carry the largest database that the clients' puts
+/// can have made.
 pub fn transfer(history: &History, bytes_per_s: u64) -> Duration {
     time_for(Bounds::of(history, None).database_bytes, bytes_per_s)
 }
@@ -227,6 +230,8 @@ impl Bounds {
             settings: history.settings.clone(),
             database_bytes,
             carrying: carrying.unwrap_or_default(),
+            // Each row, lease and compaction may have a commit of its own, which copies pages. Two
+            // more such copies are an allowance.
             written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
             round_trip: Duration::from_nanos(history.hardware.round_trip_ns),
@@ -256,7 +261,8 @@ impl Bounds {
     }
 
     /// How long voters must have followed a leader before the leader accepts a new member:
-    /// `HealthInterval` of etcd's server, plus the time to dial all streams.
+    /// `HealthInterval` of etcd's server, plus three election timeouts as an allowance for
+    /// dialing all streams.
     pub fn healthy_interval(&self) -> Duration {
         Duration::from_secs(5) + self.election() * 3
     }
@@ -299,7 +305,9 @@ impl Bounds {
     /// not serve.
     pub fn patience(&self, call: &Call) -> Duration {
         match self.work(call) {
+            // A call without extra work needs only the network and a commit.
             Some(Duration::ZERO) => PATIENCE + self.round_trip * ROUND_TRIPS_MAX,
+            // Any other call gets an allowance of two election timeouts on top of its work.
             work => self.election() * 2 + work.unwrap_or_default(),
         }
     }
@@ -314,6 +322,7 @@ impl Bounds {
                 let sleeps = self.settings.compaction_sleep_ms.saturating_mul(batches + 1);
                 self.rewrite() + Duration::from_millis(sleeps)
             }
+            // The stream needs a round trip for each flow-control window, and one for the request.
             Call::Snapshot { .. } => {
                 self.round_trips(self.database_bytes.div_ceil(STREAM_WINDOW) + 1)
             }
@@ -334,7 +343,8 @@ impl Bounds {
 
     /// How long other responses may block a client's connection. These are responses with large
     /// values, and the one-second CPU profile that a client may request first under `option
-    /// dialects`.
+    /// dialects`. Large values take a round trip for each flow-control window, but the allowance
+    /// for them is limited to [`catch_up`].
     pub fn connection_busy(&self) -> Duration {
         self.round_trips(self.bulk_bytes / STREAM_WINDOW).min(self.catch_up())
             + Duration::from_secs(self.is_profiled.into())
@@ -352,6 +362,7 @@ impl Bounds {
     pub fn lease_extension(&self) -> Duration {
         let smallest = self.settings.lease_ttl_min_s.max(0) as u64;
         let largest = self.largest_minimum_ttl_s.max(smallest);
+        // The first term bounds the election timeout, and the second bounds the rise of the TTL.
         Duration::from_secs(largest + (largest - smallest))
     }
 

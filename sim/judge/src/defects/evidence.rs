@@ -76,7 +76,8 @@ impl<'a> Case<'a> {
         self.cache.leaderships.get_or_init(|| self.facts().leaderships(&self.internals.raft))
     }
 
-    /// Whether a member ran a release with the bug just before the time `at`.
+    /// Whether a member ran a release with the bug just before the time `at`. If the member was
+    /// restarted at that very instant, the process that ended counts, and not its successor.
     pub fn is_affected(&self, member: MemberIndex, at: Time) -> bool {
         let process = self.history.process_at(member, at.before(Duration::from_nanos(1)));
         process.and_then(|it| self.defect.range_of(it.release?)).is_some()
@@ -176,6 +177,9 @@ impl<'a> Case<'a> {
                 let tails = earlier().filter(|it| it.member == voter.member);
                 let tail = tails.filter(|it| it.last.1 > voter.last.1).last();
                 let mut starts = self.facts().processes.starts(voter.member);
+                // The voter should have refused its vote, because its log and its commit index were
+                // ahead of the candidate's. A restart between `tail` and the vote can have brought
+                // the overwritten entries back.
                 elected.last < voter.last
                     && elected.commit < voter.commit
                     && tail.is_some_and(|tail| starts.any(|at| (tail.at..voter.at).contains(&at)))

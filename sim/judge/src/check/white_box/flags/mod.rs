@@ -102,6 +102,7 @@ impl FlagChecker<'_> {
             };
             let count = flags.snapshot_count;
             let applied = then.log.applied;
+            // No snapshot is owed before the first `count` entries have been applied.
             if applied > count
                 && report.is_required(
                     Rule::SnapshotMissed,
@@ -130,6 +131,8 @@ impl FlagChecker<'_> {
     /// its log. `samples` are those of one process. Reports only the first violation.
     fn check_catchup_entries(&self, samples: &[&ResourceSample], report: &mut Report) {
         for [then, now] in samples.array_windows() {
+            // Only a compaction counts. Loading a snapshot raises the base too, and a member
+            // discards its first entry even if the log is shorter than the catch-up entries.
             if now.log.base <= then.log.base.max(1) || self.has_loaded(now.member, then.at, now.at)
             {
                 continue;
@@ -235,7 +238,8 @@ impl FlagChecker<'_> {
         }
     }
 
-    /// Whether the host of the member with this ID ran no process in all of `from..=to`.
+    /// Whether the host of the member with this ID ran no process in all of `from..=to`. An ID that
+    /// no process has reported has no known host, and is given the benefit of the doubt.
     fn is_down(&self, id: u64, from: Time, to: Time) -> bool {
         let Some(state) = self.internals.raft.iter().find(|it| it.identity == id) else {
             return false;
@@ -253,7 +257,7 @@ impl FlagChecker<'_> {
     }
 
     /// Checks `--watch-progress-notify-interval`: a watch that asked for notifications must get one
-    /// at the second tick without an event. etcd adds up to 10% of jitter to the interval.
+    /// by the second tick after its last event. etcd adds up to 10% of jitter to the interval.
     fn check_progress_interval(&self, report: &mut Report) {
         for (op, received) in responses(self.history) {
             let operation = self.history.operation(op);
@@ -293,6 +297,7 @@ impl FlagChecker<'_> {
                 due = reached.after(bound);
             }
             if end <= due || last.message.canceled {
+                // Nothing is overdue. Only a notification that did arrive counts as a check.
                 report.count(&[Rule::ProgressMissed], usize::from(last.message.progress));
                 continue;
             }

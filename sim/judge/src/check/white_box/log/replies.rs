@@ -207,6 +207,8 @@ impl<'a> Claims<'a> {
                 let active = &state.replay.alarms;
                 match call {
                     Call::AlarmRaise(alarm) => *listed == [*alarm] && active.contains(alarm),
+                    // The reply lists the alarm if it was active, so it shows the state just
+                    // before the request's own entry.
                     Call::AlarmDisarm(alarm) => {
                         matches!(state.next, Some(Command::Client(next)) if next == call)
                             && listed.iter().eq(active.iter().filter(|it| *it == alarm))
@@ -220,6 +222,7 @@ impl<'a> Claims<'a> {
                 let ids = sorted(ids);
                 claim(Rule::WrongLeases, local, move |it| it.leases == *ids)
             }
+            // A granted TTL of 0 means that the lease was not found, so there are no keys to check.
             (
                 &Call::LeaseTimeToLive { id, keys: true },
                 Body::LeaseTimeToLive { granted_ttl_s: 1.., keys, .. },
@@ -231,9 +234,12 @@ impl<'a> Claims<'a> {
             // have been stored by a compaction, with an older compact revision.
             (Call::HashKv { revision: 0 }, &Body::HashKv { compact_revision, .. }) => {
                 claim(Rule::WrongStatus, local, move |state| {
+                    // A store that was never compacted has the compact revision -1, which counts
+                    // as equal to 0.
                     state.model.compact_revision().max(0) == compact_revision.max(0)
                 })
             }
+            // The replay lacks the users and roles of data that existed before the run.
             (_, &Body::AuthStatus { is_enabled, revision })
                 if self.log.history.preexisting() == 0 =>
             {
@@ -265,6 +271,7 @@ impl<'a> Claims<'a> {
     /// meanwhile must be right.
     fn of_lease(&self, operation: &Operation, id: i64, keys: &[Blob]) -> Option<Claim<'a>> {
         let last = self.log.written(operation.completed);
+        // The server is not known, so assume the former or current leader that is furthest behind.
         let first = self.leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
         let since = self.log.effect(first).revision + 1;
         let listed: BTreeSet<Blob> = keys.iter().cloned().collect();

@@ -5,7 +5,8 @@ use detsim_record::{Body, Call, History, Operation, Rule, Time, Uptime};
 
 use crate::check::report::Report;
 
-/// Checks that no member list after a start with the flag has more members than were added since.
+/// Checks that a member list after a start with the flag has at most the forced member itself, and
+/// one member for each `MemberAdd` call that may have taken effect since.
 pub(super) fn check(history: &History, report: &mut Report) {
     for operation in &history.operations {
         let Some(Body::Members { members, .. }) = operation.body() else {
@@ -39,6 +40,7 @@ fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
     let processes = &history.facts().processes;
     let &Uptime { from: forced, to: ended, .. } =
         processes.forced().rfind(|up| up.host == member && up.from <= operation.invoked)?;
+    // The data comes from the host's previous process, unless it was replaced since then.
     let previous_process =
         history.processes.iter().rfind(|it| it.member == member && it.started < forced)?;
     let is_replaced = processes
@@ -46,6 +48,8 @@ fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
         .any(|at| previous_process.started < at && at <= operation.completed);
     let mut answered = history.sent_to(member).filter(|other| other.reply().is_some());
     let mut stops = history.exits.iter().filter(|exit| exit.is_orderly_stop());
+    // The effect is certain if the forced process itself answered this operation or another one,
+    // or if it stopped in an orderly way.
     let has_served = operation.completed < ended
         || answered.any(|other| forced <= other.invoked && other.completed <= ended)
         || stops.any(|stop| stop.member == member && stop.at == ended);

@@ -139,16 +139,20 @@ impl Log {
     /// The states that may have been in effect at any time between `from` and `to`. There is at
     /// least one.
     pub fn between(&self, from: Time, to: Time) -> &[Configuration] {
+        // `known` counts the states that were certainly applied before `from`, and `reached` those
+        // that may have been applied by `to`. Both include the empty list, so neither is 0.
         let known =
             self.states.partition_point(|state| state.index == 0 || state.applied_by < from);
         let mut reached = self.states.partition_point(|state| state.index == 0 || state.at <= to);
         // Before 3.5.5, the only voter of a cluster applies an entry while it is still writing it.
+        // So its next state may be in effect before the WAL shows the entry.
         while self.is_inferred
             && reached < self.states.len()
             && self.states[reached - 1].members.voters().len() <= 1
         {
             reached += 1;
         }
+        // The last known state was still in effect at `from`, unless a later one had replaced it.
         &self.states[known.min(reached) - 1..reached]
     }
 

@@ -3,8 +3,9 @@
 //! the database, and what transfers of it leave behind.
 //!
 //! White box. Samples are taken about once a second, and a bound that takes time to reach is
-//! checked across consecutive samples: the log must be compacted according to what the database
-//! covered a second ago, unless it was retained for a peer meanwhile. Other bounds always hold.
+//! checked across consecutive samples: once a compaction of the log was due since an earlier
+//! sample, the log must be short enough, unless it was retained for a peer meanwhile. Other bounds
+//! always hold.
 //!
 //! Not checked: memory as the operating system counts it, and transport queues.
 
@@ -259,14 +260,17 @@ fn has_put(operation: &Operation) -> bool {
     taken(&operation.call, reply).steps.iter().any(|step| matches!(step, Step::Put { .. }))
 }
 
-/// The index that the database covered at the last log compaction between two samples. `None`
-/// unless a compaction was certainly due.
+/// A lower bound on the index up to which a member has compacted its log between two samples,
+/// before the catch-up entries are subtracted. `None` unless a compaction was certainly due.
 fn min_compacted_index(before: &LogStats, now: &LogStats) -> Option<u64> {
-    // Prefer the snapshot. Saving one restarts the count of entries, although on a slow disk the
-    // snapshot is older than the database.
     if now.snapshot > before.snapshot {
+        // A member that has saved a snapshot compacts up to the snapshot's index. That also
+        // restarts the count towards `CUT_EVERY`, so no other compaction need have followed.
         Some(now.snapshot)
     } else if now.is_cut_early && now.applied > before.applied + CUT_EVERY {
+        // The member has compacted up to its applied index, but not beyond its database on disk,
+        // because it needs the later entries after a crash. Neither index has fallen since
+        // `before`.
         Some(before.applied.min(before.covered))
     } else {
         None

@@ -1,4 +1,7 @@
 //! Builds a checker's report.
+//!
+//! A report says in two ways what was checked. The methods that *count* add to a rule's number of
+//! obligations. The methods that *list* add a line for people to read.
 
 use std::collections::BTreeMap;
 
@@ -163,36 +166,41 @@ impl Report {
             return;
         }
         for &rule in rules {
-            *self.obligations.entry((rule, None)).or_default() += count as u64;
+            self.add_obligations(rule, None, count as u64);
         }
     }
 
     /// Counts an obligation that is waived.
     pub fn exempt(&mut self, rule: Rule, waiver: Waiver) {
-        self.is_required(rule, Some(waiver));
+        self.add_obligations(rule, Some(waiver), 1);
     }
 
     /// Counts one obligation as checked or as waived, so call it exactly once for each. Returns
     /// true if the obligation has no waiver, and the caller must then check it.
-    pub fn is_required(&mut self, rule: Rule, waiver: Option<Waiver>) -> bool {
-        *self.obligations.entry((rule, waiver)).or_default() += 1;
+    pub fn count_obligation(&mut self, rule: Rule, waiver: Option<Waiver>) -> bool {
+        self.add_obligations(rule, waiver, 1);
         waiver.is_none()
     }
 
-    /// Adds `count` checked obligations to each of the rules, and notes what they are: `12 leases`.
-    pub fn checked(&mut self, rules: &[Rule], count: usize, what: &str) {
-        self.count(rules, count);
-        self.note(count, what);
+    fn add_obligations(&mut self, rule: Rule, waiver: Option<Waiver>, count: u64) {
+        *self.obligations.entry((rule, waiver)).or_default() += count;
     }
 
-    /// Notes how many obligations a rule has checked so far, and `what` they are.
-    pub fn summarize(&mut self, rule: Rule, what: &str) {
-        self.note(self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize), what);
+    /// Adds `count` checked obligations to each of the rules, and lists what they are: `12 leases`.
+    pub fn count_and_list(&mut self, rules: &[Rule], count: usize, what: &str) {
+        self.count(rules, count);
+        self.list_checked(count, what);
+    }
+
+    /// Lists how many obligations a rule has checked so far, and `what` they are.
+    pub fn list_rule_total(&mut self, rule: Rule, what: &str) {
+        let total = self.obligations.get(&(rule, None)).map_or(0, |count| *count as usize);
+        self.list_checked(total, what);
     }
 
     /// Adds a line to the list of what was checked, unless `count` is zero. `what` stays in the
     /// plural even for one item, because `expect checked` searches for these words.
-    pub fn note(&mut self, count: usize, what: &str) {
+    pub fn list_checked(&mut self, count: usize, what: &str) {
         match count {
             0 => {}
             1 => self.report.checked.push(format!("{what}: 1")),

@@ -23,7 +23,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
             }
             _ => None,
         };
-        let is_required = report.is_required(Rule::UnexpectedExit, waiver);
+        let is_required = report.count_obligation(Rule::UnexpectedExit, waiver);
         let (rule, how) = if exit.panicked {
             (Rule::Panic, "panicked")
         } else if !is_required || exit.expected {

@@ -65,9 +65,10 @@ pub(in crate::check) fn check(
             skip(health, &why, &mut report);
         }
     }
-    report.summarize(Rule::NotServing, "operations required to succeed");
-    report.summarize(Rule::NoLeader, "fault-free periods required to have a leader");
-    report.summarize(Rule::Lagging, "surviving members required to reach the committed index");
+    report.list_rule_total(Rule::NotServing, "operations required to succeed");
+    report.list_rule_total(Rule::NoLeader, "fault-free periods required to have a leader");
+    report
+        .list_rule_total(Rule::Lagging, "surviving members required to reach the committed index");
     report.finish()
 }
 

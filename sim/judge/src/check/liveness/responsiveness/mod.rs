@@ -62,7 +62,8 @@ pub(in crate::check) fn check(
         }
     }
     liveness::check(late, health, &mut report);
-    report.summarize(Rule::Hangs, "requests that a member with a working leader had to answer");
+    report
+        .list_rule_total(Rule::Hangs, "requests that a member with a working leader had to answer");
     match internals.filter(|_| health.knows_voters()) {
         Some(internals) => {
             growth::check(history, health, &mut report);

@@ -46,7 +46,9 @@ pub(super) fn check(
         };
         let aborted = health.during(requested, ended).find(intervenes).map(Window::waiver);
         let aborted = aborted.or(is_deposed.then_some(Exemption::NoLeader.since(requested)));
-        if report.is_required(Rule::NoSuccessor, obstacle(voters, requested, health).or(aborted)) {
+        if report
+            .count_obligation(Rule::NoSuccessor, obstacle(voters, requested, health).or(aborted))
+        {
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
                  transferring leadership, although all voters followed it",
@@ -57,7 +59,7 @@ pub(super) fn check(
             report.find(Rule::NoSuccessor, evidence, text);
         }
     }
-    report.summarize(Rule::NoSuccessor, "leadership transfers before a graceful stop");
+    report.list_rule_total(Rule::NoSuccessor, "leadership transfers before a graceful stop");
 }
 
 /// Why no voter may have been able to take over. The leader picks the voter that has been connected

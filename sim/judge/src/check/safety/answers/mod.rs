@@ -98,7 +98,7 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
         }
     }
     owners::check(history, &mut report);
-    report.summarize(Rule::WrongField, "responses checked field by field");
-    report.summarize(Rule::FalseError, "errors checked for what they assert");
+    report.list_rule_total(Rule::WrongField, "responses checked field by field");
+    report.list_rule_total(Rule::FalseError, "errors checked for what they assert");
     report.finish()
 }

@@ -57,7 +57,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             }
         }
     }
-    report.summarize(Rule::DeposedLeader, "writes of controllers with a Lease");
+    report.list_rule_total(Rule::DeposedLeader, "writes of controllers with a Lease");
 }
 
 /// When the faults that were active at a `takeover` have all ended. The deposed replica may be

@@ -40,7 +40,7 @@ pub(in crate::check) fn check(
         watches::check(history, app, model, &mut report);
     }
     leaders::check(history, &mut report);
-    report.summarize(Rule::WatchGap, "resumed watches of applications");
+    report.list_rule_total(Rule::WatchGap, "resumed watches of applications");
     check_exits(history, &mut report);
     report.finish()
 }
@@ -119,7 +119,7 @@ fn check_assertions(history: &History, report: &mut Report) {
             report.name_assertion(&assertion.message);
         }
     }
-    report.note(evaluated.len(), "assertions of applications");
+    report.list_checked(evaluated.len(), "assertions of applications");
     for (message, _) in history.app_goals().into_iter().filter(|(_, is_reached)| !is_reached) {
         report.not_checked(format!("\"{message}\": this run has not reached this assertion"));
     }
@@ -128,7 +128,7 @@ fn check_assertions(history: &History, report: &mut Report) {
 /// Reports each acquisition of a resource that another holder has not released yet.
 fn check_holders(history: &History, internals: Option<&Internals>, report: &mut Report) {
     let mut all: Vec<_> = history.apps.iter().flat_map(|it| it.tenures(history.ended)).collect();
-    report.checked(
+    report.count_and_list(
         &[Rule::AppTwoHolders, Rule::AppTwoLiveHolders, Rule::PausedHolder],
         all.len(),
         "acquisitions of exclusive resources",

@@ -70,9 +70,11 @@ pub(in crate::check) fn check(
     if !history.apps.is_empty() {
         report.not_checked("permissions of applications: the history does not have their tokens");
     }
-    report
-        .summarize(Rule::NotAllowed, "served operations checked against their users' permissions");
-    report.summarize(Rule::Denied, "denials checked against their users' permissions");
+    report.list_rule_total(
+        Rule::NotAllowed,
+        "served operations checked against their users' permissions",
+    );
+    report.list_rule_total(Rule::Denied, "denials checked against their users' permissions");
     if authorization.checked_until() != Time::NEVER {
         let at = authorization.checked_until().since(Time::ZERO).as_millis();
         report.unknown(
@@ -308,7 +310,7 @@ impl<'a> Authorization<'a> {
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
         let exemption =
             self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !is_certain);
-        if report.is_required(Rule::Outdated, exemption) && !is_certain {
+        if report.count_obligation(Rule::Outdated, exemption) && !is_certain {
             let what = "was refused because the revision of the auth store is old, although no \
                         user or role had changed";
             case.find(Rule::Outdated, what, None, report);
@@ -362,7 +364,7 @@ impl<'a> Authorization<'a> {
         let fitting = || self.states_in(from, to).filter(|state| holds(&state.users));
         let is_certain = fitting().any(|state| !state.is_doubtful);
         let exemption = self.doubt_waiver.filter(|_| !is_certain && fitting().next().is_some());
-        report.is_required(rule, exemption) && !is_certain
+        report.count_obligation(rule, exemption) && !is_certain
     }
 
     /// Checks that a watch which was canceled for lack of permission may have lacked it.

@@ -97,12 +97,15 @@ pub(in crate::check) fn check(
     }
     let basis = if cluster.is_some() { "the cluster's history" } else { "each other" };
     let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
-    report.checked(&rules, answer_count, &format!("answers of {name}, against {basis}"));
+    report.count_and_list(&rules, answer_count, &format!("answers of {name}, against {basis}"));
     let rules = Vec::from_iter(
         Checker::Watch.rules().filter(|rule| *rule != Rule::Undelivered && report.has_rule(*rule)),
     );
-    report.checked(&rules, events, &format!("events of {name}, against {basis}"));
-    report.summarize(Rule::Undelivered, "watches on applications required to deliver every event");
+    report.count_and_list(&rules, events, &format!("events of {name}, against {basis}"));
+    report.list_rule_total(
+        Rule::Undelivered,
+        "watches on applications required to deliver every event",
+    );
     report.not_checked(format!("the errors of {name}, and its responses that are not about keys"));
     if !server.is_complete(i64::MAX) {
         report.not_checked(format!(

@@ -33,7 +33,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
             check_monotonic(history, replies, &mut report);
         }
         let headers = by_process.iter().map(Vec::len).sum();
-        report.checked(
+        report.count_and_list(
             &[
                 Rule::HeaderIdentity,
                 Rule::SharedIdentity,
@@ -76,7 +76,7 @@ fn check_status_codes(history: &History, report: &mut Report) {
             report.blame(Rule::StatusCode, operation, fact);
         }
     }
-    report.checked(&[Rule::StatusCode], refusals, "status codes of refusals");
+    report.count_and_list(&[Rule::StatusCode], refusals, "status codes of refusals");
 }
 
 /// `None` if the operation has no reply, or its header is empty.

@@ -84,11 +84,13 @@ pub(in crate::check) fn check(
         leases.check_log(log, &lifetimes, &mut report);
     }
     expiry::check(history, &lifetimes, health, &mut report);
-    report.note(lifetimes.len(), "leases");
-    report.note(renewals, "acknowledged grants and renewals checked for early expiry");
-    report.note(ends, "answers that a lease is gone");
-    report
-        .summarize(Rule::ExpiredLate, "answers about a lease, checked against its expiry deadline");
+    report.list_checked(lifetimes.len(), "leases");
+    report.list_checked(renewals, "acknowledged grants and renewals checked for early expiry");
+    report.list_checked(ends, "answers that a lease is gone");
+    report.list_rule_total(
+        Rule::ExpiredLate,
+        "answers about a lease, checked against its expiry deadline",
+    );
     report.finish()
 }
 
@@ -134,7 +136,7 @@ fn check_chosen_ids(history: &History, health: &Health<'_>, report: &mut Report)
         let skew =
             skews.find(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
         let exemption = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
-        if report.is_required(Rule::IdTaken, exemption) {
+        if report.count_obligation(Rule::IdTaken, exemption) {
             let fact = "failed because the member chose a lease ID that is already in use";
             return report.blame(Rule::IdTaken, grant, fact.to_owned());
         }
@@ -233,7 +235,7 @@ impl Leases<'_> {
         for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation))
         {
             let exemption = stale_leader_waiver(sighting.operation, end.operation, self.health);
-            let is_required = report.is_required(Rule::Resurrected, exemption);
+            let is_required = report.count_obligation(Rule::Resurrected, exemption);
             if is_required && !may_overtake(sighting.operation, end.operation, self.health) {
                 let text = format!(
                     "lease {} came back after it had ended: {} {}, but later {} {}",
@@ -260,7 +262,7 @@ impl Leases<'_> {
                 return;
             }
             let exemption = stale_leader_waiver(operation, lifetime.grant, self.health);
-            if !report.is_required(Rule::WrongTtl, exemption) {
+            if !report.count_obligation(Rule::WrongTtl, exemption) {
                 return;
             }
         }

@@ -77,8 +77,8 @@ pub(in crate::check) fn check(
                 0 => "operations linearizable in the order of the raft log",
                 _ => "operations checked in the order of the raft log",
             };
-            report.checked(ORDER, logged.placed, what);
-            report.checked(
+            report.count_and_list(ORDER, logged.placed, what);
+            report.count_and_list(
                 &[
                     Rule::DoubleWrite,
                     Rule::UnowedWrite,
@@ -162,7 +162,7 @@ fn by_search(
     };
     match decision {
         Decision::Linearizable(timeline) => {
-            report.checked(ORDER, count, "operations linearizable by search");
+            report.count_and_list(ORDER, count, "operations linearizable by search");
             if timeline.is_none() {
                 let what = format!(
                     "which of several possible linearizations the watches and serializable reads \
@@ -173,7 +173,7 @@ fn by_search(
             timeline.map(|timeline| *timeline)
         }
         Decision::Violated(found) => {
-            report.checked(ORDER, count, "operations checked for linearizability");
+            report.count_and_list(ORDER, count, "operations checked for linearizability");
             violations.extend(found);
             None
         }

@@ -34,8 +34,8 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     for member in history.members.indices() {
         check_member(history, internals, member, &mut report);
     }
-    report.summarize(Rule::CallsMiscounted, "scrapes of metrics");
-    report.summarize(
+    report.list_rule_total(Rule::CallsMiscounted, "scrapes of metrics");
+    report.list_rule_total(
         Rule::HealthyWithoutLeader,
         "successful health checks verified against the member having a leader",
     );

@@ -35,7 +35,7 @@ pub(in crate::check) fn check(
                 check_read(operation, timeline, floors.before(operation), &mut report);
             }
             let what = format!("serializable reads checked against {}", timeline.basis.name());
-            report.checked(&[Rule::WrongLocalRead], reads.len(), &what);
+            report.count_and_list(&[Rule::WrongLocalRead], reads.len(), &what);
         }
         None if !reads.is_empty() => report.not_checked(format!(
             "the results of serializable reads ({}): no linearization is known",

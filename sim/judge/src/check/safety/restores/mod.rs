@@ -91,7 +91,7 @@ fn check_stale(
         );
         report.find_in(Rule::StaleSnapshot, &[earlier, save], text);
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::StaleSnapshot],
         1,
         "snapshots checked against the newest revision that their member had returned",
@@ -157,7 +157,7 @@ fn check_content(history: &History, restored: &Restored, source: &Timeline, repo
         return;
     }
     let model = Model::restored(&history.settings, restored).expect("its content is known");
-    report.checked(
+    report.count_and_list(
         &[Rule::WrongSnapshot],
         1,
         "restored snapshots compared with the keys at their revision",
@@ -204,7 +204,7 @@ fn check_revision_at_index(
         return report
             .not_checked(format!("the raft index of {save}: the log of its cluster is not known"));
     };
-    report.checked(
+    report.count_and_list(
         &[Rule::WrongSnapshot],
         1,
         "restored snapshots checked against the model at their index",
@@ -232,7 +232,7 @@ fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut 
             continue;
         };
         let what = "restored clusters checked against members that were not restored";
-        report.checked(&[Rule::SharedCluster], 1, what);
+        report.count_and_list(&[Rule::SharedCluster], 1, what);
         if let Some(old) =
             later.find(|it| reported_cluster(it) == Some(cluster) && store(it) < number)
         {
@@ -283,7 +283,7 @@ fn check_hashes(history: &History, owners: &Owners<'_>, report: &mut Report) {
             }
         }
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::HashChanged],
         compared,
         "HashKV results compared before and after a restore",
@@ -346,7 +346,7 @@ fn check_carried_revisions(history: &History, owners: &Owners<'_>, report: &mut 
             *before = reported;
         }
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::RevisionDecreased],
         carrying.len(),
         "clients that continued with a restored cluster",
@@ -385,5 +385,5 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
         }
     }
     let what = "fencing tokens checked for reuse after a restore";
-    report.checked(&[Rule::TokenGivenAgain], given.len(), what);
+    report.count_and_list(&[Rule::TokenGivenAgain], given.len(), what);
 }

@@ -96,6 +96,9 @@ pub(super) fn check(
         report.find_in(rule, &[before.operation, operation], text);
     }
     let rules = [Rule::WatchAheadOfCluster, Rule::StaleCache];
-    report.checked(&rules, resumed, "client caches kept across a snapshot restore");
-    report.note(refused, "client caches whose watch the restored cluster refused as compacted");
+    report.count_and_list(&rules, resumed, "client caches kept across a snapshot restore");
+    report.list_checked(
+        refused,
+        "client caches whose watch the restored cluster refused as compacted",
+    );
 }

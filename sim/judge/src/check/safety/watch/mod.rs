@@ -97,10 +97,11 @@ pub(in crate::check) fn check(
             }
         }
     }
-    report.checked(RULES_OF_EACH_WATCH, watches.len(), "watches");
+    report.count_and_list(RULES_OF_EACH_WATCH, watches.len(), "watches");
     count_events(events, timeline, &mut report);
-    report.summarize(Rule::Undelivered, "watches required to deliver every acknowledged event");
-    report.note(ended_without_leader, "watches ended for lack of a leader");
+    report
+        .list_rule_total(Rule::Undelivered, "watches required to deliver every acknowledged event");
+    report.list_checked(ended_without_leader, "watches ended for lack of a leader");
     if history.external.is_some() {
         remark_on_silences(history, &silent, &mut report);
         // Watches without any event prove nothing if events were due, or if watches could not be
@@ -115,7 +116,7 @@ pub(in crate::check) fn check(
 /// Counts the events for each rule that checked them. Some rules need a timeline.
 fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report) {
     let basis = timeline.map(|it| format!(", against {}", it.basis.name())).unwrap_or_default();
-    report.checked(
+    report.count_and_list(
         &[Rule::Filter, Rule::Ordered, Rule::Unique, Rule::Atomic, Rule::IsCreate, Rule::PrevKv],
         events,
         &format!("events of watches{basis}"),

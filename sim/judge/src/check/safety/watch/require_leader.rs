@@ -99,7 +99,7 @@ impl<'a> Leaders<'a> {
             exemption = slow.or_else(|| self.delay_waiver(member, invoked));
         }
         let is_needless = !watch.require_leader || self.had_leader(member, from, completed);
-        if report.is_required(Rule::CancelReason, exemption) && is_needless {
+        if report.count_obligation(Rule::CancelReason, exemption) && is_needless {
             let text = "was cancelled for lack of a leader, although its member had a leader or \
                         the watch did not require one";
             self.report_violation(Rule::CancelReason, operation, completed, text, report);
@@ -124,7 +124,7 @@ impl<'a> Leaders<'a> {
         // `None` sorts first, so this picks a message without an exemption if there is one.
         let kept = overdue.map(|at| (slow.or_else(|| self.delay_waiver(member, at)), at)).min();
         let exemption = kept.map_or(slow, |(exemption, _)| exemption);
-        if report.is_required(Rule::KeptWithoutLeader, exemption)
+        if report.count_obligation(Rule::KeptWithoutLeader, exemption)
             && let Some((_, at)) = kept
         {
             let text = "requires a leader and is still open, although its member has had no \

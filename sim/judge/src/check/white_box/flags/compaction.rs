@@ -80,7 +80,7 @@ impl FlagChecker<'_> {
         };
         let mut exemptions = self.health.during(since, at).map(|window| window.waiver());
         let drift = exemptions.find(|it| it.exemption == Exemption::ClockDrift);
-        if report.is_required(Rule::CompactedEarly, drift) && revision > allowed {
+        if report.count_obligation(Rule::CompactedEarly, drift) && revision > allowed {
             let text = format!(
                 "at {} ms the leader compacts revision {revision} automatically; with {}, it may \
                  compact only up to {allowed}",
@@ -107,7 +107,9 @@ impl FlagChecker<'_> {
                     continue;
                 }
                 let compacted = compacted_by(log, end);
-                if report.is_required(Rule::CompactionMissed, span.term.err()) && compacted < due {
+                if report.count_obligation(Rule::CompactionMissed, span.term.err())
+                    && compacted < due
+                {
                     let text = format!(
                         "has had a working leader for {} ms, but history is compacted only up to \
                          revision {compacted}; with {}, it should be compacted up to {due}",

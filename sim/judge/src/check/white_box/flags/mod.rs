@@ -62,7 +62,8 @@ pub(in crate::check) fn check(
     }
     checker.check_progress_interval(&mut report);
     checker.check_token_ttl(&mut report);
-    report.note(internals.flags.len(), "processes checked against their command-line flags");
+    report
+        .list_checked(internals.flags.len(), "processes checked against their command-line flags");
     report.finish()
 }
 
@@ -104,7 +105,7 @@ impl FlagChecker<'_> {
             let applied = then.log.applied;
             // No snapshot is owed before the first `count` entries have been applied.
             if applied > count
-                && report.is_required(
+                && report.count_obligation(
                     Rule::SnapshotMissed,
                     self.health.impairment(now.member, then.at, now.at),
                 )
@@ -228,7 +229,7 @@ impl FlagChecker<'_> {
             .or_else(|| competing_change(self.health, operation));
         let is_running = |id: &&u64| Some(**id) != *added && !self.is_down(**id, since, completed);
         let running = voters.iter().filter(is_running).count();
-        if report.is_required(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
+        if report.count_obligation(Rule::UnsafeChange, exemption) && running <= voters.len() / 2 {
             let fact = format!(
                 "leaves {} voters, of which only {running} are running; \
                  --strict-reconfig-check is on",
@@ -304,7 +305,7 @@ impl FlagChecker<'_> {
             let exemption = (self.health.impairment(operation.member, last.at, due))
                 .or_else(|| self.health.dead_connection(operation, due))
                 .or_else(|| slow_reader(self.health, operation));
-            if report.is_required(Rule::ProgressMissed, exemption) {
+            if report.count_obligation(Rule::ProgressMissed, exemption) {
                 let text = format!(
                     "{operation} has received nothing for {} ms; \
                          --watch-progress-notify-interval is {} ms",

@@ -84,7 +84,7 @@ impl FlagChecker<'_> {
             oldest.before(bounds.catch_up()),
             operation.completed,
         );
-        if report.is_required(Rule::TokenKept, exemption) {
+        if report.count_obligation(Rule::TokenKept, exemption) {
             let fact = format!(
                 "was served with a token that this member has not seen for {} ms; \
                  --auth-token-ttl is {} s",
@@ -103,7 +103,7 @@ impl FlagChecker<'_> {
         let to = operation.completed;
         let is_refused =
             matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
-        if report.is_required(Rule::TokenDropped, self.health.impairment(member, from, to))
+        if report.count_obligation(Rule::TokenDropped, self.health.impairment(member, from, to))
             && is_refused
             && !self.has_loaded(member, from, to)
         {

@@ -22,7 +22,7 @@ pub(in crate::check) fn check(log: Option<&Progress<'_>>, unusable: Option<&str>
     if let Some(log) = log {
         entries::check(log, &mut report);
         replies::check(log, &mut report);
-        report.note(log.own().len(), "log entries");
+        report.list_checked(log.own().len(), "log entries");
     } else {
         let why = unusable.unwrap_or("responses about keys contradict the log");
         report.not_checked(format!("whether the raft log matches the history: {why}"));

@@ -54,7 +54,11 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     } else {
         for log in logs.values() {
             let changes = log.changes().count();
-            report.checked(&[Rule::IgnoredChange], changes, "configuration changes replayed");
+            report.count_and_list(
+                &[Rule::IgnoredChange],
+                changes,
+                "configuration changes replayed",
+            );
         }
         check_configurations(history, internals, &logs, &mut report);
         check_not_ignored(history, internals, &logs, &mut report);
@@ -156,7 +160,7 @@ fn check_configurations(
             report.find(Rule::VoidChange, evidence(), text);
         }
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::WrongConfiguration, Rule::VoidChange],
         compared,
         "configurations of members checked against the log",
@@ -250,7 +254,7 @@ impl<'a> Responses<'a> {
             };
             check_list(&states, operation, *added, members, report);
         }
-        report.checked(&[Rule::WrongList], judged, "member lists checked against the log");
+        report.count_and_list(&[Rule::WrongList], judged, "member lists checked against the log");
     }
 
     /// The member lists that may have caused an operation's error. A member forwards a promotion to

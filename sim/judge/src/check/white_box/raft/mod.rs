@@ -41,14 +41,20 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     if internals.is_inferred {
         raft.check_wals(internals);
         let mut report = raft.report;
-        report.checked(
+        report.count_and_list(
             &[Rule::ElectionSafety, Rule::TermMonotone],
             internals.raft.len(),
             "role changes",
         );
-        report.summarize(Rule::ElectionQuorum, "elections checked against the WALs of a quorum");
-        report.summarize(Rule::LeaderCompleteness, "new leaders' WALs checked for completeness");
-        report.summarize(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
+        report.list_rule_total(
+            Rule::ElectionQuorum,
+            "elections checked against the WALs of a quorum",
+        );
+        report.list_rule_total(
+            Rule::LeaderCompleteness,
+            "new leaders' WALs checked for completeness",
+        );
+        report.list_rule_total(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
         report.not_checked(
             "votes, commit indices and raft logs, except what the members have synced: \
              the messages of real servers are not decoded",
@@ -67,17 +73,17 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.check_leaders_complete(&internals.facts);
     raft.check_quorums(internals);
     let mut report = raft.report;
-    report.checked(
+    report.count_and_list(
         &[Rule::ElectionSafety, Rule::TermMonotone, Rule::CommitMonotone, Rule::CommitBeyondLog],
         internals.raft.len(),
         "raft states",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::VoteOnce, Rule::VoteDurable],
         internals.votes.len(),
         "votes that were sent",
     );
-    report.checked(&[Rule::AppliedOrder], internals.applied.len(), "applied entries");
+    report.count_and_list(&[Rule::AppliedOrder], internals.applied.len(), "applied entries");
     count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
         report.not_checked(
@@ -123,38 +129,38 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
             RaftEvent::ChangeAppended { .. } => counts.changes += 1,
         }
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::AckDurable],
         counts.acknowledgements,
         "append acknowledgements checked against the follower's disk",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::CommitQuorum, Rule::CommitOldTerm],
         counts.commits,
         "commits checked against the disks of a quorum",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::ElectionQuorum, Rule::LeaderNotVoter, Rule::LeaderCompleteness],
         counts.elections,
         "elections checked for a quorum of votes and a complete log",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::QuorumOverlap, Rule::ConfigurationAgreement],
         counts.configurations,
         "configurations",
     );
-    report.checked(&[Rule::ReadIndex], counts.read_indexes, "read indices");
-    report.checked(
+    report.count_and_list(&[Rule::ReadIndex], counts.read_indexes, "read indices");
+    report.count_and_list(
         &[Rule::LogMatching],
         counts.term_starts,
         "first entries of terms compared between logs",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::LogLost, Rule::VoteLost],
         counts.resumed_logs,
         "raft logs at startup checked for the loss of synced writes",
     );
-    report.checked(
+    report.count_and_list(
         &[
             Rule::DatabaseDamaged,
             Rule::DatabaseBehindSnapshot,
@@ -164,12 +170,12 @@ fn count_facts(facts: &[RaftFact], report: &mut Report) {
         counts.databases,
         "databases at startup checked against the log and what had been synced",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::CommittedReplaced, Rule::LeaderAppendOnly],
         counts.replacements,
         "replacements of log entries",
     );
-    report.checked(
+    report.count_and_list(
         &[Rule::OneChange],
         counts.changes,
         "configuration changes that leaders appended",

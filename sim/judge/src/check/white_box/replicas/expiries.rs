@@ -43,7 +43,7 @@ pub(super) fn check(
         } else {
             None
         };
-        if report.is_required(Rule::ExpiryRefused, exemption) && is_refused {
+        if report.count_obligation(Rule::ExpiryRefused, exemption) && is_refused {
             let text = format!(
                 "the expiry of lease {id} at index {} has no effect: the leader proposed it \
                  without credentials, although it knew by then that authentication was enabled",

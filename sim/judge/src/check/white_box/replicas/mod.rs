@@ -136,7 +136,11 @@ fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
             report.find(Rule::HashMismatch, evidence, text);
         }
     }
-    report.checked(&[Rule::HashMismatch], compared, "HashKV answers compared with an earlier one");
+    report.count_and_list(
+        &[Rule::HashMismatch],
+        compared,
+        "HashKV answers compared with an earlier one",
+    );
 }
 
 /// Checks that the state after each entry is the same in every process. Returns whether
@@ -178,12 +182,12 @@ fn check_digests(
         let text = differences::explain(history, internals, differences, known, applied);
         report.find(Rule::ReplicaDivergence, evidence, text);
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::ReplicaDivergence],
         compared - first.len(),
         "state digests compared after applying an entry",
     );
-    report.note(first.len(), "distinct log indices applied");
+    report.list_checked(first.len(), "distinct log indices applied");
     has_bit_rot || !diverged.is_empty()
 }
 
@@ -204,7 +208,7 @@ impl FromModel {
         }
         for Difference { member, index, at, what, is_one_bit, .. } in self.differences {
             let exemption = health.bit_rot(member, at, at).filter(|_| is_one_bit);
-            if !report.is_required(Rule::ModelDivergence, exemption) {
+            if !report.count_obligation(Rule::ModelDivergence, exemption) {
                 continue;
             }
             let who = describe::member(history, member);
@@ -259,14 +263,14 @@ fn against_model(
         revisions +=
             compare_revisions(history, internals, cluster, &expected, &mut found.revisions);
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::ModelDivergence],
         revisions,
         "members' revisions after a raft entry compared with a reference model",
     );
     // The samples that differ are counted when they are reported.
     report.count(&[Rule::ModelDivergence], samples - found.differences.len());
-    report.note(samples, "members' full states compared with a reference model");
+    report.list_checked(samples, "members' full states compared with a reference model");
     found
 }
 

@@ -70,7 +70,7 @@ pub(in crate::check) fn check(
         process.check_quota(&mut report);
         process.check_held(health, &mut report);
     }
-    report.checked(
+    report.count_and_list(
         &[Rule::StateKept, Rule::FlowControl],
         internals.measured.len(),
         "samples of members' resource usage checked against limits",

@@ -73,10 +73,10 @@ impl Environment {
                 || known(&format!("the SHA-256 of {}", now.release()), &then.sha256, &now.sha256),
             )
         };
-        // A scenario that names no server means any, and one that names only a minor version means
-        // any of its patches. Of several servers, only the last may lack its patch version.
+        // A scenario that names no server means any.
         let is_covered = then.servers.is_empty()
-            || self.releases().starts_with(&format!("{}.", then.releases()));
+            || (then.servers.len() == self.servers.len()
+                && then.servers.iter().zip(&self.servers).all(|(then, now)| then.covers(now)));
         let server = if is_covered {
             None
         } else {
@@ -99,6 +99,12 @@ impl ServerBinary {
     /// Its name and version: `etcd 3.6.18`.
     pub fn release(&self) -> String {
         format!("{} {}", self.name, self.version)
+    }
+
+    /// Whether `other` has this release. A minor version stands for any of its patches.
+    fn covers(&self, other: &ServerBinary) -> bool {
+        // The final dots keep `3.5.1` from matching `3.5.10`.
+        format!("{}.", other.release()).starts_with(&format!("{}.", self.release()))
     }
 
     /// The value of `--server` that selects it. A release is named by its version, because its
@@ -148,5 +154,22 @@ mod tests {
             change(sandbox("3.5.0", Some("aa"), "host-7")),
             "the set of CPU features was fixed-1, and is host-7"
         );
+    }
+
+    #[test]
+    fn each_of_several_servers_may_lack_its_patch_version() {
+        let running = |versions: &[&str]| Environment {
+            servers: versions
+                .iter()
+                .flat_map(|version| sandbox(version, None, "fixed-1").servers)
+                .collect(),
+            ..Environment::default()
+        };
+        let now = running(&["3.5.21", "3.6.4"]);
+        assert_eq!(now.change_since(&running(&["3.5", "3.6"])), None);
+        assert_eq!(now.change_since(&running(&["3.5", "3.6.4"])), None);
+        assert!(now.change_since(&running(&["3.6", "3.5"])).is_some());
+        assert!(now.change_since(&running(&["3.5.2", "3.6"])).is_some());
+        assert!(now.change_since(&running(&["3.5"])).is_some());
     }
 }

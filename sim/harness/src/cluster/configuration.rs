@@ -168,6 +168,7 @@ impl Cluster {
         let reliable = self.voters().filter(|voter| self.is_reliable(*voter)).count();
         let all_come_back =
             !voters().any(|voter| voter.has_failed_permanently() || voter.has_new_identity());
-        all_come_back || reliable * 2 > voters().count() + 1
+        let voters_afterwards = voters().count() + 1;
+        all_come_back || reliable * 2 > voters_afterwards
     }
 }

@@ -15,6 +15,7 @@ use super::Control;
 use super::active_faults::ActiveFault;
 use super::generations::{Origin, Snapshot};
 use super::launch::changed_launch;
+use super::member::DirectoryId;
 
 /// The error that is recorded for a database file that no member of this run has saved.
 const FOREIGN: &str = "it is not of a cluster of this run";
@@ -79,7 +80,10 @@ impl Control<'_> {
             self.current_directory(member)
         {
             let host = &mut self.cluster[member];
-            host.disk.directories.entry((inode, cluster)).or_insert(host.membership.generation);
+            host.disk
+                .directories
+                .entry(DirectoryId { inode, cluster })
+                .or_insert(host.membership.generation);
         }
     }
 
@@ -87,7 +91,9 @@ impl Control<'_> {
     pub(super) fn remember_restored_directory(&mut self, member: MemberIndex) {
         if let Some(DataDirectory { inode, cluster, .. }) = self.current_directory(member) {
             let host = &mut self.cluster[member];
-            host.disk.directories.insert((inode, cluster), host.membership.generation);
+            host.disk
+                .directories
+                .insert(DirectoryId { inode, cluster }, host.membership.generation);
         }
     }
 
@@ -107,7 +113,7 @@ impl Control<'_> {
             // The directory is missing, which is a wipe if the member has ever had one.
             return !self.cluster[member].disk.directories.is_empty();
         };
-        let key = (found.inode, found.cluster);
+        let key = DirectoryId { inode: found.inode, cluster: found.cluster };
         let current = self.cluster[member].membership.generation;
         let is_wiped = match (self.cluster[member].disk.directories.get(&key), &found.restored) {
             (Some(&generation), _) if generation != current => {

@@ -242,7 +242,7 @@ impl Control<'_> {
         // that of the member's original data directory.
         let mut directories = self.cluster[member].disk.directories.iter();
         let original_id =
-            directories.find(|(_, generation)| **generation == 0).map(|((_, cluster), _)| *cluster);
+            directories.find(|(_, generation)| **generation == 0).map(|(id, _)| id.cluster);
         let has_same_id = |origin: &Origin| match origin.cluster {
             Some(_) => origin.cluster == original_id,
             None => {

@@ -99,8 +99,17 @@ pub struct Disk {
     pub is_healed: bool,
     /// The disk's speed without faults.
     pub usual: DiskModel,
-    /// The generation of each data directory that sidecars may have moved, by inode and cluster ID.
-    pub directories: LiteMap<(u64, u64), usize>,
+    /// The generation of each data directory that sidecars may have moved.
+    pub directories: LiteMap<DirectoryId, usize>,
+}
+
+/// Identifies a data directory, even after it was renamed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DirectoryId {
+    /// The inode of the WAL's directory.
+    pub inode: u64,
+    /// The ID of the cluster whose data the directory holds.
+    pub cluster: u64,
 }
 
 /// Whether a disk has the data that was synced to it.

@@ -156,10 +156,11 @@ impl Cluster {
             && !self.faults.has_any(member, |fault| fault.impairs == Impairs::Disk)
     }
 
-    /// Whether a member is healthy, except that its disk may be slow.
+    /// Whether a member is awake, is not stopping, and has a disk that is at worst slow.
     pub fn is_working(&self, member: MemberIndex) -> bool {
         let is_broken = |fault: ActiveFault| {
-            fault.impairs == Impairs::Disk && fault.effects != [FaultEffect::OperationSlowed]
+            let is_only_slow = fault.effects == [FaultEffect::OperationSlowed];
+            fault.impairs == Impairs::Disk && !is_only_slow
         };
         self.is_awake(member)
             && !self[member].is_stopping()

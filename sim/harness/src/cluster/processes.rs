@@ -194,7 +194,7 @@ impl Control<'_> {
     }
 
     /// Notes that a process was killed.
-    pub fn went_down(&mut self, index: MemberIndex) {
+    pub fn note_killed(&mut self, index: MemberIndex) {
         let member = &mut self.cluster[index];
         if member.is_up() {
             member.process = Process::Down;
@@ -209,7 +209,7 @@ impl Control<'_> {
 
     /// Records the exit of a host's process, other than by a kill, and starts the next process if
     /// one is due at once. Fails if that start fails.
-    pub fn exited(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
+    pub fn handle_exit(&mut self, index: MemberIndex, exit: &Exit) -> Result<(), Stop> {
         self.cluster.faults.note_process_ended(index);
         let member = &mut self.cluster[index];
         // A member that failed to join has written nothing yet.
@@ -235,9 +235,9 @@ impl Control<'_> {
         if !recorded.is_orderly_stop() {
             member.process = Process::Exited(self.history.exits.len());
             if member.is_app() {
-                self.app_exited(&mut recorded)
+                self.handle_app_exit(&mut recorded)
             } else {
-                self.server_exited(&mut recorded)
+                self.handle_server_exit(&mut recorded)
             }
         }
         self.history.exits.push(recorded);
@@ -259,7 +259,7 @@ impl Control<'_> {
             // could not restart it.
             self.restart_after_fault(index)?;
         } else if before != Process::Stopping(None)
-            && let Some(defect) = self.known_crash()
+            && let Some(defect) = self.bug_to_restart_after()
         {
             self.cluster
                 .workarounds
@@ -277,7 +277,7 @@ impl Control<'_> {
 
     /// The known bug that caused the latest exit, if its workaround is a restart and `RESTARTS_MAX`
     /// is not reached.
-    fn known_crash(&self) -> Option<&'static Defect> {
+    fn bug_to_restart_after(&self) -> Option<&'static Defect> {
         let exits = &self.history.exits;
         self.cluster.avoided.iter().copied().find(|defect| {
             let shows = |exit: &&ProcessExit| defect.has_trace(&exit.reason, &exit.stacks);
@@ -289,7 +289,7 @@ impl Control<'_> {
 
     /// Adds to a server's exit the possible causes, by which `check::exits` decides whether the
     /// exit is excused. Also decides whether `heal` restarts the member.
-    fn server_exited(&mut self, exit: &mut ProcessExit) {
+    fn handle_server_exit(&mut self, exit: &mut ProcessExit) {
         let index = exit.member;
         exit.stacks = self.world.stacks(index);
         let pending = self.pending_disk_errors(index);
@@ -345,7 +345,7 @@ impl Control<'_> {
     }
 
     /// Handles an exit of an application other than an orderly stop, as its supervisor would.
-    pub fn app_exited(&mut self, exit: &mut ProcessExit) {
+    fn handle_app_exit(&mut self, exit: &mut ProcessExit) {
         let member = &mut self.cluster[exit.member];
         let is_service = member.app.as_ref().is_some_and(|settings| settings.has("service"));
         let has_failed_start = is_service && exit.code != 0 && is_failed_start(self.history, exit);

@@ -153,7 +153,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     if is_sidecar {
         control.interrupted(member);
     } else if member == process || control.cluster[member].is_up() {
-        control.went_down(member);
+        control.note_killed(member);
     }
     let (point, what) = take_fired(&mut control, process);
     if has_lost_power {

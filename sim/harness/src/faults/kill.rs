@@ -24,7 +24,7 @@ pub fn kill(targets: &mut Targets) -> Injection<'_> {
         let is_up = control.cluster[member].is_up();
         if is_up {
             control.world.inject(Fault::Kill(member))?;
-            control.went_down(member);
+            control.note_killed(member);
         }
         Ok(is_up)
     });

@@ -59,7 +59,7 @@ fn finish(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<(), Worl
     control.world.inject(Fault::PowerLoss(members.to_vec()))?;
     for &member in members {
         if control.cluster[member].is_up() {
-            control.went_down(member);
+            control.note_killed(member);
         }
         control.end_member_fault(READ_ONLY, member);
         note_lost_power(control, member);

@@ -362,7 +362,7 @@ impl<'w> Runner<'w> {
                 traffic.stalled(member, &mut context);
             }
             WorldEvent::App { host, event } => app_event(self, host, event)?,
-            WorldEvent::Exited { member, exit } => self.control().exited(member, &exit)?,
+            WorldEvent::Exited { member, exit } => self.control().handle_exit(member, &exit)?,
             WorldEvent::Restored { member, result } if self.tool_host == Some(member) => {
                 self.tool_exit = Some(ToolExit::Done(result));
             }

@@ -425,7 +425,7 @@ impl History {
     /// got another data directory (wiped, restored, copied or moved).
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let processes = &self.facts().processes;
-        let hosts = processes.uptimes.iter().filter(|up| up.from <= from.min(to)).map(|up| up.host);
+        let hosts = processes.uptimes.iter().filter(|up| up.from <= from).map(|up| up.host);
         let members = hosts.filter(|host| self.app_on(*host).is_none());
         let (main, separate): (BTreeSet<_>, _) =
             members.partition(|host| self.may_be_in_main_cluster(*host));
@@ -441,6 +441,6 @@ impl History {
     fn may_be_in_main_cluster(&self, host: MemberIndex) -> bool {
         self.endpoints.as_ref().is_none_or(|founders| founders.contains(&host))
             || !self.restored.is_empty()
-            || self.operations.iter().any(|it| matches!(it.call, Call::MemberAdd { .. }))
+            || self.operations.iter().any(|sent| matches!(sent.call, Call::MemberAdd { .. }))
     }
 }

@@ -86,7 +86,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
     for host in running {
         if runner.cluster[host].is_up() {
             runner.world.inject(Fault::Kill(host))?;
-            runner.control().went_down(host);
+            runner.control().note_killed(host);
             let what = format!("kill {}", runner.cluster[host].name);
             runner.control().nemesis_event(vec![host], what);
             // Let the world report the end of the application's calls and held resources.

@@ -75,7 +75,7 @@ impl ActiveFault {
         }
     }
 
-    /// A fault that `heal` does not end, and that the cluster must tolerate.
+    /// A fault that the cluster must tolerate, so it need not end before the cluster recovers.
     pub const fn permanent(kind: FaultKind, effects: &'static [FaultEffect]) -> ActiveFault {
         let lifetime = Lifetime::UntilEnded;
         let impairs = Impairs::Nothing;
@@ -344,7 +344,7 @@ impl Tracked {
     fn collect_effects(&mut self, world: &dyn World) {
         for (target, before) in std::mem::take(&mut self.just_ended) {
             if let Detail::Jump(by_ms) = self.what.detail {
-                // The counter is in microseconds.
+                // The effect of a jump is its size, in microseconds like the counter for drift.
                 let name = FaultEffect::WallClockError.name().to_owned();
                 *self.effect.entry(name).or_default() += by_ms.unsigned_abs() * 1_000;
             }

@@ -53,6 +53,7 @@ pub struct Certificates {
 /// seconds since the run began. A lifetime of zero gives a certificate that has already expired.
 pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
     let second = |at: Time| (at.0 / 1_000_000_000) as i64;
+    // X.509 includes the second of `notAfter`, so an expired certificate must end before this one.
     let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };
     (second(now) - BACKDATED_S, end)
 }
@@ -100,7 +101,8 @@ impl Control<'_> {
         self.world.inject(Fault::Install(end, item))
     }
 
-    /// Notes that a starting member has read its trusted authorities.
+    /// Notes that a starting member has read its trusted authorities, and begins or ends the faults
+    /// of the links whose handshakes that changes.
     pub fn load_trust(&mut self, member: MemberIndex) {
         let Certificates { trusted, loaded, .. } = &mut self.cluster.certificates;
         let own = trusted.iter().filter(|((end, _), _)| *end == End::Member(member));

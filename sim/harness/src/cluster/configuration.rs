@@ -108,6 +108,8 @@ impl Cluster {
                 (Some(entry), is_in_configuration) => {
                     member.membership.role =
                         if entry.is_learner { Role::Learner } else { Role::Voter };
+                    // The list reveals an addition for which no response has arrived. `heal` starts
+                    // the new member if nothing else has by then.
                     if !is_in_configuration {
                         member.membership.identity = Some(entry.id);
                         member.note_added();
@@ -140,6 +142,7 @@ impl Cluster {
                 matches!(role, Role::Outside | Role::Removed) && (*learner || self.can_grow())
             }
             Request::MemberPromote { .. } => role == Role::Learner,
+            // `reconfigures` leaves only a removal.
             _ => role == Role::Learner || (role == Role::Voter && self.can_lose(index)),
         })
     }

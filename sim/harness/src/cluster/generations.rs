@@ -95,6 +95,8 @@ impl Cluster {
             let voters = members.iter().filter(|member| self[**member].is_voter()).count();
             let lost =
                 self.generations.lost_voters.iter().filter(|from| **from == generation).count();
+            // The overwritten voters are still in this cluster's configuration, so the remaining
+            // ones are a majority only if they outnumber them.
             if voters > lost {
                 clusters.push(members);
             }
@@ -125,6 +127,7 @@ impl Control<'_> {
         let initial_cluster =
             initial_cluster_entries(arguments.flag("initial-cluster").unwrap_or_default());
         let mut founders = Vec::from_iter(initial_cluster.iter().map(|(name, _)| name.clone()));
+        // A founder has one entry for each of its peer URLs, and the entries are sorted by name.
         founders.dedup();
         // A bump beyond the range of revisions cannot be represented, and is recorded as none.
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
@@ -138,6 +141,7 @@ impl Control<'_> {
     /// Creates that cluster if it is new.
     pub(super) fn enter_founded(&mut self, index: MemberIndex, origin: Origin, names: &[String]) {
         let generation = self.find_or_create_cluster(index, origin, names);
+        // If the member has run as a voter, its previous cluster loses that voter's data.
         if self.cluster[index].is_voter() && self.cluster[index].launch.is_some() {
             let previous = self.cluster[index].membership.generation;
             self.cluster.generations.lost_voters.push(previous);
@@ -180,6 +184,7 @@ impl Control<'_> {
         restored.push(Restored {
             saved: origin.saved,
             bumped: origin.bumped,
+            // The restored member itself is a founder, even if no names are known.
             founders: names.len().max(1) as u64,
             peer_urls: origin.initial_cluster.iter().map(|(_, url)| url.clone()).collect(),
             entered: Vec::new(),

@@ -186,6 +186,8 @@ impl Control<'_> {
             if is_server {
                 self.power_on(member);
             }
+            // `note_healed` moves `History::healed` to now, so it is skipped if no downtime can
+            // have ended, and for an application that has a host of its own.
             if was_down && (is_server || is_sidecar) {
                 self.note_healed();
             }
@@ -193,7 +195,7 @@ impl Control<'_> {
         Ok(())
     }
 
-    /// Notes that a process was killed.
+    /// Notes that a process was killed. The source of the action decides who starts it again.
     pub fn note_killed(&mut self, index: MemberIndex) {
         let member = &mut self.cluster[index];
         if member.is_up() {
@@ -287,7 +289,7 @@ impl Control<'_> {
         })
     }
 
-    /// Adds to a server's exit the possible causes, by which `check::exits` decides whether the
+    /// Adds to a server's exit the possible causes, by which `exits::exemption` decides whether the
     /// exit is excused. Also decides whether `heal` restarts the member.
     fn handle_server_exit(&mut self, exit: &mut ProcessExit) {
         let index = exit.member;
@@ -331,6 +333,8 @@ impl Control<'_> {
         // exit's text.
         let is_of_disk = exit.causes.contains(&ExitCause::IoError)
             || exits::exemption(exit) == Some(Exemption::DiskError);
+        // A disk fault has taken the member down, so `heal` brings it back, unless the scenario
+        // wanted it to stop anyway.
         if is_of_disk && !exit.requested {
             member.restart = Restart::ByHeal;
         }

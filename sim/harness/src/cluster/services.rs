@@ -7,7 +7,8 @@ use detsim_record::{History, Operation, ProcessExit, Time};
 
 /// How long a supervisor waits before it starts a service again.
 pub const SERVICE_RESTART: Duration = Duration::from_secs(1);
-/// The calls with which a service starts follow the first answer within this time.
+/// The calls that a service makes until this long after its first answer count as part of its
+/// start. A longer time would excuse more real crashes, and a shorter one would blame slow starts.
 const FIRST_CALLS: Duration = Duration::from_secs(1);
 /// A service that has lived for this long has started, whatever its calls did.
 const START_MAX: Duration = Duration::from_secs(60);
@@ -26,6 +27,7 @@ pub fn is_failed_start(history: &History, exit: &ProcessExit) -> bool {
     let restarts = history.imposed_restarts().map(|downtime| downtime.to);
     // `since` saturates, so this includes all that has happened after the start.
     let is_recent = |at| started.since(at) < AFTERMATH;
+    // Either the members are disturbed at the exit, or a fault or restart was close to the start.
     let is_disturbed = facts.undisturbed_since(exit.at, is_server).is_none()
         || beginnings.chain(ends).chain(restarts).any(is_recent);
     is_disturbed && !has_come_up(history, started, exit) && exit.at.since(started) < START_MAX

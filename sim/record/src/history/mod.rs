@@ -421,8 +421,10 @@ impl History {
     }
 
     /// Whether the cluster lost a quorum's data between two times, so that raft may lose writes.
-    /// This holds after `--force-new-cluster`, or if most members that had run lost synced data or
-    /// got another data directory (wiped, restored, copied or moved).
+    /// This holds after `--force-new-cluster`, or if most of the members that had started by `from`
+    /// lost synced data or got another data directory (wiped, restored, copied or moved). Hosts
+    /// outside the main cluster have their own quorum, and so are counted separately. The result is
+    /// false if `from` is after `to`.
     pub fn has_lost_quorum_data(&self, from: Time, to: Time) -> bool {
         let processes = &self.facts().processes;
         let hosts = processes.uptimes.iter().filter(|up| up.from <= from).map(|up| up.host);

@@ -74,7 +74,8 @@ checkers! {
 impl Checker {
     /// The rules that the checker applies to a simulated or real run.
     pub fn rules(self) -> impl Iterator<Item = Rule> {
-        // Only the runner can wait for a process to stop.
+        // `does-not-stop` is named after the checker `process`, but the runner observes it, because
+        // only the runner can wait for a process to stop.
         Rule::of_checker(self.name())
             .filter(|rule| *rule != Rule::DoesNotStop && !rule.is_foreign())
     }
@@ -113,12 +114,14 @@ impl FromStr for Checker {
     }
 }
 
-/// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
+/// Every built-in rule that a script can expect or allow, as `(checker, rule)`. The former names
+/// of rules are included, because scenarios may still use them.
 pub fn nameable_rules() -> impl Iterator<Item = (&'static str, &'static str)> {
     /// The groups of rules whose violations the runner observes, and no `Checker`.
     const OF_THE_RUNNER: [&str; 5] = ["expect", "converge", "disk", "restore", "application"];
     let checkers = Checker::ALL.iter().map(|checker| checker.name()).chain(OF_THE_RUNNER);
     let all = checkers.flat_map(|name| Rule::of_checker(name).map(move |rule| (name, rule)));
+    // No scenario can allow the failure of its own `expect finding` or `expect checked`.
     all.filter(|(_, rule)| {
         !rule.is_foreign() && !matches!(rule, Rule::ExpectFinding | Rule::ExpectChecked)
     })

@@ -114,7 +114,7 @@ pub struct RunRecord {
     pub binary: String,
     /// The verdict.
     pub verdict: Verdict,
-    /// Checker and rule of the primary finding, preserved by shrinking; empty without a finding.
+    /// The checker and the rule of the primary finding; empty without a finding.
     pub signature: String,
     /// Unexpected findings, ordered by `diagnosis::rank`. They determine the verdict.
     pub findings: Vec<Finding>,

@@ -77,7 +77,8 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     let revision = reply.header.revision;
     // Only for a proxy are all changes known, so only there does a missing change prove a lost
     // write.
-    let unwritten = if server.cluster.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
+    let unwritten =
+        if server.cluster_timeline.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
     for &step in &taken.steps {
         if let Some(claim) = written(step, revision) {
             view.confirm(unwritten, Claim { kv: masked(&claim.kv, claim.is_delete), ..claim })?;
@@ -154,7 +155,7 @@ impl<'a> View<'a> {
             kv.value = known.kv.value.clone();
         }
         let instead = match known {
-            None if self.server.cluster.is_none() => return Ok(()),
+            None if self.server.cluster_timeline.is_none() => return Ok(()),
             None => "the cluster has no such change".to_owned(),
             Some(known) if known.is_delete == is_delete && is_consistent_with(&known.kv, &kv) => {
                 return Ok(());

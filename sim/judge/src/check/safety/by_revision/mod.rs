@@ -41,8 +41,9 @@ struct Server<'a> {
     history: &'a History,
     store: &'a Served<'a>,
     timeline: Timeline,
-    /// The timeline of the cluster behind a proxy, if it is known.
-    cluster: Option<&'a Timeline>,
+    /// The timeline of the cluster behind a proxy, if it is known. `None` does not mean that the
+    /// program has its own data: only `store.cluster` says that.
+    cluster_timeline: Option<&'a Timeline>,
     /// The revisions that clients have got from the program.
     acknowledged: HighestRevisions<'a>,
     /// The revisions that clients have got from the cluster behind a proxy.
@@ -72,14 +73,14 @@ pub(in crate::check) fn check(
     let has_unread_calls = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
     // The revisions from before a restore say nothing about the restored cluster.
     let of_cluster = history.operations.iter().filter(|operation| {
-        store.cluster.is_some_and(|cluster| cluster == 0 || store.began <= operation.invoked)
+        store.cluster.is_some_and(|restores| restores == 0 || store.began <= operation.invoked)
     });
     let are_deletes_known = store.cluster.is_none() && !has_unread_calls;
     let server = Server {
         history,
         store,
         timeline: order::timeline(history, store, cluster),
-        cluster,
+        cluster_timeline: cluster,
         acknowledged: highest(store.operations()),
         acknowledged_by_cluster: highest(of_cluster),
         deletable: are_deletes_known.then(|| DeletableKeys::of(&store.calls)),
@@ -137,7 +138,7 @@ fn masked(kv: &KeyValue, is_delete: bool) -> KeyValue {
 impl Server<'_> {
     /// Whether all changes up to a revision are known.
     fn is_complete(&self, revision: i64) -> bool {
-        self.cluster.is_some_and(|cluster| cluster.is_certain_at(revision))
+        self.cluster_timeline.is_some_and(|cluster| cluster.is_certain_at(revision))
     }
 
     /// The fields of a pair that the model can predict. `is_delete` says whether the pair is that
@@ -169,7 +170,7 @@ impl Server<'_> {
         };
         match self.store.operations().filter(|it| it.id != call.id).find(is_match) {
             Some(write) => Some(self.renumbered(write)),
-            None if self.cluster.is_some() => {
+            None if self.cluster_timeline.is_some() => {
                 self.history.operations.iter().find(is_match).cloned()
             }
             None => None,
@@ -184,7 +185,7 @@ impl Server<'_> {
         let write = self.write_of(revision, call, at);
         // If a server with its own data restarted after the write, it has lost that write.
         if let Some(write) = &write
-            && self.cluster.is_none()
+            && self.cluster_timeline.is_none()
             && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
             && processes.starts(call.member).any(|it| (write.completed..at).contains(&it))
         {

@@ -185,7 +185,7 @@ impl Server<'_> {
         let write = self.write_of(revision, call, at);
         // If a server with its own data restarted after the write, it has lost that write.
         if let Some(write) = &write
-            && self.cluster_timeline.is_none()
+            && self.store.cluster.is_none()
             && matches!(rule, Rule::StaleRead | Rule::WrongRevision)
             && processes.starts(call.member).any(|it| (write.completed..at).contains(&it))
         {

@@ -1,8 +1,8 @@
 //! Tests with a correct server, and with each way in which one can go wrong.
 
 use detsim_record::{
-    App, Blob, Body, ClientId, Compare, Event, MemberIndex, MemberName, Operator, Outcome, Put,
-    Range, RangeReply, Target, Txn, TxnOp, TxnReply, Watch, WatchMessage,
+    App, Blob, Body, ClientId, Compare, Event, FaultEvent, Finding, MemberIndex, MemberName,
+    Operator, Outcome, Put, Range, RangeReply, Target, Txn, TxnOp, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;
@@ -11,10 +11,10 @@ use crate::check::{Selection, all};
 
 const SERVER: MemberIndex = MemberIndex(3);
 
-/// The violated rules of a server that has set `k` to 1, 2 and 3 at the revisions 2 to 4, and then
-/// gives more answers. A proxy has forwarded these writes into a namespace, and somebody else has
-/// then written `other` at revision 5.
-fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
+/// The history of a server that has set `k` to 1, 2 and 3 at the revisions 2 to 4, and then gives
+/// more answers. A proxy has forwarded these writes into a namespace, and somebody else has then
+/// written `other` at revision 5.
+fn history_of(is_proxy: bool, more: impl Fn(&mut Script)) -> History {
     let (mut cluster, mut served) = (Script::new(), Script::new());
     for number in 1..=3 {
         served.put(10 * number, 10 * number + 5, "k", &number.to_string(), number as i64 + 1);
@@ -40,6 +40,12 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     history.apps[0].clients = (0..3).map(ClientId).collect();
     history.ended = served.history.ended;
     history.between_apps = Some(Box::new(served.history));
+    history
+}
+
+/// The rules that are violated in [`history_of`].
+fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
+    let mut history = history_of(is_proxy, more);
     history.append_served();
     let reports = all(&history, None, &Selection::of(&[Checker::Linearizability, Checker::App]));
     let findings = Vec::from_iter(reports.into_iter().flat_map(|it| it.findings));
@@ -146,6 +152,23 @@ fn a_store_may_delete_keys_that_no_client_has_seen_and_in_any_order() {
     };
     assert_eq!(watched(&["y", "x"]), [""; 0]);
     assert_eq!(watched(&["y"]), ["atomic"]);
+}
+
+/// The finding for a read that misses the write of 30 to 35 microseconds, if the server loses power
+/// at `power_lost`, and starts at 45. The cluster's timeline is unknown.
+fn missed_after_restart(is_proxy: bool, power_lost: u64) -> Finding {
+    let old = || Some(kv("k", "2", 2, 3, 2));
+    let history = history_of(is_proxy, |served| _ = served.get(50, 55, "k", old(), 3));
+    let mut script = Script { history, ..Script::default() };
+    script.nemesis_event(power_lost, SERVER.0, &[FaultEvent::PowerLost(SERVER)]);
+    script.nemesis_event(45, SERVER.0, &[FaultEvent::Started(SERVER)]);
+    check(&script.history, &Served::all(&script.history)[0], None).findings.remove(0)
+}
+
+#[test]
+fn only_a_server_with_its_own_data_loses_a_write_in_a_restart() {
+    assert_eq!(missed_after_restart(false, 40).rule, "lost-write");
+    assert_eq!(missed_after_restart(true, 40).rule, "stale-read");
 }
 
 #[test]

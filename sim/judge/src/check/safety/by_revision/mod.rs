@@ -190,7 +190,7 @@ impl Server<'_> {
             && processes.starts(call.member).any(|it| (write.completed..at).contains(&it))
         {
             rule = Rule::LostWrite;
-            if processes.lost_power(call.member).any(|it| it < at) {
+            if processes.lost_power(call.member).any(|lost| (write.completed..at).contains(&lost)) {
                 fact += ". The server's disk lost the data that was not synced when the power \
                          failed, as ext4 may";
             }

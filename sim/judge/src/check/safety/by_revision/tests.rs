@@ -172,6 +172,12 @@ fn only_a_server_with_its_own_data_loses_a_write_in_a_restart() {
 }
 
 #[test]
+fn only_a_power_loss_after_a_write_is_blamed_for_its_loss() {
+    assert!(missed_after_restart(false, 40).explanation.contains("the power failed"));
+    assert!(!missed_after_restart(false, 5).explanation.contains("the power failed"));
+}
+
+#[test]
 fn a_write_needs_a_new_revision() {
     assert_eq!(of_both(|it| _ = it.put(50, 55, "k", "3", 4)), ["wrong-revision"; 2]);
 }

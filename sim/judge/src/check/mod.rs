@@ -154,8 +154,6 @@ fn across_stores(
     let timelines = || Vec::from_iter(subjects.iter().map(Subject::complete_timeline));
     let has_http_calls =
         || history.operations.iter().any(|it| matches!(it.call, Call::Http { .. }));
-    // After `--force-new-cluster`, the recorded roles of the members do not belong to one log.
-    let is_forced = stores[0].calls.internals.is_none();
     match checker {
         Checker::Restores => Some(restores::check(history, internals, stores, &timelines())),
         Checker::App if !history.apps.is_empty() => {
@@ -167,7 +165,10 @@ fn across_stores(
             Some(of_programs.fold(apps::check(history, internals, &timelines), merge))
         }
         Checker::Monitoring if history.external.is_none() && has_http_calls() => {
-            Some(monitoring::check(history, internals.filter(|_| !is_forced)))
+            // After `--force-new-cluster`, the recorded roles of the members do not belong to one
+            // log. All stores then lack their internals, and this checker must not use the run's.
+            let are_usable = stores[0].calls.internals.is_some();
+            Some(monitoring::check(history, internals.filter(|_| are_usable)))
         }
         Checker::Process => Some(liveness::exits::check(history, &subjects[0].selection.withheld)),
         _ => None,

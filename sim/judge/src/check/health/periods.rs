@@ -307,13 +307,12 @@ fn without_leader(
     let mut all = Vec::new();
     for span in spans.iter().filter(|it| it.until > Time::ZERO) {
         let cause = cause_at(span.since).map(Window::waiver);
+        let is_before_start = started.is_some_and(|at| span.since < at);
         let waiver = match span.term {
             // One leader may follow another without a gap.
             Ok(_) => cause.filter(|_| !is_excused),
             // No fault explains that a member has no leader before its first start.
-            Err(Waiver { exemption: Exemption::NoLeader, .. }) if Some(span.since) < started => {
-                None
-            }
+            Err(Waiver { exemption: Exemption::NoLeader, .. }) if is_before_start => None,
             Err(Waiver { exemption: Exemption::Starting, .. }) if cause.is_some() => cause,
             Err(waiver) => (is_excused || cause.is_some()).then_some(waiver),
         };
@@ -411,15 +410,17 @@ fn during_any_fault(
 fn during_elections(health: &Health<'_>, served: &Served) -> Vec<Excuse> {
     let mut all = Vec::new();
     let mut term = 0;
-    let mut last = Time::ZERO;
+    let mut previous_sent = Time::ZERO;
     for operation in health.history.operations.iter().filter(|it| it.call.is_linearizable()) {
         let Some(reply) = operation.reply() else { continue };
         if term > 0 && reply.header.raft_term > term {
             let waiver = health.grant(Exemption::NoLeader, operation.completed);
-            all.extend(waiver.map(|it| served.excuse(health, it, last, operation.completed)));
+            all.extend(
+                waiver.map(|it| served.excuse(health, it, previous_sent, operation.completed)),
+            );
         }
         term = term.max(reply.header.raft_term);
-        last = operation.invoked;
+        previous_sent = operation.invoked;
     }
     all
 }

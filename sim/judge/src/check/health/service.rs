@@ -15,6 +15,10 @@ use super::Health;
 use super::windows::{Scope, Window};
 use crate::check::white_box::membership;
 
+/// The term of a member that has no leader, but must serve because the scenario has turned the
+/// exemption off. No leader has this term.
+const NO_TERM: u64 = 0;
+
 /// An interval in which a member has the same working leader, or lacks one for the same reason.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span {
@@ -23,8 +27,7 @@ pub struct Span {
     /// Proposals from before this time may be lost. Either the member is still catching up, or its
     /// peers still write to the streams from before its power loss, and etcd's pipeline overflows.
     pub reliable_since: Time,
-    /// The leader's term, or why the member need not serve. The term is 0 if the member has no
-    /// leader, but must serve because the scenario has turned the exemption off.
+    /// The leader's term, or why the member need not serve. The term may be `NO_TERM`.
     pub term: Result<u64, Waiver>,
 }
 
@@ -163,13 +166,13 @@ impl<'a> Cluster<'a> {
         active.next().map_or(Ok(()), |waiver| Err(*waiver))
     }
 
-    /// Returns a waiver for the exemption as an error. If the exemption is turned off, returns term
-    /// 0 instead, so that the member must serve.
+    /// Returns a waiver for the exemption as an error. If the exemption is turned off, returns
+    /// `NO_TERM` instead, so that the member must serve.
     fn exempt(&self, exemption: Exemption) -> Result<u64, Waiver> {
         match self.last_cause {
             // While the cluster is still starting, blame that and not the missing leader or quorum.
             Some(start @ Waiver { exemption: Exemption::Starting, .. }) => Err(start),
-            _ if !self.health.grants(exemption) => Ok(0),
+            _ if !self.health.grants(exemption) => Ok(NO_TERM),
             cause => Err(exemption.since(cause.map_or(Time::ZERO, |it| it.since))),
         }
     }

@@ -59,9 +59,9 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
         return members::check_quorum_refusal(known, operation);
     } else if text == NOT_LEADER {
-        let roles = known.roles(operation);
+        let states = known.raft_states(operation);
         require!(
-            roles.is_empty() || roles.iter().any(|it| it.role != RaftRole::Leader),
+            states.is_empty() || states.iter().any(|it| it.role != RaftRole::Leader),
             "the member was the leader"
         );
     } else if let Some(refusal) = Refusal::from_text(text) {
@@ -117,7 +117,7 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     }
     let enables = |call: &Call| matches!(call, Call::Auth(call) if **call == AuthCall::Enable);
     require!(
-        known.may_follow(operation, enables) || known.snapshots().any(|it| it.is_guarded),
+        known.may_have_applied(operation, enables) || known.snapshots().any(|it| it.is_guarded),
         "authentication was never enabled"
     );
     if text == INVALID_TOKEN { check_invalid_token(known, operation) } else { Ok(()) }

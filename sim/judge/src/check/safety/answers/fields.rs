@@ -343,7 +343,7 @@ fn check_alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry])
         let Call::AlarmRaise(alarm) = raise.call else { continue };
         require!(
             listed.contains(&alarm)
-                || known.may_follow(operation, |it| *it == Call::AlarmDisarm(alarm)),
+                || known.may_have_applied(operation, |it| *it == Call::AlarmDisarm(alarm)),
             "the response lacks the alarm that op {} raised",
             raise.id.0
         );

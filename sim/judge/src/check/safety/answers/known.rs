@@ -110,7 +110,7 @@ impl<'a> Known<'a> {
 
     /// The raft states that the member can have acted on during the operation, newest first. Empty
     /// if raft states are not recorded.
-    pub(super) fn roles(&self, operation: &Operation) -> Vec<&'a RaftState> {
+    pub(super) fn raft_states(&self, operation: &Operation) -> Vec<&'a RaftState> {
         let began = self.history.facts().processes.serving(operation);
         let Some((internals, began)) = self.health.internals.zip(began) else { return Vec::new() };
         let mut all = possible_states(self.history, internals, began, operation);
@@ -171,7 +171,11 @@ impl<'a> Known<'a> {
 
     /// Whether a request in `changes` that passes `test` may have taken effect by the end of the
     /// operation.
-    pub(super) fn may_follow(&self, operation: &Operation, test: impl Fn(&Call) -> bool) -> bool {
+    pub(super) fn may_have_applied(
+        &self,
+        operation: &Operation,
+        test: impl Fn(&Call) -> bool,
+    ) -> bool {
         self.changes.iter().any(|it| test(&it.call) && !operation.precedes(it))
     }
 
@@ -214,7 +218,9 @@ impl<'a> Known<'a> {
 
     /// Whether a learner may have been added by the end of the operation.
     pub(super) fn may_have_learner(&self, operation: &Operation) -> bool {
-        self.may_follow(operation, |it| matches!(it, Call::MemberAdd { is_learner: true, .. }))
+        self.may_have_applied(operation, |it| {
+            matches!(it, Call::MemberAdd { is_learner: true, .. })
+        })
     }
 
     /// Whether the member that got a request may be one that was added as a learner.

@@ -67,17 +67,17 @@ pub(super) fn check_member_list(
 /// Checks the leader in a response to Status. `leader` is 0 if the member knows no leader.
 pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let Operation { member, invoked, completed, .. } = *operation;
-    let roles = known.roles(operation);
+    let states = known.raft_states(operation);
     // A real follower's log does not show each time that it forgets its leader.
     let is_exact = known.health.internals.is_some_and(|it| !it.is_inferred)
-        || roles.iter().all(|it| it.role == RaftRole::Leader);
-    let fits = if roles.iter().any(|it| it.leader == leader) {
+        || states.iter().all(|it| it.role == RaftRole::Leader);
+    let fits = if states.iter().any(|it| it.leader == leader) {
         true
-    } else if is_exact && !roles.is_empty() {
+    } else if is_exact && !states.is_empty() {
         false
     } else if leader == 0 {
         known.is_excused(member, invoked, completed)
-    } else if let Some(newest) = roles.first() {
+    } else if let Some(newest) = states.first() {
         // etcd's logger may drop the line that names the leader. But a term has only one leader, so
         // look it up by the term.
         known.health.leaderships.iter().any(|it| (it.term, it.identity) == (newest.term, leader))
@@ -89,7 +89,7 @@ pub(super) fn check_named_leader(known: &Known<'_>, operation: &Operation, leade
         "the response names {leader:x} as the leader, but the member did not follow that leader \
          at the time"
     );
-    if roles.is_empty() && leader != 0 {
+    if states.is_empty() && leader != 0 {
         check_same_leader(known, operation, leader)?;
         check_after_transfers(known, operation, leader)?;
     }
@@ -110,7 +110,7 @@ pub(super) fn check_moved_leader(known: &Known<'_>, operation: &Operation) -> Fi
 }
 
 /// The cluster ID and the term in the header of an operation's reply.
-fn term(operation: &Operation) -> Option<(u64, u64)> {
+fn cluster_and_term(operation: &Operation) -> Option<(u64, u64)> {
     operation.reply().map(|it| (it.header.cluster_id, it.header.raft_term))
 }
 
@@ -118,7 +118,8 @@ fn term(operation: &Operation) -> Option<(u64, u64)> {
 /// runs that do not record raft states.
 fn check_same_leader(known: &Known<'_>, operation: &Operation, leader: u64) -> Fit {
     let earlier = &known.statuses[..known.statuses.partition_point(|it| it.id < operation.id)];
-    if let Some(last) = earlier.last().filter(|it| term(it) == term(operation))
+    if let Some(last) =
+        earlier.last().filter(|it| cluster_and_term(it) == cluster_and_term(operation))
         && let Some(&Body::Status { leader: named @ 1.., .. }) = last.body()
     {
         // During an election, a header's term lags behind the leader.
@@ -148,7 +149,8 @@ fn check_after_transfers(known: &Known<'_>, operation: &Operation, leader: u64) 
         let mut before = known.history.operations.iter().take_while(|it| it.id < transfer.id);
         require!(
             target == leader
-                || !before.any(|it| it.precedes(transfer) && term(it) == term(operation)),
+                || !before.any(|it| it.precedes(transfer)
+                    && cluster_and_term(it) == cluster_and_term(operation)),
             "the response still has the leader and the term from before op {} transferred the \
              leadership",
             transfer.id.0

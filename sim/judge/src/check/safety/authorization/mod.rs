@@ -181,7 +181,7 @@ impl<'a> Authorization<'a> {
             }
             _ => {}
         }
-        if is_answered && is_up_to_date(&operation.call) {
+        if is_answered && proves_freshness(&operation.call) {
             let bounds = self.freshness.entry(operation.member).or_default();
             bounds.push(Freshness { since: operation.completed, applied_up_to: operation.invoked });
         }
@@ -238,7 +238,7 @@ impl<'a> Authorization<'a> {
         let case = Case { operation, from, ended, caller: callers.last().copied().flatten() };
         let minor = self.history.process_of(operation).and_then(|process| process.minor());
         if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
-            self.verify(case, rule, what, &holds, report);
+            self.check_and_report(case, rule, what, &holds, report);
         }
         let needs = needs(operation);
         if let Some(refusal) = refusal {
@@ -246,7 +246,7 @@ impl<'a> Authorization<'a> {
         } else if !needs.is_empty() {
             let holds = |users: &Users| callers.iter().any(|it| may(users, *it, &needs));
             let what = "was served without permission";
-            let is_permitted = self.verify(case, Rule::NotAllowed, what, &holds, report);
+            let is_permitted = self.check_and_report(case, Rule::NotAllowed, what, &holds, report);
             if is_permitted {
                 self.judge_login(case, &needs, report);
             }
@@ -280,14 +280,14 @@ impl<'a> Authorization<'a> {
             DENIED if is_known_in_full(call) => {
                 let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, needs));
                 let what = "was denied despite having permission";
-                self.verify(case, Rule::Denied, what, &holds, report);
+                self.check_and_report(case, Rule::Denied, what, &holds, report);
             }
             // The call may need permissions that `needs` does not know, so only root is certain to
             // have them.
             DENIED => {
                 let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
                 let what = "was denied, although root may do anything";
-                self.verify(case, Rule::Denied, what, &holds, report);
+                self.check_and_report(case, Rule::Denied, what, &holds, report);
             }
             NO_USER if !adds_user(call) => {
                 // Either the request was anonymous and authentication was on, or it arrived while
@@ -295,7 +295,7 @@ impl<'a> Authorization<'a> {
                 let holds = |users: &Users| callers.contains(&None) == users.is_enabled;
                 let from = self.applied_up_to(case.operation).min(case.from);
                 let what = "was refused because the request named no user";
-                self.verify(Case { from, ..case }, Rule::Denied, what, &holds, report);
+                self.check_and_report(Case { from, ..case }, Rule::Denied, what, &holds, report);
             }
             OLD_AUTH_REVISION => self.judge_outdated(case, report),
             _ => {}
@@ -308,9 +308,8 @@ impl<'a> Authorization<'a> {
         let is_changing =
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
         let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
-        let exemption =
-            self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !is_certain);
-        if report.count_obligation(Rule::Outdated, exemption) && !is_certain {
+        let waiver = self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !is_certain);
+        if report.count_obligation(Rule::Outdated, waiver) && !is_certain {
             let what = "was refused because the revision of the auth store is old, although no \
                         user or role had changed";
             case.find(Rule::Outdated, what, None, report);
@@ -334,7 +333,7 @@ impl<'a> Authorization<'a> {
 
     /// Checks that `holds` is true in some state in which the operation may have been served.
     /// Otherwise reports `what` and returns false.
-    fn verify(
+    fn check_and_report(
         &self,
         case: Case<'_>,
         rule: Rule,
@@ -342,18 +341,18 @@ impl<'a> Authorization<'a> {
         holds: &dyn Fn(&Users) -> bool,
         report: &mut Report,
     ) -> bool {
-        let is_wrong = self.count_and_refute(rule, case.from, case.ended, holds, report);
-        if is_wrong {
+        let is_met = self.count_and_check(rule, case.from, case.ended, holds, report);
+        if !is_met {
             let (change, why) = self.explain(case, holds);
             case.find(rule, &format!("{what}{why}"), change, report);
         }
-        !is_wrong
+        is_met
     }
 
     /// Counts the obligation that `holds` is true in some state in `from..=to`, and returns whether
-    /// it is violated. A state that depends on a change of unknown outcome only waives it, and only
-    /// if that exemption is turned on.
-    fn count_and_refute(
+    /// it is met or waived. A state that depends on a change of unknown outcome only waives it, and
+    /// only if that exemption is turned on.
+    fn count_and_check(
         &self,
         rule: Rule,
         from: Time,
@@ -363,8 +362,9 @@ impl<'a> Authorization<'a> {
     ) -> bool {
         let fitting = || self.states_in(from, to).filter(|state| holds(&state.users));
         let is_certain = fitting().any(|state| !state.is_doubtful);
-        let exemption = self.doubt_waiver.filter(|_| !is_certain && fitting().next().is_some());
-        report.count_obligation(rule, exemption) && !is_certain
+        let waiver = self.doubt_waiver.filter(|_| !is_certain && fitting().next().is_some());
+        let is_required = report.count_obligation(rule, waiver);
+        is_certain || !is_required
     }
 
     /// Checks that a watch which was canceled for lack of permission may have lacked it.
@@ -395,8 +395,8 @@ impl<'a> Authorization<'a> {
             (may_be_anonymous && may(users, None, &needs))
                 || !callers.iter().all(|it| may(users, *it, &needs))
         };
-        let is_wrong = self.count_and_refute(Rule::Denied, from, *at, &holds, report);
-        if is_wrong {
+        let is_met = self.count_and_check(Rule::Denied, from, *at, &holds, report);
+        if !is_met {
             let text = format!("{operation}: it was canceled despite having permission");
             report.find_timed(Rule::Denied, operation, *at, text);
         }
@@ -480,7 +480,7 @@ fn adds_user(call: &Call) -> bool {
 }
 
 /// Whether serving the call proves that a member has applied all previously acknowledged writes.
-fn is_up_to_date(call: &Call) -> bool {
+fn proves_freshness(call: &Call) -> bool {
     let is_logged = matches!(call, Call::Authenticate { .. } | Call::Auth(_));
     is_logged || call.is_linearizable()
 }
@@ -493,7 +493,7 @@ fn needs_valid_login(call: &Call) -> bool {
 
 /// Whether a member authorizes this call from its local state.
 fn is_local(call: &Call) -> bool {
-    call.is_serializable_read() || !is_up_to_date(call) || matches!(call, Call::Compact { .. })
+    call.is_serializable_read() || !proves_freshness(call) || matches!(call, Call::Compact { .. })
 }
 
 /// Whether `needs` returns every permission that the call requires. It omits the permissions for

@@ -58,15 +58,15 @@ pub(super) fn check(
     // acknowledged one recovery time before its end.
     let until = server.history.ended.min(call.completed);
     let healed = undisturbed_since(server.history, call.member, until)?;
-    let since = until.before(server.history.recovery_within(until));
+    let cutoff = until.before(server.history.recovery_within(until));
     // A proxy that backs off exponentially may wait as long again as the faults have lasted.
     let reconnected = healed.after(healed.since(Time::ZERO));
-    if since < reconnected.max(responses[0].at) {
+    if cutoff < reconnected.max(responses[0].at) {
         return None;
     }
     report.count(&[Rule::Undelivered], 1);
     let pending =
-        state.first_undelivered(server.floor(&Operation { invoked: since, ..call.clone() }))?;
+        state.first_undelivered(server.floor(&Operation { invoked: cutoff, ..call.clone() }))?;
     let text = format!("the watch never received {pending}");
     Some((until, Wrong { rule: Rule::Undelivered, text, revision: pending.kv.mod_revision }))
 }

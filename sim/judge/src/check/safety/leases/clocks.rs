@@ -31,7 +31,7 @@ impl Clocks {
 
     /// The shortest real time that a TTL can last on any member's clock, for a lease that is
     /// renewed at `from` and observed by `to`.
-    pub fn at_least(&self, ttl: Duration, from: Time, to: Time) -> Duration {
+    pub fn shortest_life(&self, ttl: Duration, from: Time, to: Time) -> Duration {
         let meanwhile = self.0.iter().filter(|fast| fast.from <= to && from <= fast.to);
         let ppm = meanwhile.map(|fast| fast.ppm).max().unwrap_or(0);
         let early = ttl.as_nanos() * u128::from(ppm) / 1_000_000;

@@ -156,7 +156,7 @@ impl Leases<'_> {
     /// The earliest time at which a TTL that began at `since` can run out, given the clocks' drifts
     /// up to the time `by`.
     fn earliest_expiry(&self, lifetime: &Lifetime<'_>, since: Time, by: Time) -> Time {
-        since.after(self.clocks.at_least(lifetime.ttl, since, by))
+        since.after(self.clocks.shortest_life(lifetime.ttl, since, by))
     }
 
     /// Checks that the lease does not expire early, and that a new or restarted leader knows it.

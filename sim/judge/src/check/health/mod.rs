@@ -148,6 +148,8 @@ impl<'a> Health<'a> {
         let mut cause = None;
         let spans = if self.knows_voters() { self.spans_from(member, invoked) } else { &[] };
         for span in spans.iter().take_while(|span| span.since <= until) {
+            // A proposal that was sent before the span became reliable may be lost. Its request
+            // then ends only when it times out, which takes the `extra` time.
             let may_be_lost = invoked < span.reliable_since && call.is_proposal();
             let extra = if may_be_lost { self.bounds.lost_proposal() } else { Duration::ZERO };
             let caught_up = span.since.after(self.bounds.catch_up());

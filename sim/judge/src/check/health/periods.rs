@@ -25,6 +25,7 @@ pub enum Needs {
     Quorum,
     /// The same parts as `Quorum`, but overload and operators' requests are no excuse: the member
     /// may refuse a request, but it must respond. [`Health::postponement`] decides this case.
+    /// [`Health::excuse`] and [`Health::healthy_for`] treat it like `Quorum`.
     Leader,
 }
 
@@ -246,8 +247,9 @@ fn can_depose(cause: &Window, from: Time, to: Time) -> bool {
     }
 }
 
-/// The first part of a leaderless span in which a leader should long have been elected: nothing has
-/// happened for twice the recovery time, and only a minority of the voters is down.
+/// The beginning and the end of the first part of a leaderless span in which a leader should long
+/// have been elected: nothing has happened for twice the recovery time, and only a minority of the
+/// voters is down.
 fn overdue_period(health: &Health<'_>, causes: &[Window], span: &Span) -> Option<(Time, Time)> {
     let end = span.until.min(health.history.ended);
     let changes = causes
@@ -258,9 +260,12 @@ fn overdue_period(health: &Health<'_>, causes: &[Window], span: &Span) -> Option
         changes.chain([span.since, end]).filter(|at| (span.since..=end).contains(at)),
     );
     changes.sort_unstable();
+    // The time of the configuration does not matter, because `keeps_its_quorum` is required below.
     let voters = health.configurations.iter().map(|it| it.voters.len()).max()?;
     for &[change, next] in changes.array_windows() {
         let due = change.after(recovery_time(health, change) * 2);
+        // One member may have several active causes, so their number is an upper bound on the
+        // voters that are down. Too high a number only leaves the excuse in force.
         let mut active = causes.iter().filter(|it| (it.from..=it.until).contains(&due));
         let is_only_minority_down = active.clone().count() * 2 < voters
             && active.all(|it| it.exemption == Exemption::MemberDown);
@@ -284,7 +289,8 @@ fn keeps_its_quorum(history: &History, causes: &[Window]) -> bool {
         })
 }
 
-/// How long the cluster may take to recover from a cause.
+/// How long the cluster may take to recover from a cause at the time `at`. This is the scenario's
+/// `option recovery=`, but never less than a member may take to catch up.
 fn recovery_time(health: &Health<'_>, at: Time) -> Duration {
     health.history.recovery_within(at).max(health.bounds.catch_up())
 }
@@ -430,6 +436,7 @@ fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
     let mut drifts =
         health.history.facts().faults.of_kind(FaultKind::Clock).filter(|it| it.from == window.from);
     match window.exemption {
+        // A corrupt value makes responses wrong, but not late.
         Exemption::BitRot => true,
         Exemption::ClockDrift => {
             drifts.all(|it| it.fault.rate_ppm.is_none_or(|ppm| ppm.abs() <= DRIFT_PPM_MAX))

@@ -79,6 +79,8 @@ fn is_overdue(health: &Health<'_>, obligation: &Obligation<'_>) -> bool {
     let &Obligation { operation, from, until, allowed, grace, .. } = obligation;
     let Some(allowed) = allowed else { return is_after_recovery(health, operation) };
     health.recovery_periods().iter().any(|period| {
+        // The time counts from the later of the healing and the beginning of the wait. A short
+        // deadline for recovery must not demand more than is demanded of a healthy member.
         let within = health.history.recovery_within(period.until).max(allowed) + grace;
         let due = from.max(period.healed).after(within);
         period.survivors.contains(&operation.member) && due < until.min(period.until)
@@ -191,14 +193,15 @@ fn dead_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waive
     health.during(since, watch.invoked).find(breaks).map(Window::waiver)
 }
 
-/// Excuses a watch that was sent while its member was down. TCP doubles its wait between attempts
-/// to connect. So after the member has started, the next attempt may take as long as the downtime
-/// plus a second.
+/// Excuses a call, such as a watch, that was sent while its member was down. TCP doubles its wait
+/// between attempts to connect, beginning with one second. So after the member has started, the
+/// next attempt may take as long as the downtime plus that second.
 fn slow_redial(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Obligation { operation, from, until, allowed, .. } = *obligation;
     let down = health.disconnection(operation).filter(|window| window.from <= from)?;
     let redial = down.until.since(down.from) + Duration::from_secs(1);
     let due = down.until.after(redial + allowed?);
+    // Only a wait that began with the request includes the time to connect.
     (from == operation.invoked && until <= due).then_some(down.waiver())
 }
 
@@ -226,8 +229,11 @@ fn impatient_client(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
     if !has_given_up(health.history, operation) {
         return None;
     }
+    // Before recovery is due, a client must wait for at least an election timeout, and for as long
+    // as other responses may block its connection.
     let patience = match operation.call {
         _ if is_after_recovery(health, operation) => bounds.patience(&operation.call),
+        // The lease may expire while the renewal is on its way, which then waits for its removal.
         Call::LeaseKeepAlive { id } if is_alive(health.history, id, operation) => {
             bounds.lease_removal().max(bounds.election()) + bounds.connection_busy()
         }
@@ -251,7 +257,9 @@ pub(super) fn has_given_up(history: &History, operation: &Operation) -> bool {
     has_timed_out && earliest <= operation.completed.since(operation.invoked)
 }
 
-/// Whether a lease's last acknowledged TTL had some time left when an operation was invoked.
+/// Whether a lease's last acknowledged TTL had more than `TIMER_DELAY` left when an operation was
+/// invoked. The TTL counts from the invocation of its renewal, which is the earliest that it can
+/// have begun.
 fn is_alive(history: &History, id: i64, operation: &Operation) -> bool {
     for earlier in history.operations[..operation.id.0 as usize].iter().rev() {
         if let Some((renewed, ttl)) = earlier.renewal()

@@ -14,7 +14,8 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
     let mut report = Report::new(Checker::Process);
     let started = history.facts().processes.uptimes.len();
     report.count(&[Rule::Panic], started);
-    // The processes that exited by themselves are counted one by one below.
+    // A process that exited by itself is counted separately: below if it is a member's, and by the
+    // checker `app` otherwise.
     report.count(&[Rule::UnexpectedExit], started.saturating_sub(history.own_exits().count()));
     for exit in history.own_exits().filter(|exit| history.app_on(exit.member).is_none()) {
         let waiver = match exemption(exit) {

@@ -63,7 +63,8 @@ pub(super) fn check(
 }
 
 /// Why no voter may have been able to take over. The leader picks the voter that has been connected
-/// longest, which may have a fault or may not have caught up.
+/// longest, which may have a fault or may not have caught up. `voters` is the result of
+/// [`Health::following_voters`], and must not be empty.
 fn obstacle(
     voters: Vec<Result<Time, Waiver>>,
     requested: Time,
@@ -73,7 +74,8 @@ fn obstacle(
         Ok(since) => since,
         Err(waiver) => return Some(waiver),
     };
-    // The leader comes first. The leader and a majority must have had the time to catch up.
+    // The leader comes first. The leader and a majority must have had the time to catch up. In
+    // ascending order, the voter at `len / 2` is the one that completes a majority.
     let leader = since[0];
     since.sort_unstable();
     let caught_up = leader.max(since[since.len() / 2]).after(health.bounds.catch_up());

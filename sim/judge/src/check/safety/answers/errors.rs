@@ -41,6 +41,8 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
     } else if text.ends_with("in sync with leader") {
         require!(known.may_have_learner(operation), "no learner was added");
     } else if text.contains("message larger than max") {
+        // gRPC also refuses a response that is too large, and the record lacks its size. So the
+        // error passes in any run whose responses are large enough to keep a connection busy.
         let bounds = &known.health.bounds;
         require!(
             bounds.may_be_too_large(&operation.call) || !bounds.connection_busy().is_zero(),
@@ -192,6 +194,8 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
     else {
         return Ok(());
     };
+    // `floor` is a lower bound on the member's revision when the call began. Only an index that
+    // the log contains has a known revision.
     let applied = |log: &Progress<'_>| {
         log.effect(log.reached(operation.member, operation).min(log.written(operation.completed)))
             .revision
@@ -216,6 +220,7 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
             known.history.process_of(operation).is_none_or(|it| it.settings.max_txn_ops < 2),
             "the transactions of that service are below --max-txn-ops"
         ),
+        // Even an empty store has revision 1.
         Refusal::FutureRevision => {
             require!(needed > floor.max(1), "the member had already reached revision {floor}")
         }
@@ -226,7 +231,7 @@ fn check_refusal(known: &Known<'_>, operation: &Operation, refusal: Refusal) -> 
 
 /// Whether a compaction to the revision `compacted` can fail a call that reads at `needed`.
 fn may_be_compacted(known: &Known<'_>, operation: &Operation, needed: i64, compacted: i64) -> bool {
-    // Older releases refuse a hash at the compacted revision itself (etcd #16048).
+    // Releases before 3.5.11 refuse a hash at the compacted revision itself (etcd #16048).
     let release = known.history.process_of(operation).and_then(|it| it.release);
     let hashes_compacted = release.is_none_or(|it| (it.minor, it.patch) >= (5, 11));
     match &operation.call {

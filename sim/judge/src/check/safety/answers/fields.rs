@@ -255,6 +255,7 @@ fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied:
     });
     // A member answers a write before it counts its entry as applied.
     let counted = if is_of_snapshot { 0 } else { reached.saturating_sub(1) };
+    // A member that serves has applied at least one entry.
     let least = counted.max(floor.applied_index).max(1);
     require!(
         (least..=most).contains(&applied),
@@ -262,7 +263,8 @@ fn check_indexes(known: &Known<'_>, operation: &Operation, commit: u64, applied:
          {least} and at most {most}"
     );
     // The recorded log lacks the entries that are committed but not yet applied by any member, so
-    // the commit index may be beyond it.
+    // the commit index may be beyond it. The margin is the backlog at which a member refuses
+    // proposals, plus one entry for each request that may have been accepted before then.
     let least_commit = least.max(floor.commit_index);
     let most_commit = most.saturating_add(known.history.operations.len() as u64 + UNAPPLIED_MAX);
     require!(

@@ -33,6 +33,7 @@ impl<'a> Waits<'a> {
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
         let call = requested(operation)?;
         let Operation { member, invoked, completed, .. } = *operation;
+        // The member had enough time to notify the caller of anything that happened by `due`.
         let due = completed.before(self.known.health.bounds.silence());
         if due <= invoked
             || self.known.history.app_of(operation.client).is_some()

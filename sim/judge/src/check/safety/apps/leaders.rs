@@ -1,8 +1,9 @@
 //! Checks that a Kubernetes controller stops writing once another replica has taken over its Lease.
 //!
 //! client-go's leader election does not fence. A leader that was paused or partitioned notices its
-//! loss only after its renew deadline, which is shorter than the Lease's duration. Until then, a
-//! write gets only the warning `paused-holder`.
+//! loss only after its renew deadline. The Lease's duration is an upper bound on that deadline. So
+//! a write gets only the warning `paused-holder` until that duration has passed since the takeover,
+//! and since the end of the faults that were active then.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -34,6 +34,7 @@ pub(in crate::check) fn check(
     note_unchecked(history, &mut report);
     check_assertions(history, &mut report);
     check_holders(history, internals, &mut report);
+    // Watches are compared with the cluster's changes only if the run has a single cluster.
     let model = if let [Some(only)] = timelines { Some(&only.model) } else { None };
     // Only a Kubernetes API server has API requests. Its watches are not checked here.
     for app in history.apps.iter().filter(|app| app.api_requests().next().is_none()) {

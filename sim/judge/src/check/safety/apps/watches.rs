@@ -95,7 +95,7 @@ impl Gap<'_> {
             return None;
         }
         // If the application took the revision from one of its own responses, it may have meant to
-        // start afresh there.
+        // start afresh there. Such a watch begins at the response's revision, or at the next one.
         let is_from_a_response = calls
             .iter()
             .filter_map(|it| it.reply())

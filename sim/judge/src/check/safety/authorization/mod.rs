@@ -304,6 +304,8 @@ impl<'a> Authorization<'a> {
 
     /// Checks that users or roles may have changed while a request was in flight.
     fn judge_outdated(&self, case: Case<'_>, report: &mut Report) {
+        // An acknowledged change that is in flight gives its phase several states that are not
+        // doubtful: those with the change, and those without it.
         let phases = self.phases_in(case.from, case.ended);
         let is_changing =
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
@@ -409,6 +411,7 @@ impl<'a> Authorization<'a> {
         if let Some((_, user)) = self.own_login(operation) {
             return vec![Some(user)];
         }
+        // `all[n]` is the shared user after `n` logins. Before the first login there is none.
         let logins = self.logins[..self.logins_by(ended)].iter().map(|(_, user)| Some(*user));
         let all: Vec<Option<&str>> = std::iter::once(None).chain(logins).collect();
         match &operation.call {
@@ -491,7 +494,8 @@ fn needs_valid_login(call: &Call) -> bool {
         && !call.is_serializable_read()
 }
 
-/// Whether a member authorizes this call from its local state.
+/// Whether a member authorizes this call from its local state, which may be stale. A compaction
+/// goes through the log, but is authorized before it is proposed.
 fn is_local(call: &Call) -> bool {
     call.is_serializable_read() || !proves_freshness(call) || matches!(call, Call::Compact { .. })
 }

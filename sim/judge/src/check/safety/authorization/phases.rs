@@ -77,6 +77,7 @@ fn events<'a>(
     });
     let unknown_count =
         changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
+    // If the history has an `origin`, its log lacks the changes from before that restore.
     let log = match internals {
         Some(internals) if unknown_count > UNKNOWN_MAX && history.origin.is_none() => {
             applied_times(history, internals)

@@ -75,8 +75,8 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
     let server = view.server;
     let taken = taken(&call.call, reply);
     let revision = reply.header.revision;
-    // Only for a proxy are all changes known, so only there does a missing change prove a lost
-    // write.
+    // Only the timeline of a proxy's cluster has all changes, so only with it does a missing change
+    // prove a lost write.
     let unwritten =
         if server.cluster_timeline.is_some() { Rule::LostWrite } else { Rule::WrongRevision };
     for &step in &taken.steps {
@@ -113,6 +113,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         for kv in step.kvs() {
             view.check_key(&kv.key, kv.mod_revision)?;
         }
+        // A key that outlives an acknowledged delete shows that the delete was lost.
         if let Step::Delete { delete, .. } = step {
             view.check_no_others(Span::new(&delete.key, &delete.range_end), &[])
                 .map_err(|wrong| Wrong { rule: Rule::LostWrite, ..wrong })?;

@@ -59,7 +59,8 @@ pub(super) fn check(
     let until = server.history.ended.min(call.completed);
     let healed = undisturbed_since(server.history, call.member, until)?;
     let cutoff = until.before(server.history.recovery_within(until));
-    // A proxy that backs off exponentially may wait as long again as the faults have lasted.
+    // A proxy that backs off exponentially may wait as long again as the faults have lasted. The
+    // time from the beginning of the run until they were healed is an upper bound on that.
     let reconnected = healed.after(healed.since(Time::ZERO));
     if cutoff < reconnected.max(responses[0].at) {
         return None;

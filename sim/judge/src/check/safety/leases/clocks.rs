@@ -29,8 +29,8 @@ impl Clocks {
         Clocks(fast.collect())
     }
 
-    /// The shortest real time that a TTL can last on any member's clock, for a lease that is
-    /// renewed at `from` and observed by `to`.
+    /// A lower bound on the real time that a TTL lasts on any member's clock, for a lease that is
+    /// renewed at `from` and observed by `to`. It assumes the fastest drift for the whole TTL.
     pub fn shortest_life(&self, ttl: Duration, from: Time, to: Time) -> Duration {
         let meanwhile = self.0.iter().filter(|fast| fast.from <= to && from <= fast.to);
         let ppm = meanwhile.map(|fast| fast.ppm).max().unwrap_or(0);

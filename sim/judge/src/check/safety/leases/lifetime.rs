@@ -66,6 +66,9 @@ impl<'a> Lifetime<'a> {
         let timeout = health.bounds.request_timeout();
         let doubtful = self.doubtful.iter().filter(|it| is_earlier(it));
         let doubtful = doubtful.map(|op| {
+            // The member gives up once it has been healthy for a whole request timeout. If its
+            // process ends first, a renewal that it has forwarded may still be on its way to the
+            // leader, and may then wait there for another request timeout.
             let ended =
                 health.history.facts().processes.ends(op.member).find(|at| op.completed <= *at);
             let given_up = health.healthy_for(op.member, Needs::Quorum, op.completed, timeout);

@@ -86,9 +86,12 @@ impl Leases<'_> {
     /// The earliest time at which the leader can have proposed a checkpoint. Later renewals may
     /// have overtaken the checkpoint on its way to the log.
     fn earliest_proposal(&self, entry: &Committed) -> Time {
+        // Without faults, a proposal takes at most one request timeout to reach the log. A fault
+        // that was active within that time may have held it back since the fault began.
         let timeout = self.health.bounds.request_timeout();
         let faults = self.health.during(entry.at.before(timeout), entry.at).map(|it| it.from);
-        // A member that was never started delays nothing.
+        // A window that begins with the run is that of a member which has not started yet. Such a
+        // member delays nothing.
         faults.filter(|from| *from > Time::ZERO).fold(entry.at, Time::min).before(timeout)
     }
 
@@ -142,10 +145,13 @@ impl Leases<'_> {
         let bounds = &self.health.bounds;
         let proposed = self.earliest_proposal(entry);
         // A renewal restores the whole TTL, so only the responses before the next one count.
+        // An unacknowledged renewal may take effect at any later time, however early it was sent.
         let sure =
             lifetime.renewals.iter().filter(|it| it.completed >= proposed).map(|it| it.invoked);
         let renewed =
             sure.chain(lifetime.doubtful.iter().map(|it| it.invoked)).min().unwrap_or(Time::NEVER);
+        // The saved TTL gets the same allowances as a whole TTL does in `Bounds::lease_life`,
+        // including the time that a new leader adds.
         let most = left + bounds.lease_extension() + bounds.lease_removal();
         for answer in lifetime.sightings.iter().map(|it| it.operation) {
             if let Some(&Body::LeaseTimeToLive { ttl_s, .. }) = answer.body()

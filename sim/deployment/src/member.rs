@@ -284,6 +284,13 @@ impl Member {
             .is_some_and(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
     }
 
+    /// Whether a Boolean flag is explicitly turned off. A flag that is not set is neither on nor
+    /// off, because its default depends on the flag and the release.
+    pub fn is_off(&self, flag: &str) -> bool {
+        self.get(flag)
+            .is_some_and(|value| ["0", "f", "false"].contains(&&*value.to_ascii_lowercase()))
+    }
+
     /// The member's name in the cluster.
     pub fn name(&self) -> String {
         self.get("name").unwrap_or_default()

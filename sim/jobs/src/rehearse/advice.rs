@@ -92,17 +92,17 @@ const HAZARDS: [Hazard; 8] = [
     },
     Hazard::warning(
         "strict-reconfig-check",
-        is_off,
+        Member::is_off,
         Step::Replacement,
         "etcd then accepts a membership change that makes the cluster lose its quorum.",
     ),
     Hazard::warning(
         "max-wals",
-        is_off,
+        is_zero,
         Step::Quota,
         "etcd deletes no WAL file, so the disk fills.",
     ),
-    Hazard::warning("max-snapshots", is_off, Step::Quota, "etcd deletes no snapshot file."),
+    Hazard::warning("max-snapshots", is_zero, Step::Quota, "etcd deletes no snapshot file."),
     Hazard::warning(
         "quota-backend-bytes",
         |member, flag| member.get(flag).is_some_and(|value| value.starts_with('-')),
@@ -117,9 +117,9 @@ const HAZARDS: [Hazard; 8] = [
     ),
 ];
 
-/// Whether a member explicitly turns a flag off. A flag that is not set has its default.
-fn is_off(member: &Member, flag: &str) -> bool {
-    member.get(flag).is_some_and(|value| value == "0" || value == "false")
+/// Whether a member explicitly sets a numeric flag to zero.
+fn is_zero(member: &Member, flag: &str) -> bool {
+    member.get(flag).is_some_and(|value| value.parse::<u64>() == Ok(0))
 }
 
 impl Subject<'_> {
@@ -298,7 +298,7 @@ impl Subject<'_> {
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
             Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
             Step::Partition
-                if members.iter().any(|member| is_off(member, "pre-vote"))
+                if members.iter().any(|member| member.is_off("pre-vote"))
                     || self.is_older_than(5, 0) =>
             {
                 Remedy::new("Set pre-vote to true.", self.deployment.set("pre-vote", "true"))

@@ -157,9 +157,8 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     let serves_https = ["client", "client-http", "metrics"]
         .iter()
         .any(|kind| has_https(&format!("listen-{kind}-urls")));
-    let is_off =
-        |flag: &str| member.get(flag).is_none_or(|value| ["0", "false"].contains(&&*value));
-    if is_off(flag) {
+    let is_unset_or_off = |flag: &str| member.get(flag).is_none() || member.is_off(flag);
+    if is_unset_or_off(flag) {
         return None;
     }
     // Without `initial-cluster`, the URLs of the other members are unknown, and may use https.
@@ -172,7 +171,7 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
         None if is_of_tls(flag) && !serves_https => {
             Some("protects nothing, because no client URL begins with https")
         }
-        None if flag == "auto-compaction-mode" && is_off("auto-compaction-retention") => {
+        None if flag == "auto-compaction-mode" && is_unset_or_off("auto-compaction-retention") => {
             Some("does nothing without auto-compaction-retention")
         }
         _ => None,

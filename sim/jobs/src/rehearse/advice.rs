@@ -297,10 +297,7 @@ impl Subject<'_> {
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
             Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
-            Step::Partition
-                if members.iter().any(|member| member.is_off("pre-vote"))
-                    || self.is_older_than(5, 0) =>
-            {
+            Step::Partition if members.iter().any(|member| self.lacks_pre_vote(member)) => {
                 Remedy::new("Set pre-vote to true.", self.deployment.set("pre-vote", "true"))
             }
             Step::SlowDisk | Step::Partition if election_ms < advised_ms => self.timeouts(),
@@ -312,6 +309,11 @@ impl Subject<'_> {
             _ if is_election_too_long || is_election_too_short => self.timeouts(),
             _ => return None,
         })
+    }
+
+    /// Whether a member runs without pre-vote, which is on by default only from etcd 3.5 on.
+    fn lacks_pre_vote(&self, member: &Member) -> bool {
+        member.is_off("pre-vote") || (self.is_older_than(5, 0) && !member.is_on("pre-vote"))
     }
 
     /// Returns sentences on what an operator can learn from a step that has passed.

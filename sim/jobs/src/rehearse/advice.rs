@@ -29,6 +29,10 @@ const ELECTION_FACTOR: u64 = 10;
 /// systemd's `DefaultTimeoutStartSec`.
 const SYSTEMD_START_TIMEOUT: Duration = Duration::from_secs(90);
 
+/// The longest `RestartSec` that is advised. A longer delay keeps a crashed member down, and a
+/// shorter one restarts a failing member more often.
+const RESTART_DELAY_S: u64 = 5;
+
 const STAGGER: &str = "With the initial corruption check, members that start together wait for \
     each other until their requests time out. Keep the check, and give each host another delay, \
     for example with `ExecStartPre=/bin/sleep 2`.";
@@ -289,10 +293,13 @@ impl Subject<'_> {
                     unsupervised.filter_map(|member| member.launcher.enable_restart.clone()),
                 )
             }
+            // The step kills only the first member, so only its delay can explain the failure.
             Step::Crash
                 if members[0].launcher.restart_delay >= Some(self.conditions.max_outage) =>
             {
-                Remedy::new("Lower RestartSec to 5.", [])
+                // At least half of the allowed outage is left for the start itself.
+                let delay_s = (self.conditions.max_outage.as_secs() / 2).min(RESTART_DELAY_S);
+                Remedy::new(format!("Lower RestartSec to {delay_s}."), [])
             }
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),

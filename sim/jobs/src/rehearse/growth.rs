@@ -272,10 +272,11 @@ impl<'a> Growth<'a> {
             .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
     }
 
-    /// Warns if the volume is too small. The quota must stop writes while the volume still has room
-    /// for a defragmentation.
+    /// Warns if the smallest volume is too small. The quota must stop writes while every volume
+    /// still has room for a defragmentation.
     fn small_volume(&self) -> Option<Concern> {
-        let capacity = self.member.capacity()?;
+        let capacity =
+            self.subject.deployment.understood.iter().filter_map(Member::capacity).min()?;
         let quota = quota(self.member);
         let needed = quota.saturating_mul(2).saturating_add(WAL_BYTES);
         let why = format!(

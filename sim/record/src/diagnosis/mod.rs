@@ -12,6 +12,7 @@ mod waivers;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+pub use self::faults::before as faults_before;
 pub use self::loss::is_change;
 pub use self::signature::signature;
 use crate::names::Names;

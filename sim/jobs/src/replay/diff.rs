@@ -115,7 +115,11 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
     let Named { loaded, choice, .. } = found;
     choice.require_deterministic("--diff")?;
     let mut script = loaded.script.clone();
-    let mut name = format!("{} with seed {seed}", loaded.name);
+    let name = if without.is_empty() {
+        format!("{} with seed {seed}", loaded.name)
+    } else {
+        format!("without `{}`", without.join("` and `"))
+    };
     for text in without {
         let (rest, gone) = leave_out(&script, text);
         if gone.is_empty() || text.trim().is_empty() {
@@ -125,7 +129,6 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
             context.monitor.announce(&format!("without `{line}`"));
         }
         script = rest;
-        name = format!("without `{text}`");
     }
     let loaded = loaded.with_script(script);
     let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &choice, Keep::Trace);

@@ -11,7 +11,7 @@ use detsim_servers::Release;
 
 use super::change::JOIN;
 use super::concern::Concern;
-use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth, quota};
+use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth};
 use super::observed::{Marker, Observed};
 use super::settings;
 use super::steps::Step;
@@ -197,7 +197,7 @@ impl Subject<'_> {
                 "Restart all clients after a restore.",
             )),
             Step::Backup => all.extend(self.backup_concerns()),
-            Step::Change | Step::Upgrade if self.versions(step)[1].server > 0 => {
+            Step::Change | Step::Upgrade if self.changes_release(step) => {
                 all.extend(self.upgrade_requirements());
             }
             Step::Settings => {
@@ -265,6 +265,7 @@ impl Subject<'_> {
             }
             _ => self.likely_remedy(step, observed),
         };
+        // The concern has no reason of its own, because the run shows it.
         Vec::from_iter(remedy.map(|remedy| Concern::warning("", remedy)))
     }
 
@@ -324,7 +325,7 @@ impl Subject<'_> {
     }
 
     /// Returns sentences on what an operator can learn from a step that has passed.
-    pub fn note(&self, step: Step, observed: &Observed) -> Option<String> {
+    pub fn lesson(&self, step: Step, observed: &Observed) -> Option<String> {
         Some(match step {
             Step::Expiry => {
                 let (file, days) = self.deployment.first_expiry()?;
@@ -498,7 +499,7 @@ impl Subject<'_> {
     /// Warns if a liveness probe would restart a member during a defragmentation, in which the
     /// member answers no health check.
     fn strict_probe(&self, probe: &Probe) -> Option<Concern> {
-        let quota = quota(&self.understood()[0]);
+        let quota = self.quota();
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();
         let needed = takes_s.div_ceil(period_s) + 1;
@@ -536,7 +537,7 @@ impl Subject<'_> {
     /// release and settings.
     fn backup_concerns(&self) -> Vec<Concern> {
         let Some(backup) = self.backup else { return Vec::new() };
-        let quota = quota(&self.understood()[0]);
+        let quota = self.quota();
         let mut risks = backup.risks();
         if backup.content.size_bytes > quota / 10 * 9 {
             risks.push(format!("The backup fills over 90 % of the quota of {}.", show_size(quota)));

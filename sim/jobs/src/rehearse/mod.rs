@@ -379,8 +379,10 @@ fn advise<'a>(
         edits = decisions.add(&after, &patched);
     }
     let is_worse = |step: &&Judged| {
-        let was_better = unpatched_outcome(step.step)
-            .is_none_or(|outcome| (Outcome::Passed..Outcome::Undecided).contains(&outcome));
+        let was_better = matches!(
+            unpatched_outcome(step.step),
+            None | Some(Outcome::Passed | Outcome::Allowed | Outcome::Warning)
+        );
         step.row.outcome == Outcome::Failed && !step.step.is_change() && was_better
     };
     let worse = Vec::from_iter(after.iter().filter(is_worse).map(|judged| judged.step));
@@ -397,8 +399,9 @@ fn advise<'a>(
     }
     // Recommend the patch only if it has fixed something, or may have.
     let may_help = |step: &Judged| {
-        step.row.outcome == Outcome::Undecided
-            || unpatched_outcome(step.step) > Some(step.row.outcome.max(Outcome::Passed))
+        // `Skipped` sorts below `Passed`, but skipping a step that had passed is no improvement.
+        let outcome = step.row.outcome.max(Outcome::Passed);
+        outcome == Outcome::Undecided || unpatched_outcome(step.step) > Some(outcome)
     };
     let is_advised = edit_count > 0
         && (decisions.iter().any(|decision| decision.is_fixed) || after.iter().any(may_help));

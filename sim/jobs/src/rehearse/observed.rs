@@ -111,7 +111,8 @@ fn probe_restart(run: &RunRecord) -> Option<&Finding> {
 }
 
 fn marker(run: &RunRecord) -> Marker {
-    let reads_it = |call: &Call| matches!(call, Call::Range(it) if it.key == Blob::text(MARKER));
+    let reads_it =
+        |call: &Call| matches!(call, Call::Range(range) if range.key == Blob::text(MARKER));
     let last = run.history.operations.iter().rfind(|operation| reads_it(&operation.call));
     match last.and_then(|read| read.body()) {
         Some(Body::Range(found)) if found.count > 0 => Marker::Present,
@@ -155,15 +156,15 @@ fn failed_members(run: &RunRecord) -> String {
     let history = &run.history;
     let processes = &history.facts().processes;
     let running = processes.running(run.primary().map_or(history.ended, |finding| finding.at));
-    let is_idle = |member: &MemberIndex| {
-        let ready =
+    let has_failed = |member: &MemberIndex| {
+        let ready_at =
             run.internals.ready.iter().rfind(|ready| ready.member == *member).map(|ready| ready.at);
-        let started = processes.starts(*member).last();
-        let serves = running.contains(member) && ready >= started;
-        started.is_some() && !serves && history.app_on(*member).is_none()
+        let Some(started_at) = processes.starts(*member).last() else { return false };
+        let serves = running.contains(member) && ready_at >= Some(started_at);
+        !serves && history.app_on(*member).is_none()
     };
-    let idle = MemberIndex::below(history.members.len()).filter(is_idle);
-    let names = Vec::from_iter(idle.map(|member| history.members[member.0].0.clone()));
+    let failed = MemberIndex::below(history.members.len()).filter(has_failed);
+    let names = Vec::from_iter(failed.map(|member| history.members[member.0].0.clone()));
     if names.is_empty() { "A member".to_owned() } else { and(names) }
 }
 

@@ -391,7 +391,7 @@ impl<'a> Round<'a> {
         let mut runs = Vec::from_iter(self.runs[&step].iter().map(|run| run.summary.clone()));
         self.stage.campaign.gate.judge(&mut runs, self.stage.choice);
         judged.worsen(Outcome::Passed);
-        judged.row.note = self.subject.note(step, observed);
+        judged.row.note = self.subject.lesson(step, observed);
         if self.seeds(step).count() != Some(runs.len() as u64) {
             judged.worsen_because(Outcome::Undecided, INTERRUPTED);
         } else if let Some(run) = runs.iter().find(|run| run.overruled.is_some()) {

@@ -132,15 +132,15 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
         Some(6) => CompatVersion::V3_6,
         _ => CompatVersion::V3_7,
     });
-    let is_ours = |flag: &str| TABLE.iter().any(|known| known.name == flag);
+    let detcd_has = |flag: &str| TABLE.iter().any(|known| known.name == flag);
     // Go matches keys without regard to case, but prefers an exact match.
     let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
     match alike.min_by_key(|key| key.path != setting.name).map(|key| key.effect) {
         // An older patch release may lack the flag, so ask the binary.
-        Some(Effect::Sets(flag)) => !is_ours(flag) || has_flag(server, flag, &setting.value),
+        Some(Effect::Sets(flag)) => !detcd_has(flag) || has_flag(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,
         None => {
-            !is_ours(&setting.name)
+            !detcd_has(&setting.name)
                 && !setting.name.contains('.')
                 && has_flag(server, &setting.name, "")
         }

@@ -78,6 +78,12 @@ impl<'a> Subject<'a> {
         }
     }
 
+    /// Whether a step moves the cluster to another server binary.
+    pub fn changes_release(&self, step: Step) -> bool {
+        let [old, new] = self.versions(step);
+        old.server != new.server
+    }
+
     /// The change that a step makes.
     pub fn plan(&self, step: Step) -> Change {
         let [old, new] = self.versions(step);
@@ -126,10 +132,15 @@ impl<'a> Subject<'a> {
         !(is_down || step == DiskLoss && self.size() > 2)
     }
 
+    /// The quota of the first member, which stands for all in estimates. The step `settings` warns
+    /// if the members' quotas differ.
+    pub fn quota(&self) -> u64 {
+        quota(&self.deployment.understood[0])
+    }
+
     /// The shortest time in which the disk can read or write a database that fills the quota.
     pub fn time_to_copy(&self) -> Duration {
-        let quota = quota(&self.deployment.understood[0]);
-        Duration::from_millis(quota.saturating_mul(1_000) / self.conditions.bandwidth())
+        Duration::from_millis(self.quota().saturating_mul(1_000) / self.conditions.bandwidth())
     }
 
     pub fn size(&self) -> usize {

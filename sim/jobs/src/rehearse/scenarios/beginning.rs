@@ -31,7 +31,7 @@ impl Writer<'_> {
             for ((host, member), small) in self.deployment.hosts().zip(&small.members) {
                 self.lines.extend(member.change_to(&host, small));
             }
-            self.reconfigure();
+            self.restart_each();
         }
         if ![Step::AdvertisedUrls, Step::LostQuorum, Step::Downgrade].contains(&self.step) {
             self.start_clients();
@@ -129,11 +129,11 @@ impl Writer<'_> {
             self.readd(&last);
             self.start_as_new_member(&last, member);
         }
-        self.reconfigure();
+        self.restart_each();
     }
 
     /// Restarts the members with their own settings.
-    fn reconfigure(&mut self) {
+    fn restart_each(&mut self) {
         for name in self.names.clone() {
             lines!(self: "stop {name}", "start {name}");
             self.expect_soon(&format!("{name} ready"));

@@ -55,7 +55,7 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         };
         let (runs, failed) = run_seeds(context, choice, scenario);
         if let Some(record) = failed {
-            night.failures.extend(tally::keep(context, recorder, scenario, &record));
+            night.failures.extend(tally::save_failed_run(context, recorder, scenario, &record));
         }
         if runs.is_empty() || interrupt::is_requested() {
             continue;

@@ -68,7 +68,7 @@ pub fn retry(
         let failed = run_until_recurrence(context, suite, &runs, &known);
         let mut has_recurred = false;
         for (scenario, record) in failed {
-            for (name, again) in tally::keep(context, recorder, scenario, &record) {
+            for (name, again) in tally::save_failed_run(context, recorder, scenario, &record) {
                 if is_same(&known, &name, again.verdict) && !has_recurred {
                     has_recurred = true;
                     night.failures.insert(known.name.to_owned(), recurred(known.failure, again));
@@ -137,7 +137,7 @@ fn scripts(
     let is_unchanged = failure.source == recorder.head.digest(&scenario.name);
     if has_plan
         && is_unchanged
-        && failure.verdict > Verdict::Unmet
+        && is_server_bug(failure.verdict)
         && let Ok(plan) = plan
     {
         scripts.push(scenario.drawn(plan.script));

@@ -114,7 +114,7 @@ pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
 
 /// Saves a failed run that is not part of the sweep, such as a retry, and returns its failures by
 /// name.
-pub fn keep(
+pub fn save_failed_run(
     context: &Context,
     recorder: &SweepRecorder,
     scenario: &Loaded,

@@ -103,7 +103,8 @@ pub fn test(context: &Context, selected: &[String], budget: Duration) -> Result<
             context.monitor.announce(&control_row(scenario, what, failure.as_ref()));
         }
     }
-    let count = |bugs: &[&str], mechanism: &str| bugs.iter().filter(|it| **it == mechanism).count();
+    let count =
+        |bugs: &[&str], mechanism: &str| bugs.iter().filter(|bug| **bug == mechanism).count();
     let shares =
         MECHANISMS.map(|name| format!("{name} {} of {}", count(&found, name), count(&tried, name)));
     context.monitor.announce(&format!(
@@ -191,7 +192,8 @@ pub fn signatures(
             *counts.entry(run_summary::signature(&record)).or_default() += 1;
         }
         let failed: usize = counts.values().sum();
-        let shown: Vec<String> = counts.iter().map(|(it, runs)| format!("{runs} {it}")).collect();
+        let shown: Vec<String> =
+            counts.iter().map(|(signature, runs)| format!("{runs} {signature}")).collect();
         context.monitor.announce(&format!(
             "{:40} {failed:2} failed: {}",
             scenario.name,

@@ -139,7 +139,7 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
 fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
     let mut rest = script.clone();
     let removed = rest.lines.extract_if(.., |line| {
-        line.statement.as_ref().is_some_and(|it| it.to_string().contains(text))
+        line.statement.as_ref().is_some_and(|statement| statement.to_string().contains(text))
     });
     let gone = removed.filter_map(|line| Some(line.statement?.to_string())).collect();
     (rest, gone)

@@ -92,11 +92,11 @@ pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Ex
     // The report has the operations that began until the finding, or until the last cited one did.
     let last_start = cited.clone().map(|operation| operation.invoked).fold(finding.at, Time::max);
     let is_step = |operation: &&Operation| {
-        let is_lookup = matches!(
+        let is_harness_call = matches!(
             operation.call,
             Call::Status | Call::MemberList { .. } | Call::MoveLeader { .. }
         );
-        (operation.invoked <= last_start && !is_lookup)
+        (operation.invoked <= last_start && !is_harness_call)
             || finding.operations.contains(&operation.id)
     };
     let report = Report {

@@ -159,6 +159,7 @@ fn baseline_json(then: &Measured, now: &Measured) -> String {
     let baseline = Subject {
         scenario: now.scenario.clone(),
         server: then.binary.clone(),
+        // The archive does not keep the world. Reports show this as "in the same world".
         world: "same".to_owned(),
         ..subject(then)
     };

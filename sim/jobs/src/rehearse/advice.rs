@@ -302,6 +302,7 @@ impl Subject<'_> {
                 let delay_s = (self.conditions.max_outage.as_secs() / 2).min(RESTART_DELAY_S);
                 Remedy::new(format!("Lower RestartSec to {delay_s}."), [])
             }
+            // A smaller cluster than three has no quorum without the affected member.
             Step::DiskLoss if self.size() == 1 => self.more_members(),
             Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
             Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
@@ -478,6 +479,7 @@ impl Subject<'_> {
         } else {
             "/livez"
         };
+        // Another path does not help in a defragmentation, which blocks every health check.
         if self.probes().all(|probe| probe.path == path) || step == Step::Defragmentation {
             return Remedy::new(
                 "Raise the failureThreshold of the probes, or add a startupProbe.",
@@ -502,6 +504,7 @@ impl Subject<'_> {
         let quota = self.quota();
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();
+        // One more failure than fits into the defragmentation allows for a probe at its start.
         let needed = takes_s.div_ceil(period_s) + 1;
         let why = probe.place.locate(format!(
             "Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \
@@ -518,8 +521,8 @@ impl Subject<'_> {
         (probe.tolerance().as_secs() < takes_s).then(|| Concern::warning(why, remedy))
     }
 
-    /// Advises a newer patch release, if one fixes known bugs. The rehearsal's few seeds seldom
-    /// trigger those bugs.
+    /// Advises a newer patch release, if one fixes known bugs. A rehearsal seldom triggers
+    /// those bugs.
     fn newer_patch(&self) -> Option<Concern> {
         let release = self.server().release?;
         let fixes = defects::of_releases(&[release])

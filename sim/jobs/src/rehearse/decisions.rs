@@ -90,6 +90,8 @@ fn add_reasons(
     let loses_data = has_failed && row.lost == Some(Lost::Acknowledged);
     decision.outcome = decision.outcome.max(outcome);
     decision.loses_data |= loses_data;
+    // What the run showed is quoted if the concern has no reason of its own, and also for lost
+    // data and failed scripts, whose details only the run has.
     if why.text.is_empty() || loses_data || has_failed && *step == Step::Runbook {
         let seen = row.seen.first().map(|seen| format!("{}: {seen}", row.name).into());
         merge(&mut decision.reasons, seen);

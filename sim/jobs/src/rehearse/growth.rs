@@ -200,6 +200,7 @@ impl<'a> Growth<'a> {
         // The history grows to twice its retention before a compaction shortens it.
         let [after_5m, after_1h] =
             [INTERVAL_S, HOUR_S].map(|kept_s| self.size(self.rate * 2.0 * kept_s));
+        // A shorter history is advised only if the shortest one would need less space.
         if needed >= room && needed > after_5m {
             let (retention, size) =
                 if after_1h < room { ("1h", after_1h) } else { ("5m", after_5m) };

@@ -233,6 +233,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
                 ));
             }
             let running = old.subject;
+            // The new files run with the release to upgrade to, if there is one.
             let server = subject.servers.len() - 1;
             rounds(stage, Subject { running: Some(&running), server, ..subject }, Some(old))?
         }
@@ -270,6 +271,7 @@ fn rounds<'a>(
     let change = [Step::Change, Step::Upgrade]
         .into_iter()
         .find(|step| steps.contains(step) && subject.why_skipped(*step).is_none());
+    // The failures that the old files share were just excused, so the new files cause the rest.
     let is_worse = |step: &&Judged| {
         old.is_some() && !step.step.is_change() && step.row.outcome == Outcome::Failed
     };
@@ -342,6 +344,8 @@ fn advise<'a>(
     before: &[Judged],
 ) -> Result<Report, Usage> {
     let subject = first.subject;
+    // The patch is rolled out on the cluster of the old files, or else on that of the unpatched
+    // files. If those cannot create a cluster, there is no rollout.
     let running = subject.running.or(first.has_started().then_some(&subject));
     let unpatched_outcome = |step| outcome_of(before, step);
     let mut steps = Step::ALL.to_vec();
@@ -378,6 +382,7 @@ fn advise<'a>(
         leave_out_guard(&mut after, unpatched_outcome(Step::FirstStart), &patched);
         edits = decisions.add(&after, &patched);
     }
+    // A step without an unpatched outcome still fails here only if it could not be excused.
     let is_worse = |step: &&Judged| {
         let was_better = matches!(
             unpatched_outcome(step.step),

@@ -99,6 +99,7 @@ impl Observed {
     }
 }
 
+/// Whether the responses during the step have more than one Raft term. Zero stands for no term.
 fn has_election(run: &RunRecord) -> bool {
     let began = step_began(run);
     let measured = run.history.operations.iter().filter(|operation| operation.invoked >= began);
@@ -134,6 +135,7 @@ fn describe_failure(run: &RunRecord) -> Option<String> {
             .then(|| format!("The step has no verdict: {}.", run.reason));
     };
     if let Some(probe) = probe_restart(run) {
+        // The explanation begins with "the kubelet".
         return Some(format!("{}.", cut(&probe.explanation, QUOTED_MAX).replacen("the", "The", 1)));
     }
     if primary.severity == Severity::Crash && describe_first_exit(run).is_some() {
@@ -202,6 +204,7 @@ fn connection_error(run: &RunRecord) -> Option<String> {
     Some(format!("Members logged \"{}\".", cut(error, QUOTED_MAX)))
 }
 
+/// The most frequent text, after its count.
 fn most_frequent<'a>(texts: impl Iterator<Item = &'a str>) -> Option<(usize, &'a str)> {
     let mut counts = BTreeMap::<&str, usize>::new();
     for text in texts {

@@ -364,6 +364,7 @@ impl<'a> Round<'a> {
         let concerns = match step {
             Step::Runbook if has_failed => vec![observed.scripts.remedy(&self.subject)],
             Step::Runbook => Vec::from_iter(observed.scripts.missing_bump(&self.subject)),
+            // The further steps are advised only if the step `change` has shown that they work.
             Step::RestartsOnly if !self.has_passed(Step::Change) => Vec::new(),
             Step::RestartsOnly => {
                 let why = if has_failed { "" } else { "Otherwise the member list is out of date." };

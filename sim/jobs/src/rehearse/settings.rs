@@ -139,6 +139,8 @@ fn knows_key(server: &Server, setting: &Setting) -> bool {
         // An older patch release may lack the flag, so ask the binary.
         Some(Effect::Sets(flag)) => !detcd_has(flag) || has_flag(server, flag, &setting.value),
         Some(effect) => effect != Effect::Unused,
+        // detcd knows no such key. If the binary has a flag of this name that detcd lacks too, it
+        // is assumed to read that flag from a top-level key.
         None => {
             !detcd_has(&setting.name)
                 && !setting.name.contains('.')
@@ -264,6 +266,7 @@ pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>
         let is_ignored = found.severity == Severity::Ignored;
         found.successor.take_if(|(flag, _)| is_ignored && !is_tuning(flag));
         match &found.successor {
+            // No release has the flag as it is written, so its name is misspelt.
             Some((flag, _)) if !is_flag(&found.setting.flag()) => {
                 concerns.push(found.concern(&renaming(&found.setting, flag)));
             }

@@ -139,6 +139,7 @@ impl Loss {
     pub fn of(self, member: &Member) -> Option<&'static str> {
         let volatile = member.volatile.as_ref()?;
         let is_lost = match self {
+            // A crash is the mildest way, so it loses only data that survives neither other one.
             Loss::Crash => volatile.at_restart && volatile.at_power_loss,
             Loss::Restart => volatile.at_restart,
             Loss::Power => volatile.at_power_loss,

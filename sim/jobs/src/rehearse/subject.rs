@@ -125,7 +125,7 @@ impl<'a> Subject<'a> {
     }
 
     /// Whether `--max-outage` applies to a step. It does not apply if the cluster is lost, or if an
-    /// operator stops it.
+    /// operator stops it. With more than two members, the step `disk-loss` itself stops a majority.
     pub fn limits_outages(&self, step: Step) -> bool {
         use Step::*;
         let is_down = matches!(step, SecondCluster | LostQuorum | Restore | Backup | Runbook);

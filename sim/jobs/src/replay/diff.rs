@@ -79,10 +79,11 @@ fn trace_event(line: &str, run: &RunRecord) -> Option<String> {
     let time = parts.next()?;
     let source = parts.next()?;
     let rest = parts.next()?;
-    // The last three decimals are dropped.
+    // A trace has nanoseconds, but microseconds are easier to read.
     let time = time.get(..time.len().saturating_sub(3))?;
     let Some(member) = source.parse().ok().and_then(|index: usize| run.history.members.get(index))
     else {
+        // The source is no member. The first quoted text, if there is one, names the event.
         return Some(format!("{time} s  the world: {}", rest.split('"').nth(1).unwrap_or("event")));
     };
     let Some((direction @ ("<" | ">"), event)) = rest.split_once(' ') else {

@@ -18,6 +18,7 @@ impl Writer<'_> {
             return;
         }
         match self.subject.backup_for(self.step) {
+            // Only a step that begins aged gets the backup, so `age` starts the members below.
             Some(backup) => self.restore_users_backup(backup),
             None => self.lines.extend(self.deployment.first_start(self.patience)),
         }
@@ -33,12 +34,16 @@ impl Writer<'_> {
             }
             self.restart_each();
         }
+        // The first two of these steps send only their own requests. The step `downgrade` starts
+        // the clients after its upgrade.
         if ![Step::AdvertisedUrls, Step::LostQuorum, Step::Downgrade].contains(&self.step) {
             self.start_clients();
         }
     }
 
+    /// Starts the workloads, whose requests show outages and lost writes.
     pub(super) fn start_clients(&mut self) {
+        // No watch begins at the first revision, and none is deliberately invalid.
         let options = "whole=0% invalid=0%";
         lines!(self:
                 "workload register clients=6 rate=16/s",
@@ -84,6 +89,7 @@ impl Writer<'_> {
         }
         self.lines.extend(self.deployment.configuration());
         let server = self.subject.versions(self.step)[0].server;
+        // A scenario numbers the servers from 1, and uses the first by default.
         if server > 0 {
             self.lines.push(format!("flags all server={}", server + 1));
         }

@@ -140,6 +140,7 @@ impl Writer<'_> {
         // it can configure a member of either.
         self.lines.extend(self.subject.deployment.host(host, member));
         if self.subject.servers.len() > 1 {
+            // A scenario numbers the servers from 1.
             self.lines.push(format!("flags {host} server={}", server + 1));
         }
         if let Some((_, installed)) = self.members.iter_mut().find(|(name, _)| name == host) {
@@ -160,6 +161,7 @@ impl Writer<'_> {
     /// Adds a member as a learner and promotes it, as the advice `JOIN` tells the operator to do.
     pub(super) fn join(&mut self, host: &str, member: &Member) {
         let other = self.first_host();
+        // A single member has no connections to wait for.
         if self.members.len() > 1 {
             self.await_connections();
         }
@@ -182,6 +184,7 @@ impl Writer<'_> {
     pub(super) fn lost_quorum(&mut self) {
         let all = self.members.clone();
         let (chosen, member) = &all[0];
+        // These are the fewest members whose loss leaves no quorum.
         let lost = self.names[all.len() / 2..].join(" ");
         // Only a cluster of more than three members has a second survivor.
         if all.len() > 3 {

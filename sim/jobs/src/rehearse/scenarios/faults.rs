@@ -19,6 +19,8 @@ impl Writer<'_> {
             self.supervise();
         }
         lines!(self: "kill {first}");
+        // The wait covers the supervisor's delay, with a second for the start, and an election. A
+        // delay beyond `--max-outage` is not waited for, so it fails the step.
         let delay =
             launcher.restart_delay.unwrap_or_default().min(self.subject.conditions.max_outage);
         self.wait((delay + Duration::from_secs(1)).max(self.election * 3));
@@ -202,6 +204,7 @@ impl Writer<'_> {
         lines!(self: "expire all", "wait 1s", "put {KEYS}/expired v", "kill {name}");
         self.start_after(Loss::Crash, &name, &member);
         self.wait_for_elections();
+        // Only peer certificates from files keep the member from rejoining.
         if self.names.len() > 1 && member.has_tls(Side::Peer) && !member.is_on("peer-auto-tls") {
             lines!(self: "expect no-leader in {name} within=0s");
         }

@@ -124,7 +124,7 @@ impl<'a> Writer<'a> {
     }
 
     /// Waits long enough for an election. Raft draws each timeout from one to two times the
-    /// setting.
+    /// setting, and the rest of the wait is a margin for the vote.
     fn wait_for_elections(&mut self) {
         self.wait(self.election * 3 + Duration::from_secs(1));
     }
@@ -182,6 +182,7 @@ impl<'a> Writer<'a> {
             probes.filter(|probe| !probe.is_startup).map(|probe| probe.tolerance() + probe.delay);
         if let Some(time) = times.max() {
             lines!(self: "converge", "settle", "{begin}");
+            // The extra seconds are a margin, so that the last probe falls within the wait.
             self.wait(time.min(PROBE_WAIT_MAX) + Duration::from_secs(3));
             lines!(self: "{end}");
         }

@@ -34,6 +34,8 @@ impl Writer<'_> {
     pub(super) fn replacement(&mut self) {
         let (first, member) = self.members[0].clone();
         self.readd(&first);
+        // A member that joins must list the whole cluster. If its files do not, it needs the
+        // settings that `etcdctl member add` prints.
         if member.joins() && member.listed().len() != self.names.len() {
             self.start_as_new_member(&first, &member);
         } else {
@@ -68,6 +70,7 @@ impl Writer<'_> {
     /// could have expired. A client renews that lease through the other member. `expected` is what
     /// the final read of the lock's key must find, in the syntax of `expect`.
     fn defragment_under_lock(&mut self, lease: u8, member: &str, other: &str, expected: &str) {
+        // etcd counts a TTL in whole seconds, and raises one below 1.5 election timeouts.
         let ttl = Duration::from_secs((self.election * 3).as_secs());
         let takes = self.subject.time_to_copy().min(ttl + Duration::from_secs(2));
         let [ttl, length] = [ttl, takes.max(Duration::from_millis(1))].map(show_duration);
@@ -77,6 +80,7 @@ impl Writer<'_> {
             "stall {member} function=backend.defragdb shortest={length} longest={length}",
             "at 0s defragment via={member} timeout=30m",
         );
+        // The client writes and renews its lease once a second, until the stall has ended.
         let seconds = takes.as_secs() + 1;
         for second in 0..seconds {
             lines!(self:

@@ -121,9 +121,9 @@ const HAZARDS: [Hazard; 8] = [
     ),
 ];
 
-/// Whether a member explicitly sets a numeric flag to zero.
+/// Whether a member explicitly sets a numeric flag to zero. A flag that is not set counts as 1.
 fn is_zero(member: &Member, flag: &str) -> bool {
-    member.get(flag).is_some_and(|value| value.parse::<u64>() == Ok(0))
+    member.number(flag, 1) == Some(0)
 }
 
 impl Subject<'_> {
@@ -302,9 +302,8 @@ impl Subject<'_> {
                 let delay_s = (self.conditions.max_outage.as_secs() / 2).min(RESTART_DELAY_S);
                 Remedy::new(format!("Lower RestartSec to {delay_s}."), [])
             }
-            // A smaller cluster than three has no quorum without the affected member.
-            Step::DiskLoss if self.size() == 1 => self.more_members(),
-            Step::DiskLoss | Step::Replacement if self.size() == 2 => self.more_members(),
+            // A cluster of one or two members has no quorum without the affected member.
+            Step::DiskLoss | Step::Replacement if self.size() < 3 => self.more_members(),
             Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
             Step::Partition if members.iter().any(|member| self.lacks_pre_vote(member)) => {
                 Remedy::new("Set pre-vote to true.", self.deployment.set("pre-vote", "true"))
@@ -501,7 +500,6 @@ impl Subject<'_> {
     /// Warns if a liveness probe would restart a member during a defragmentation, in which the
     /// member answers no health check.
     fn strict_probe(&self, probe: &Probe) -> Option<Concern> {
-        let quota = self.quota();
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();
         // One more failure than fits into the defragmentation allows for a probe at its start.
@@ -509,7 +507,7 @@ impl Subject<'_> {
         let why = probe.place.locate(format!(
             "Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \
              not answer. The kubelet would restart the member.",
-            show_size(quota),
+            show_size(self.quota()),
             probe.path
         ));
         let [old, new] =

@@ -112,9 +112,9 @@ fn probe_restart(run: &RunRecord) -> Option<&Finding> {
 }
 
 fn marker(run: &RunRecord) -> Marker {
-    let reads_it =
-        |call: &Call| matches!(call, Call::Range(range) if range.key == Blob::text(MARKER));
-    let last = run.history.operations.iter().rfind(|operation| reads_it(&operation.call));
+    let last = run.history.operations.iter().rfind(
+        |request| matches!(&request.call, Call::Range(range) if range.key == Blob::text(MARKER)),
+    );
     match last.and_then(|read| read.body()) {
         Some(Body::Range(found)) if found.count > 0 => Marker::Present,
         Some(Body::Range(_)) => Marker::Missing,

@@ -180,19 +180,20 @@ impl Scripts {
 
     /// Says what to change in the scripts after their step has failed.
     pub fn remedy(&self, subject: &Subject<'_>) -> Concern {
-        // The separator tells this flag from `--initial-cluster-token`.
-        let lists_members = |restore: &ScriptCommand| {
-            restore.line.contains("--initial-cluster ")
-                || restore.line.contains("--initial-cluster=")
-        };
         let (why, title) = match &self.restore {
             Some(restore) if program(restore) == "etcdctl" && !subject.is_older_than(6, 0) => {
                 ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", "Restore with etcdutl.")
             }
-            Some(restore) if subject.size() > 1 && !lists_members(restore) => (
-                "Without these flags, each restored member becomes a cluster of its own.",
-                "Restore with --name, --initial-cluster and --initial-advertise-peer-urls.",
-            ),
+            // The separator tells this flag from `--initial-cluster-token`.
+            Some(restore)
+                if subject.size() > 1
+                    && !restore.line.replace('=', " ").contains("--initial-cluster ") =>
+            {
+                (
+                    "Without these flags, each restored member becomes a cluster of its own.",
+                    "Restore with --name, --initial-cluster and --initial-advertise-peer-urls.",
+                )
+            }
             Some(restore)
                 if !restore.has_failed && !self.has_failed && self.is_bumped.is_none() =>
             {

@@ -47,7 +47,7 @@ pub struct Checked {
 /// If the context's criteria are invalid, or the report of a violation cannot be written.
 pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
     let gate = Gate::of(&context.criteria, None)?;
-    let mut results = Results { context, gate, directory: None, cases: Vec::new() };
+    let mut results = Results { context, options, gate, directory: None, cases: Vec::new() };
     let assumptions = Assumptions {
         ignored_fields: context.criteria.accepted(FIELD).map(str::to_owned).collect(),
         initial: options.initial.clone(),
@@ -90,6 +90,7 @@ fn worst(cases: &[RunSummary]) -> Verdict {
 /// The results so far.
 struct Results<'a> {
     context: &'a Context,
+    options: &'a Options,
     gate: Gate,
     /// The output directory, which is created only when a failure needs an HTML report.
     directory: Option<OutputDirectory>,
@@ -153,7 +154,7 @@ impl Results<'_> {
     }
 
     fn add(&mut self, path: &Path, record: &RunRecord) {
-        let command = repeat_command(self.context, path);
+        let command = repeat_command(self.context, self.options, path);
         self.context.monitor.run_ended(record, &command);
         self.cases.push(RunSummary { command, ..RunSummary::of(record) });
     }
@@ -165,12 +166,13 @@ impl Results<'_> {
 
     /// Writes the HTML report of a failed check of `file`, and returns the report's path.
     fn write_report(&mut self, record: &RunRecord, file: &Path) -> Result<PathBuf, Usage> {
+        let command = repeat_command(self.context, self.options, file);
         let directory = match &mut self.directory {
             Some(directory) => directory,
             none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
         };
         let name = format!("{}.html", directory.reserve(report_name(record)));
-        directory.put(&name, run_report::html(record, &repeat_command(self.context, file), None))
+        directory.put(&name, run_report::html(record, &command, None))
     }
 }
 
@@ -293,6 +295,21 @@ fn report_name(record: &RunRecord) -> String {
 }
 
 /// The command that repeats the check of one file.
-fn repeat_command(context: &Context, path: &Path) -> String {
-    context.command(&["check", &shown(path)], &context.criteria.arguments())
+fn repeat_command(context: &Context, options: &Options, path: &Path) -> String {
+    let mut arguments = context.criteria.arguments();
+    // Without the `=`, a negative value would be read as a flag.
+    arguments.extend(options.initial.iter().map(|value| format!("--initial={value}")));
+    context.command(&["check", &shown(path)], &arguments)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_command_that_repeats_a_check_has_its_initial_value() {
+        let options = Options { initial: Some("-1".to_owned()), ..Options::default() };
+        let command = repeat_command(&Context::default(), &options, Path::new("history.edn"));
+        assert!(command.contains("--initial=-1"), "{command}");
+    }
 }

@@ -1,5 +1,6 @@
 //! Makes a scenario into a benchmark, and changes one of its settings.
 
+use detsim::language::flags;
 use detsim::language::value::show_size;
 use detsim::run::Options;
 use detsim_campaign::library::parse;
@@ -72,12 +73,15 @@ fn flags_in(variant: &str) -> impl Iterator<Item = &str> {
     variant.split_whitespace().map(|flag| flag.trim_start_matches('-'))
 }
 
+/// The full name of the flag that a word like `state=new` sets. `None` if the word has no `=`.
+fn flag_name(word: &str) -> Option<&str> {
+    word.split_once('=').map(|(name, _)| flags::long(name))
+}
+
 /// Removes a line's comment, and the flags that `variant` sets too.
 fn without_flags(line: &str, variant: &str) -> String {
-    let is_replaced = |word: &str| match word.find('=') {
-        Some(at) => flags_in(variant).any(|flag| flag.starts_with(&word[..=at])),
-        None => false,
-    };
+    let replaced = Vec::from_iter(flags_in(variant).filter_map(flag_name));
+    let is_replaced = |word: &str| flag_name(word).is_some_and(|name| replaced.contains(&name));
     let words = line.split_whitespace().take_while(|word| !word.starts_with('#'));
     Vec::from_iter(words.filter(|word| !is_replaced(word))).join(" ")
 }
@@ -87,6 +91,11 @@ mod tests {
     use detsim::run::Registry;
 
     use super::*;
+
+    #[test]
+    fn a_variant_replaces_a_flag_under_either_of_its_names() {
+        assert_eq!(without_flags("start n1 token=a", "--initial-cluster-token=b"), "start n1");
+    }
 
     #[test]
     fn a_variant_is_a_flag_or_a_statement_before_the_start() {

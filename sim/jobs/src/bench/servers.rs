@@ -19,7 +19,7 @@ use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
 use detsim_record::{MemberIndex, MemberName, PerMember, Verdict};
 use detsim_reports::measured::servers as report;
-use detsim_reports::measured::servers::{Report, Round};
+use detsim_reports::measured::servers::{Report, Round as Sample};
 use detsim_results::run_summary::RunSummary;
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
@@ -47,7 +47,8 @@ const SETTINGS: [Legal; 4] = [
     ("rate", ValueType::Rate, 1..=100_000),
 ];
 
-/// One measured part of a round: a load of the set `small`, or a phase of the set `kubernetes`.
+/// A load of the set `small`, or a phase of the set `kubernetes`. In one round, each server gets a
+/// new cluster and runs all parts on it. Each part then gives one [`Sample`].
 #[derive(Clone, Copy)]
 enum Part {
     Load(Load),
@@ -214,13 +215,13 @@ impl Cluster {
         self.addresses.indices().filter_map(|member| self.world.process_id(member))
     }
 
-    /// The total CPU time of all members so far.
+    /// The total CPU time of all members so far. A member for which `/proc` has no figure adds 0.
     fn cpu(&self) -> Duration {
         self.processes().filter_map(cpu_time).sum()
     }
 
     /// Runs and measures the parts in order, and then stops the cluster. An error names its part.
-    fn run_all(mut self, parts: &[(String, Part)], plan: &Plan<'_>) -> Result<Vec<Round>, String> {
+    fn run_all(mut self, parts: &[(String, Part)], plan: &Plan<'_>) -> Result<Vec<Sample>, String> {
         let count = parts.len();
         let mut measured = Vec::new();
         for (number, (name, part)) in (1..).zip(parts) {
@@ -233,7 +234,7 @@ impl Cluster {
     }
 
     /// Runs and measures one part.
-    fn run(&mut self, part: Part, plan: &Plan<'_>) -> io::Result<Round> {
+    fn run(&mut self, part: Part, plan: &Plan<'_>) -> io::Result<Sample> {
         let phase = match part {
             Part::Load(load) => return self.run_load(load, plan),
             Part::Phase(phase) => phase,
@@ -242,13 +243,13 @@ impl Cluster {
             Some(connected) => connected,
             None => ApiServer::connect(&self.addresses, plan.keys as usize, self.tls)?,
         };
-        let round = self.measure(|| api_server.run(phase).map(Latencies::from_iter));
+        let sample = self.measure(|| api_server.run(phase).map(Latencies::from_iter));
         self.api_server = Some(api_server);
-        round
+        sample
     }
 
     /// Connects new clients, and measures a load of the set `small`.
-    fn run_load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Round> {
+    fn run_load(&mut self, load: Load, plan: &Plan<'_>) -> io::Result<Sample> {
         let addresses = match load.kind {
             RequestKind::GetAtLeader => {
                 let leader = self.world.status(MemberIndex(0)).leader;
@@ -262,8 +263,8 @@ impl Cluster {
         self.measure(|| clients.drive(&mut progress))
     }
 
-    /// Measures one round. `calls` sends the requests, and returns their latencies.
-    fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Round> {
+    /// Takes one sample. `calls` sends a part's requests, and returns their latencies.
+    fn measure(&self, calls: impl FnOnce() -> io::Result<Latencies>) -> io::Result<Sample> {
         let began = self.world.now();
         let cpu_before = self.cpu();
         let generator_cpu_before = thread_cpu_time();
@@ -271,7 +272,7 @@ impl Cluster {
         let took = self.world.now().since(began);
         let cpu = self.cpu().saturating_sub(cpu_before);
         let generator_cpu = thread_cpu_time() - generator_cpu_before;
-        Ok(Round {
+        Ok(Sample {
             latencies,
             took,
             cpu,
@@ -309,25 +310,25 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     let names = servers.iter().map(|server| server.version.clone()).collect();
     let mut report = Report { servers: names, loads: Vec::new() };
     let mut cases = Vec::new();
-    for members in &options.members {
-        report
-            .loads
-            .extend(measure_in_turn(&campaign, &plan, &servers, &parts, *members, &mut cases));
+    for &members in &options.members {
+        let (loads, of_size) = measure_in_turn(&campaign, &plan, &servers, &parts, members);
+        report.loads.extend(loads);
+        cases.extend(of_size);
     }
     let html_report = report.html(&context.command_line);
     let rendered = Rendered { text: report.text(), json: report.json(), csv: report.csv() };
     Ok(conclude(&campaign, report, html_report, rendered, cases))
 }
 
-/// Runs all loads on a fresh cluster of each server, once per round. Each cluster adds a test case.
+/// Runs all parts on a fresh cluster of each server, once per round. Returns the samples of each
+/// part, and a test case for each cluster.
 fn measure_in_turn(
     campaign: &Campaign,
     plan: &Plan<'_>,
     servers: &[Server],
     parts: &[(String, Part)],
     members: u8,
-    cases: &mut Vec<RunSummary>,
-) -> Vec<report::Load> {
+) -> (Vec<report::Load>, Vec<RunSummary>) {
     let monitor = plan.context.monitor;
     let tls = plan.context.tls.then(Tls::get);
     let mut loads = Vec::new();
@@ -339,8 +340,9 @@ fn measure_in_turn(
         let rounds = vec![Vec::new(); servers.len()];
         loads.push(report::Load { members, name, clients: part.clients(), offered, rounds });
     }
+    let mut cases = Vec::new();
     let seeds = plan.rounds;
-    let run_round = |server: usize, round: u64| -> Result<Vec<Round>, String> {
+    let run_round = |server: usize, round: u64| -> Result<Vec<Sample>, String> {
         let Server { version, program, .. } = &servers[server];
         monitor.note(&format!("members: {members}, round {round} of {seeds}: {version}"));
         let cluster = Cluster::start(program, members, tls).map_err(|error| error.to_string())?;
@@ -352,8 +354,8 @@ fn measure_in_turn(
         let name = format!("{}, members: {members}", servers[server].version);
         let case = match result {
             Ok(measured) => {
-                for (load, round) in loads.iter_mut().zip(measured) {
-                    load.rounds[server].push(round);
+                for (load, sample) in loads.iter_mut().zip(measured) {
+                    load.rounds[server].push(sample);
                 }
                 own_case(&name, Verdict::Passed, String::new())
             }
@@ -368,5 +370,5 @@ fn measure_in_turn(
     });
     // A load can be compared only if every server has completed a round of it.
     loads.retain(|load| load.rounds.iter().all(|of_server| !of_server.is_empty()));
-    loads
+    (loads, cases)
 }

@@ -58,22 +58,19 @@ impl Defect {
     /// Whether this bug is known to crash with this message and one of these stacks. For a process
     /// that hangs while it stops, pass an empty message and the stacks of all its goroutines.
     pub fn has_trace(&self, message: &str, stacks: &[Stack]) -> bool {
-        let fits = |stack: &Stack, names: &[&str]| {
-            let innermost = stack.iter().find(|function| function.starts_with("go.etcd.io/"));
-            innermost.is_some_and(|function| function.contains(names[0]))
-                && names.iter().all(|name| stack.iter().any(|function| function.contains(name)))
-        };
         traces::TRACES.iter().any(|trace| {
             trace.defect == self.name
                 && message.contains(trace.message)
+                // Every message contains the empty one of a hang, but a crash is not a hang.
                 && message.is_empty() == trace.message.is_empty()
-                && stacks.iter().any(|stack| fits(stack, trace.functions))
+                && stacks.iter().any(|stack| trace.fits(stack))
         })
     }
 
     /// The range of affected releases that contains `release`; `None` if that release lacks the
     /// bug. A minor version that is newer than the catalog is assumed to have all unfixed bugs.
     pub fn range_of(&self, release: Release) -> Option<&Affected> {
+        // A newer minor version is looked up as the last possible patch of the newest known one.
         let release = release.min(Release { minor: NEWEST_MINOR, patch: u32::MAX });
         self.releases.iter().find(|affected| {
             let is_unfixed = affected.fixed.is_none_or(|fixed| release.patch < fixed);
@@ -84,6 +81,8 @@ impl Defect {
     /// The first release after an affected `release` that no longer has the bug, if there is one.
     pub fn fixed_after(&self, release: Release) -> Option<Release> {
         (release.minor..=NEWEST_MINOR).find_map(|minor| {
+            // The search starts at `release` itself, and at the first patch of each later minor
+            // version. It goes on to the next minor version only if this one has no fix.
             match self.range_of(release.max(Release { minor, patch: 0 })) {
                 Some(affected) => affected.fixed.map(|patch| Release { minor, patch }),
                 None => Some(Release { minor, patch: 0 }),

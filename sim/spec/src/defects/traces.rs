@@ -1,6 +1,8 @@
 //! The messages and stacks by which etcd's known crashes and hanging stops are recognized. They say
 //! where a bug shows, and deliberately not what triggers it.
 
+use detsim_record::Stack;
+
 /// How a known bug shows when a process crashes or hangs.
 pub(super) struct Trace {
     /// The bug's name.
@@ -10,6 +12,16 @@ pub(super) struct Trace {
     /// Parts of the names of functions on the stack of one goroutine. The first function must be
     /// the innermost one that belongs to etcd or its libraries.
     pub functions: &'static [&'static str],
+}
+
+impl Trace {
+    /// Whether a goroutine's stack has this trace's functions.
+    pub fn fits(&self, stack: &Stack) -> bool {
+        // The frames further in belong to Go's runtime, or to libraries from outside etcd.
+        let innermost = stack.iter().find(|function| function.starts_with("go.etcd.io/"));
+        innermost.is_some_and(|function| function.contains(self.functions[0]))
+            && self.functions.iter().all(|name| stack.iter().any(|frame| frame.contains(name)))
+    }
 }
 
 const NIL: &str = "nil pointer dereference";

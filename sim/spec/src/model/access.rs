@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use detsim_record::{AuthCall, Call, Caller, Command, Committed};
 
-use super::Model;
 use super::users::{NO_END, Need, ROOT, Users, key_needs};
+use super::{Model, Span};
 use crate::requests::leases_of;
 
 /// The users and roles that result from the log entries applied so far.
@@ -39,11 +39,14 @@ impl Access {
             _ => return true,
         };
         let caller = entry.caller.as_deref();
-        // Root may use any lease, even with an old auth revision.
+        // Revoking a lease, or attaching a key to it, needs write access to all of its keys. Root
+        // is exempt, and so may revoke a lease even with an old auth revision.
         if !self.may(caller, Need::Root) {
             let keys = leases.into_iter().filter_map(|id| model.lease(id)).flat_map(|it| &it.keys);
             needs.extend(keys.map(|key| Need::Write(key, &NO_END)));
         }
+        // etcd compares the auth revision as a part of each permission check. So an entry that
+        // needs no permission, such as the revoke of a lease without keys, passes for any caller.
         let is_current = caller.is_some_and(|it| it.auth_revision >= self.revision());
         needs.into_iter().all(|need| is_current && self.may(caller, need))
     }
@@ -61,7 +64,8 @@ impl Access {
             }
             AuthCall::UserRevoke { user, role } => !is_protected(user) || role != ROOT,
             AuthCall::RoleGrant { key, range_end, .. } => {
-                !key.is_empty() && (matches!(range_end.0[..], [] | [0]) || key < range_end)
+                // A span has no bounds if its end is not after its start.
+                !key.is_empty() && Span::new(key, range_end).bounds().is_some()
             }
             _ => true,
         };
@@ -73,6 +77,8 @@ impl Access {
         if !self.accepts(change, caller) {
             return;
         }
+        // Enabling never raises the auth revision. Neither does a repeated `Disable` or a repeated
+        // grant of a role, which succeed and change nothing.
         let raises_revision = match change {
             AuthCall::Enable => false,
             AuthCall::Disable => self.users.is_enabled,

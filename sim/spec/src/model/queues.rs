@@ -30,7 +30,9 @@ impl Clone for Queues {
 #[derive(Clone, Debug, Default)]
 struct Queue {
     changes: usize,
+    /// The create revision of each key.
     created: BTreeMap<Blob, i64>,
+    /// The same entries, with the oldest key first.
     order: BTreeSet<(i64, Blob)>,
 }
 
@@ -39,6 +41,8 @@ impl Queues {
     /// other range, and if two keys tie for that place.
     pub fn reply(&self, range: &Range, store: &Store) -> Option<RangeReply> {
         let span = Span::new(&range.key, &range.range_end);
+        // `max_create_revision` is the only filter that the index can apply. A contender uses it to
+        // find its predecessor.
         let is_of_queue = range.sort_target == SortTarget::Create
             && range.sort_order != SortOrder::None
             && range.limit == 1
@@ -54,14 +58,16 @@ impl Queues {
                 store.range(span).for_each(|kv| queue.set(&kv.key, Some(kv.create_revision)));
                 queue
             });
+        // Apply the changes that the store has made since the queue was last read.
         for change in store.changes()[queue.changes..].iter().filter(|it| span.holds(&it.kv.key)) {
-            queue.set(&change.kv.key, (!change.is_delete).then_some(change.kv.create_revision));
+            queue.set(&change.kv.key, change.live().map(|kv| kv.create_revision));
         }
         queue.changes = store.changes().len();
         let end = match range.max_create_revision {
             0 => i64::MAX,
             last => last.saturating_add(1),
         };
+        // The empty key sorts first, so this bound excludes every key that was created at `end`.
         let eligible = queue.order.range(..(end, Blob::default()));
         // The second key is needed to compute `more`. If it ties with the first key, fall back to
         // sorting.
@@ -73,6 +79,7 @@ impl Queues {
             return None;
         }
         let kvs = ends.into_iter().filter_map(|(_, key)| Some(store.last(store.find(key)?)));
+        // etcd counts all keys of the span, before it applies filters and the limit.
         Some(RangeReply { count: queue.order.len() as i64, ..range::reply(range, kvs) })
     }
 

@@ -36,6 +36,7 @@ pub struct Users {
     pub is_enabled: bool,
     /// The roles of each user.
     users: BTreeMap<String, BTreeSet<String>>,
+    /// The password of each user.
     passwords: BTreeMap<String, String>,
     /// What each role grants.
     roles: BTreeMap<String, Vec<Permission>>,
@@ -96,7 +97,7 @@ impl Users {
             }
             // Since etcd 3.6, the root role is listed with access to all keys, whatever it was
             // granted.
-            AuthCall::RoleGet { role } if role == ROOT && !matches!(minor, Some(..6)) => {
+            AuthCall::RoleGet { role } if role == ROOT && minor.is_none_or(|minor| minor >= 6) => {
                 Body::Permissions(vec![Permission {
                     key: Blob::default(),
                     range_end: Blob::short(b"\0"),
@@ -223,7 +224,8 @@ fn covers<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_en
     true
 }
 
-/// A range's inclusive start and exclusive end. The end is `None` if the range is unbounded.
+/// A range's inclusive start and exclusive end. The end is `None` if the range is unbounded. A
+/// single key ends at the next possible key, which is the same key with a zero byte appended.
 fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
     let start = key.0.to_vec();
     let end = match &range_end.0[..] {

@@ -68,14 +68,15 @@ struct Touched<'a> {
 impl<'a> Touched<'a> {
     /// Records a put, or refuses it if the key is already put or deleted.
     fn put(&mut self, key: &'a Blob) -> Result<(), Refusal> {
-        if self.deleted(key) || !self.puts.insert(key) {
+        if self.is_deleted(key) || !self.puts.insert(key) {
             return Err(Refusal::DuplicateKey);
         }
         Ok(())
     }
 
-    /// Whether a delete covers the key. Like etcd, this ignores deletes without an upper end.
-    fn deleted(&self, key: &Blob) -> bool {
+    /// Whether a delete covers the key. In this check, etcd takes a `range_end` of one zero byte as
+    /// an ordinary key, so a delete without an upper end covers nothing.
+    fn is_deleted(&self, key: &Blob) -> bool {
         self.deletes.iter().any(|span| !matches!(span, Span::From(_)) && span.holds(key))
     }
 }

@@ -61,7 +61,8 @@ struct Input {
     measurement: &'static str,
 }
 
-/// The disk that a script describes.
+/// Combines the script's `disk ... usual` statements into one disk, whichever members they name. A
+/// later statement overrides the properties that it sets.
 pub(super) fn disk(script: &Script) -> DiskModel {
     script.statements().fold(DiskModel::default(), |disk, (_, statement)| match statement {
         Statement::Do(Action::UsualDisk(_, model)) => model.over(&disk),
@@ -128,8 +129,8 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
     let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
-    // A write needs one local round trip, or up to three if the links between members are local
-    // too.
+    // A write needs a local round trip between the client and its member. If the links between
+    // members are local too, forwarding to the leader and replication add up to two more.
     let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
     let mut inputs = disk_inputs(subject, &disk(script));
     inputs.extend([
@@ -138,6 +139,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             is_given: has_option(script, "latency"),
             default: "local round trips of 0.4 to 2 ms".to_owned(),
             range: "local round trips of 0.1 ms",
+            // Faster round trips cannot save more than the time that a write spent in the network.
             matters: is_large(subject, network_ns.min(local_ns)),
             measurement: PING,
         },
@@ -175,11 +177,14 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
 /// The inputs that describe the disks. A figure that was not measured counts as 0.
 fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let figure = |key: &str| subject.median(key).unwrap_or(0.0);
-    let writes = figure("write.achieved_per_s");
-    let [bytes, syncs] = WRITTEN.map(figure);
-    // A request can wait for the bytes of one commit of the database, or for those of its own
-    // write. Without writes the result is meaningless, and is not used.
-    let burst_bytes = (bytes - BYTES_IN_SYNC * syncs) * (1.0 / writes).max(COMMIT_INTERVAL_S);
+    let writes_per_s = figure("write.achieved_per_s");
+    let [bytes_per_s, syncs_per_s] = WRITTEN.map(figure);
+    // Bytes reach the disk in bursts, behind which a request can wait. There is one burst for each
+    // commit of the database, or for each write if writes are rarer than commits. Without writes
+    // the result is meaningless, and is not used.
+    let burst_interval_s = (1.0 / writes_per_s).max(COMMIT_INTERVAL_S);
+    // The bytes that the latency of syncs already includes cause no further delay.
+    let burst_bytes = (bytes_per_s - BYTES_IN_SYNC * syncs_per_s) * burst_interval_s;
     let burst_ns = 1e9 * burst_bytes / USUAL_BANDWIDTH as f64;
     vec![
         Input {
@@ -187,7 +192,7 @@ fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.sync.is_some(),
             default: "syncs of 0.3 to 1.5 ms".to_owned(),
             range: "syncs of 0.1 to 8 ms",
-            matters: writes > 0.0 && is_large(subject, SLOW_SYNC_DELAY_NS),
+            matters: writes_per_s > 0.0 && is_large(subject, SLOW_SYNC_DELAY_NS),
             measurement: FIO,
         },
         Input {
@@ -195,7 +200,7 @@ fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.bandwidth.is_some(),
             default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
             range: "disks of 60MB/s to 1GB/s",
-            matters: (writes > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE)
+            matters: (writes_per_s > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE)
                 || subject.busy(Resource::DiskBandwidth) > BUSY,
             measurement: FIO,
         },
@@ -204,8 +209,9 @@ fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             is_given: disk.iops.is_some(),
             default: "no limit on IOPS".to_owned(),
             range: "a limit of 500 IOPS",
-            // A sync counts as two I/O operations, in addition to those for its bytes.
-            matters: 2.0 * syncs + bytes / BYTES_PER_IO > LOW_IOPS
+            // On a cloud volume, a sync counts as two I/O operations: its data and a block of the
+            // file system's journal. The operations for the written bytes are added.
+            matters: 2.0 * syncs_per_s + bytes_per_s / BYTES_PER_IO > LOW_IOPS
                 && is_large(subject, LOW_IOPS_DELAY_NS),
             measurement: FIO,
         },

@@ -49,11 +49,11 @@ pub struct OutageOptions {
     /// timeout.
     pub heartbeat_intervals: Vec<Duration>,
     /// A setting is recommended only if it is shown to have less than one spurious election in this
-    /// time. `None` means an hour, if there are several settings.
+    /// time. `None` means an hour if there are several settings, and else no recommendation.
     pub tolerate: Option<Duration>,
     /// For how long a setting is observed without faults. `None` means three times `tolerate`,
-    /// which is the shortest time that can show so few elections, but at most 10 minutes with real
-    /// servers.
+    /// which is the shortest time that can show so few elections with 95% confidence, but at most
+    /// 10 minutes with real servers.
     pub observe: Option<Duration>,
     /// How long a member is down before it rejoins. `None` means 30 s.
     pub absence: Option<Duration>,
@@ -212,7 +212,9 @@ impl Experiment<'_> {
         let settings = report.settings.clone();
         let faults = report.faults.clone();
         let work = |case: &Case, seed: u64| {
-            // With one seed for all faults, their runs would be identical up to the fault.
+            // Each of the user's seeds stands for a block of seeds: one for the run without a
+            // fault, and then one for each fault. With a shared seed, those runs would be identical
+            // up to the fault.
             let offset = case.fault.map_or(0, |index| index as u64 + 1);
             let seed = seed.wrapping_mul(scripts.len() as u64 + 1).wrapping_add(offset);
             let script = case.fault.map(|fault| scripts[fault].as_str());
@@ -245,7 +247,8 @@ impl Experiment<'_> {
     fn observe(&mut self, seeds: Seeds, time: Duration) {
         let runs = time.as_secs().div_ceil(FAULT_FREE.as_secs());
         for setting in self.report.candidates() {
-            // Each seed in `seeds` has already had a run without a fault.
+            // Each seed in `seeds` has already had a run without a fault, so the further runs use
+            // the seeds after them. An endless range of seeds leaves none.
             for done in (seeds.count().unwrap_or(runs)..runs).step_by(BATCH as usize) {
                 if interrupt::is_requested() || self.report.is_stable(setting) == Some(false) {
                     break;
@@ -288,6 +291,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let subjects = Vec::from_iter(
         settings.iter().map(|setting| subject("size", &setting.describe(), &choice)),
     );
+    // The notes on the inputs need a script without the defaults that detsim adds.
     let given = plan.scenario(settings[0], None, 0)?.script;
     let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
     let mut experiment =

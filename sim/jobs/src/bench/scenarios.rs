@@ -75,11 +75,12 @@ struct Case {
 }
 
 impl Case {
-    /// The index of a seed's scenario.
-    fn turn(&self, seed: u64) -> usize {
+    /// The index in `placed` of a seed's scenario. Seeds begin at 1, which gets the first one.
+    fn placement_of(&self, seed: u64) -> usize {
         (seed.wrapping_sub(1) % self.placed.len() as u64) as usize
     }
 
+    /// The first scenario. The others differ from it only in where they move the leader.
     fn scenario(&self) -> &Loaded {
         &self.placed[0].scenario
     }
@@ -215,7 +216,7 @@ struct Done {
 
 /// Runs and measures a case with one seed. A ramp causes further runs, which confirm its result.
 fn run_case(case: &Case, seed: u64) -> Done {
-    let Placed { zone, scenario } = &case.placed[case.turn(seed)];
+    let Placed { zone, scenario } = &case.placed[case.placement_of(seed)];
     let record = run_in(&case.choice, scenario, seed);
     let history = &record.history;
     let measured = measurement(history);
@@ -372,6 +373,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
 fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
     let mut per_seed_s = 0.0;
     for case in cases.iter().filter(|case| case.choice.is_deterministic()) {
+        // Of the simulated worlds, only the sandbox has cores.
         let share = if case.choice.kind().has(Capability::Cores) { 1.0 } else { cost::LOOP_SHARE };
         per_seed_s += cost::seconds(&case.scenario().script) * share;
     }
@@ -404,19 +406,23 @@ fn measure(
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
     campaign.run(&series, None, work, |&index, Done { record, run, requests, unconfirmed }| {
         let Case { placed, choice, .. } = &cases[index];
-        let turn = cases[index].turn(record.seed);
-        let scenario = &placed[turn].scenario;
+        let placement = cases[index].placement_of(record.seed);
+        let scenario = &placed[placement].scenario;
         let subject = &mut subjects[index];
-        let command = context.replay_command(&files[index][turn], &record, choice);
+        let command = context.replay_command(&files[index][placement], &record, choice);
         let mut summary = RunSummary { command, ..summary_of(scenario, choice, &record) };
         if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
             subject.note(format!("A run measured nothing: {}", summary.explanation));
         } else {
             subject.add(run, &requests);
-            if !choice.is_deterministic() && 2 * record.cpu_ns > record.history.ended.0 {
+            // In real time, the servers are other processes, so `cpu_ns` is detsim's own work.
+            let used_half_a_core = 2 * record.cpu_ns > record.history.ended.0;
+            if !choice.is_deterministic() && used_half_a_core {
                 subject.note(BUSY_CLIENTS_NOTE.to_owned());
             }
         }
+        // A missed expectation, such as a limit on latency, is an ordinary result of a benchmark.
+        // Any worse verdict means that the cluster itself has failed.
         if record.verdict > Verdict::Unmet {
             subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
         }
@@ -436,7 +442,8 @@ fn measure(
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
         campaign.gate.judge(runs, &case.choice);
         let zones = case.placed.len();
-        if (1..zones).contains(&runs.len()) {
+        let has_untried_zones = !runs.is_empty() && runs.len() < zones;
+        if has_untried_zones {
             subject.note(format!(
                 "The leader's zone matters here. Use {zones} seeds to try each zone, or choose \
                  one with --leader."

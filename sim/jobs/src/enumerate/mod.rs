@@ -140,8 +140,9 @@ impl CrashKind {
         }
     }
 
-    /// The crash point that crashes a member at disk operation `count`, counted from 1.
-    fn crash_point(self, count: u32, back: Duration) -> CrashPoint {
+    /// The crash point that crashes a member at disk operation `count`, counted from 1. The member
+    /// starts again after `downtime`.
+    fn crash_point(self, count: u32, downtime: Duration) -> CrashPoint {
         let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
         let power = self != CrashKind::Kill;
         let names_only = self == CrashKind::Names;
@@ -151,7 +152,7 @@ impl CrashKind {
             count,
             power,
             names_only,
-            back: Some(back),
+            back: Some(downtime),
         }
     }
 }
@@ -242,6 +243,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     });
     done.took = began.elapsed();
     let worst = judge_as_one(&campaign.gate, &mut done.runs, name, &choice);
+    // An enumeration without points has tested nothing, so it must not pass.
     let nothing = "No crash point was selected.".to_owned();
     done.empty = points.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
     let code = done.empty.as_ref().map_or(worst, |case| case.verdict).exit_code();
@@ -297,6 +299,7 @@ fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
     if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
         return;
     }
+    // The two runs are alike until the crash point ends, which it does by its crash or by a `heal`.
     let until = added_fault(record).map_or(Time::NEVER, |point| point.to);
     let found = reference.compare(record, until);
     // The comparison counts as a check, even if the script has no `check` line.
@@ -328,19 +331,23 @@ fn run_crash_free(
 /// needs no `heal` itself, but the added crash point must be disarmed before recovery can be
 /// checked.
 fn with_heal(mut scenario: Loaded, crash_free: &RunRecord) -> Loaded {
-    let heal = Some(Statement::Do(Action::Heal(None)));
     let facts = crash_free.history.facts();
     let scenario_end = scenario.script.last_step();
     let lines = &mut scenario.script.lines;
     if let Some(last) = scenario_end
         && matches!(lines[last].statement, Some(Statement::Converge { .. }))
-        && lines.iter().all(|line| line.statement != heal)
+        && !lines.iter().any(heals_all)
         && facts.faults.lasting.is_empty()
         && facts.processes.downtimes.is_empty()
     {
-        lines.insert(last, Line { statement: heal, ..Line::default() });
+        lines.insert(last, Statement::Do(Action::Heal(None)).into());
     }
     scenario
+}
+
+/// Whether a line is a plain `heal`, which ends all faults.
+fn heals_all(line: &Line) -> bool {
+    line.statement == Some(Statement::Do(Action::Heal(None)))
 }
 
 /// Counts each member's disk operations up to the first `heal`, which disarms all crash points.
@@ -351,8 +358,7 @@ fn count_operations(
     choice: &Choice,
 ) -> Result<Vec<(String, u64)>, Usage> {
     let lines = &scenario.script.lines;
-    let heals = |line: &Line| line.statement == Some(Statement::Do(Action::Heal(None)));
-    let healed = lines.iter().position(heals).unwrap_or(lines.len());
+    let healed = lines.iter().position(heals_all).unwrap_or(lines.len());
     let until_healed = scenario.with_script(Script { lines: lines[..healed].to_vec() });
     let job = Job { scenario: &until_healed, seed: options.seed };
     let (record, counts): (_, Vec<u64>) = inspect(&job, choice, Keep::Nothing, |world, members| {
@@ -409,10 +415,10 @@ fn with_crash_point(
     member: &str,
     at: u32,
     kind: CrashKind,
-    back: Duration,
+    downtime: Duration,
 ) -> Loaded {
     let crash_point =
-        Action::KillAt(vec![Target::Name(member.to_owned())], Some(kind.crash_point(at, back)));
+        Action::KillAt(vec![Target::Name(member.to_owned())], Some(kind.crash_point(at, downtime)));
     let mut script = scenario.script.clone();
     let declares = |line: &Line| {
         matches!(&line.statement, Some(Statement::App { name, .. } | Statement::Member { name, .. })

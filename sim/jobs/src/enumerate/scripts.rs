@@ -17,6 +17,18 @@ struct Made<'a> {
     later: usize,
 }
 
+/// The sort key of a crash point. Lower ranks are tried first, and the fields are in the order of
+/// their importance.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub struct Rank {
+    /// Writes come last, because a crash at one of them is the least likely to do harm.
+    is_write: bool,
+    /// The last operation of each kind in each command comes first, then the last but one, and so
+    /// on. The commands thus take turns, and one `rm -r` does not use up the time budget.
+    later: usize,
+    kind: DiskOperation,
+}
+
 impl<'a> ScriptOperations<'a> {
     /// Collects the operations from the record of the crash-free run.
     pub fn of(run: &'a RunRecord) -> ScriptOperations<'a> {
@@ -38,14 +50,13 @@ impl<'a> ScriptOperations<'a> {
         ScriptOperations(all)
     }
 
-    /// The sort key of a crash point: lower keys are tried first. Writes come last. The commands
-    /// take turns, so that the many operations of one `rm -r` do not use up the time budget.
-    pub fn rank(&self, host: &str, number: u32) -> (bool, usize, DiskOperation) {
+    /// The rank of the crash points at a host's disk operation with this number.
+    pub fn rank(&self, host: &str, number: u32) -> Rank {
         let made = self.0.get(&(host, number.into()));
         // An operation of a server ranks after those of all scripts.
         let (later, kind) =
             made.map_or((usize::MAX, DiskOperation::Write), |made| (made.later, made.kind));
-        (kind == DiskOperation::Write, later, kind)
+        Rank { is_write: kind == DiskOperation::Write, later, kind }
     }
 
     /// Describes an operation, such as "a rename of `mv a b`". `None` if no script made it.

@@ -136,7 +136,7 @@ impl Archive {
         let fail = archive_error(&self.directory);
         written.map_err(fail)?;
         if let Some(oldest) = oldest_kept {
-            self.remove_runs(oldest).map_err(fail)?;
+            self.remove_runs_before(oldest).map_err(fail)?;
         }
         self.database.flush().map(drop).map_err(|error| fail(error.into()))
     }
@@ -155,15 +155,16 @@ impl Archive {
         Ok(())
     }
 
-    /// Removes the results of the nightly runs that precede `before`.
-    fn remove_runs(&self, before: &Night) -> io::Result<()> {
+    /// Removes the results of the nightly runs that precede `oldest_kept`. Only the seeds below its
+    /// first one are examined. Such a seed may still belong to a later run of a plan, which stays.
+    fn remove_runs_before(&self, oldest_kept: &Night) -> io::Result<()> {
         let seeds = self.database.open_tree(SEEDS)?;
-        for entry in seeds.range(..before.first_seed.to_be_bytes()) {
+        for entry in seeds.range(..oldest_kept.first_seed.to_be_bytes()) {
             let (key, value) = entry?;
             // An entry that cannot be read, or is too old to name its night, gives `None`, which is
             // less than any number. Its seed alone then decides.
             let night = serde_json::from_slice(&value).ok().and_then(|run: StoredRun| run.night);
-            if night < Some(before.number) {
+            if night < Some(oldest_kept.number) {
                 seeds.remove(key)?;
             }
         }
@@ -268,6 +269,7 @@ fn require_archive(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+/// The JSON file of the nightly run with this number.
 fn file_of(directory: &Path, number: u64) -> PathBuf {
     directory.join(format!("{NIGHTS}/{number:05}.json"))
 }
@@ -304,6 +306,7 @@ fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
     }
 }
 
+/// Whether sled gives this name to one of its files or directories.
 fn is_of_database(name: &str) -> bool {
     ["db", "conf", "blobs"].contains(&name) || name.starts_with("snap.0")
 }

@@ -157,6 +157,7 @@ impl<'a> Tester<'a> {
             .about(&scenario.name);
         }
         if let Some(name) = &options.finding {
+            // The parser of scenarios knows all rules. A name without `/` is not that of one rule.
             let is_rule =
                 context.registry.parse("", &format!("cluster n1\nallow finding {name}")).is_ok();
             if !is_rule || !name.contains('/') {
@@ -255,6 +256,7 @@ impl<'a> Tester<'a> {
             if let Some(Candidate { failed: failed @ 1.., finding, .. }) = best
                 && (failed >= FAILURES || !has_more)
             {
+                // Both builds have run the same seeds, so either one gives the number of runs.
                 return Ok((finding, runs_needed(failed, ends[0].runs)));
             }
             if !has_more {
@@ -326,6 +328,7 @@ pub fn bisect(
     let (before, after) = search(names.len(), is_new)?;
     let [passing, failing] =
         if new_fails { [before, after] } else { [after, before] }.map(|at| &names[at]);
+    // If only the passing build's workloads left out some requests, it may still have the bug.
     for what in avoided[passing].difference(&avoided[failing]) {
         context
             .monitor
@@ -354,6 +357,8 @@ pub fn test_build(
     if per_10k == 0 {
         return Err(Usage("--failure-rate must be above 0%".to_owned()));
     }
+    // A build with the bug passes `n` runs with a probability of `(1 - rate) ^ n`. This is the
+    // least `n` that brings it down to `RISK`. At a rate of 100%, one run is still needed.
     let needed = RISK.log(1.0 - f64::from(per_10k) / 10_000.0).ceil().max(1.0) as u64;
     let tester = Tester::new(context, options)?;
     Ok(tester.test(&mut tester.obtain(build), options.finding.as_deref(), needed))
@@ -391,6 +396,8 @@ fn runs_needed(failed: u64, runs: u64) -> u64 {
     let mut risk = 1.0;
     let mut passed = 0;
     while risk > RISK {
+        // After `s` passes in `n` runs, the next run passes with a probability of
+        // `(s + 1) / (n + 2)`. Both counts include the passes that this loop has assumed.
         risk *= (runs - failed + passed + 1) as f64 / (runs + passed + 2) as f64;
         passed += 1;
     }

@@ -90,7 +90,8 @@ pub fn bare(text: &str) -> &str {
         .map_or(text, |(_, description)| description)
 }
 
-/// Classifies the error `text` that a call has received.
+/// Classifies the error `text` that a call has received. An assertion counts as one even if it
+/// cannot apply to such a call: the checker `answers` reports that.
 pub fn meaning(call: &Call, text: &str) -> Meaning {
     match call {
         _ if applies(call, bare(text)).is_some() => Meaning::Assertion,
@@ -113,7 +114,8 @@ fn contains_any(text: &str, parts: &[&str]) -> bool {
 }
 
 /// Whether an error shows that the cluster does not serve, even if what the error asserts is true.
-/// For requests that are not about keys or leases, only a timeout shows that.
+/// For requests that are not about keys or leases, only a timeout shows that, and only if the call
+/// is not meant to wait.
 pub fn is_unserved(call: &Call, text: &str) -> bool {
     if Model::covers(call) {
         meaning(call, text) != Meaning::Assertion || [NO_SPACE, CORRUPT, LEARNER].contains(&text)
@@ -155,6 +157,7 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
                 || call.is_serializable_read()
                 || matches!(call, Call::Concurrency(_))
         }
+        // A learner serves HTTP, its status and serializable reads, but no streamed reads.
         LEARNER => {
             !is_http
                 && *call != Call::Status
@@ -231,10 +234,12 @@ fn refusal_applies(call: &Call, refusal: Refusal) -> bool {
         Call::HashKv { .. } => matches!(refusal, Refusal::Compacted | Refusal::FutureRevision),
         // A call that waits does so with a watch, which a compaction can cancel.
         Call::Concurrency(_) if refusal == Refusal::Compacted => waits(call),
+        // The member puts a contender's key, with the contender's lease, in a transaction.
         Call::Concurrency(call) => {
             call.contender().is_some()
                 && matches!(refusal, Refusal::LeaseNotFound | Refusal::TooManyOps)
         }
+        // This is deliberately wide. The model decides which refusal fits a call that it covers.
         _ => call.is_linearizable() || call.is_serializable_read(),
     }
 }

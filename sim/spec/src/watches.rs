@@ -35,6 +35,7 @@ pub fn responses(history: &History) -> BTreeMap<OpId, Vec<&Watched>> {
 pub fn position(watch: &Watch, responses: &[&Watched]) -> i64 {
     let start = match (watch.start_revision, responses.first()) {
         (0, Some(created)) => created.message.revision,
+        // The watch needs no event from before its start revision.
         (start, _) => start - 1,
     };
     responses.iter().filter_map(|it| delivered_up_to(&it.message)).fold(start, i64::max)
@@ -62,7 +63,7 @@ fn watch_of(operation: &Operation) -> Option<&Watch> {
     if let Call::Watch(watch) = &operation.call { Some(watch) } else { None }
 }
 
-/// A watch of an application that its member has created.
+/// A watch that an application has requested, and that a member has confirmed.
 #[derive(Debug)]
 pub struct AppWatch<'a> {
     /// The operation that opened the watch.
@@ -98,6 +99,8 @@ impl AppWatch<'_> {
     pub fn is_broken(&self, history: &History) -> bool {
         let facts = history.facts();
         let Operation { invoked, completed, member, .. } = self.operation;
+        // A watch that ended without a reply may have been lost to any disturbance while it was
+        // open, to an instantaneous fault at the moment of its end, or to its member's downtime.
         let is_lost = self.operation.reply().is_none()
             && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
                 || facts.faults.instant.iter().any(|it| it.at == *completed)
@@ -108,7 +111,7 @@ impl AppWatch<'_> {
     }
 }
 
-/// The watches of an application that their members have created.
+/// The watches of an application that a member has confirmed.
 pub fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
     let mut messages = responses(history);
     let watches = history.calls_of(app).filter_map(|operation| {

@@ -30,6 +30,8 @@ fn rate(settings: &Settings) -> f64 {
     match (settings.ramp("rate"), settings.number("clients")) {
         (Some((from, to)), _) if from != to => RAMP_FACTOR * from.midpoint(to) as f64,
         (Some((rate, _)), _) => rate as f64,
+        // In a closed loop, the clients' number sets the rate until the cluster is saturated, by
+        // either the requests or their bytes.
         (None, clients) => {
             let most = CLOSED_LOOP_BYTES / settings.number("size").unwrap_or(1).max(1);
             clients.unwrap_or(1).saturating_mul(CLIENT_RATE).min(CLOSED_LOOP_RATE).min(most) as f64
@@ -40,6 +42,8 @@ fn rate(settings: &Settings) -> f64 {
 /// The estimated CPU seconds of one run with sandboxed members.
 pub(super) fn seconds(script: &Script) -> f64 {
     let mut cluster_size = 0;
+    // `per_member` is the CPU time of one member so far. `per_second` is what each further
+    // simulated second adds to it, under the workloads that have started.
     let mut per_second = CPU_S_PER_SECOND;
     let mut per_member = CPU_S_PER_START;
     for step in script.steps() {

@@ -38,8 +38,8 @@ const COST_RATIO_MAX: f64 = 10.0;
 /// If the time per request grows with a lower power of the cost than this, something else than the
 /// processor limits the load, and a fit would be noise. The value is a chosen margin.
 const SENSITIVITY_MIN: f64 = 0.25;
-/// The second cost that is tried lies outside these chosen bounds, which keeps it far enough from
-/// the default of 1 to show what the processor changes.
+/// The second cost that is tried is at most the first of these bounds, or at least the second. That
+/// keeps it far enough from the default of 1 to show what the processor changes.
 const SECOND_COST_BELOW: f64 = 0.7;
 const SECOND_COST_ABOVE: f64 = 1.4;
 /// A simulated rate that is off by less than this fraction is not corrected further.
@@ -94,17 +94,21 @@ impl Fit {
         // the real one. It is about linear in the cost, and the fit is where it equals 1.
         let time = |cost| simulated_rate(context, setup, cost).map(|rate| real[0] / rate);
         let default_time = time(1.0)?;
+        // If the time were proportional to the cost, the fit would be at `1 / default_time`.
         let second_cost = plausible(if default_time > 1.0 {
             default_time.recip().min(SECOND_COST_BELOW)
         } else {
             default_time.recip().max(SECOND_COST_ABOVE)
         });
         let second_time = time(second_cost)?;
+        // This is the exponent in `time = default_time * cost ^ sensitivity`. It is 1 if only the
+        // processor limits the load, and 0 if the processor has no effect.
         let sensitivity = (second_time / default_time).ln() / second_cost.ln();
         if sensitivity < SENSITIVITY_MIN {
             return Ok(Fit { real, speed: None });
         }
-        // The fit on the straight line through the first simulation and another one.
+        // Draws a straight line through the first simulation, at `(1, default_time)`, and another
+        // one, at `(cost, time)`. Returns the cost at which that line has a time of 1.
         let solve = |cost: f64, time: f64| {
             plausible(1.0 + (1.0 - default_time) * (cost - 1.0) / (time - default_time))
         };
@@ -149,8 +153,8 @@ fn speed(cost: f64) -> Processor {
     Processor::Percent(NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN))
 }
 
-/// Simulates the load briefly, and returns the requests per second. `cost` is the inverse of the
-/// processor's speed.
+/// Simulates the load briefly with seed 1, and returns the requests per second. `cost` is the
+/// inverse of the processor's speed. If the leader's zone matters, only the first zone is tried.
 fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let short = Setup {
         cluster: ClusterOptions { cpu: Some(speed(cost)), ..setup.cluster.clone() },

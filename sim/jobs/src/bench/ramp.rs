@@ -38,12 +38,15 @@ pub(super) struct Ramp {
     setup: Loaded,
     workload: Named,
     rates: RangeInclusive<u64>,
+    /// The total time of the `warm-up` statements between the workload and its `run`.
     warm_up: Duration,
+    /// The time of that `run` statement.
     time: Duration,
 }
 
 impl Ramp {
-    /// Finds the ramp of a scenario. `None` if it has no ramp, or has one only inside a `repeat`.
+    /// Finds the first ramp of a scenario. `None` if it has no ramp, if no `run` statement follows
+    /// the ramp, or if the ramp is inside a `repeat`.
     pub fn of(scenario: &Loaded) -> Option<Ramp> {
         let mut rest = scenario.script.lines.iter();
         let mut setup = Vec::new();
@@ -52,6 +55,7 @@ impl Ramp {
             if let Some(Statement::Workload(workload)) = &line.statement
                 && let Some(&Value::Ramp(from, to)) = workload.settings.get("rate")
             {
+                // A trial at a constant rate of 0 would send no request.
                 break (workload, from.max(1), to.max(1));
             }
             setup.push(line.clone());

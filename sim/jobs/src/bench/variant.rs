@@ -54,8 +54,8 @@ fn apply(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
         }
         Some("option") => lines.insert(cluster, variant.to_owned()),
         Some(word) => {
-            // Insert it after the last statement of the same kind that precedes the load, which
-            // would otherwise override it. Without a load, it goes before the first `start`.
+            // The statement goes before the first `start`. If a statement of the same kind stands
+            // between that line and the load, it would override the variant, which then follows it.
             let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
             let last = setup.iter().rposition(|line| line.starts_with(&format!("{word} ")));
             lines.insert(

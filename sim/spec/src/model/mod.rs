@@ -55,6 +55,7 @@ impl Answer {
             if range.sort_target != SortTarget::Key {
                 sorted.push(reply.kvs.clone());
             }
+            // `more` is set only if the limit is positive, so the cast is exact.
             if reply.more {
                 reply.kvs.truncate(range.limit as usize);
             }
@@ -104,7 +105,8 @@ impl Model {
         }
     }
 
-    /// The state before the first operation of a cluster's history.
+    /// The state before the first operation of a cluster's history. The store is empty unless the
+    /// cluster was restored from a snapshot whose content is known.
     pub fn of(history: &History) -> Model {
         let restored =
             history.origin.as_ref().and_then(|it| Model::restored(&history.settings, it));
@@ -352,6 +354,7 @@ impl Model {
 
     /// Undoes the one request executed since [`Model::mark`] took the checkpoint.
     pub fn undo(&mut self, to: Checkpoint) {
+        // A revoked lease must exist again before its keys can be attached to it.
         while self.leases.steps() > to.lease_steps {
             self.leases.undo();
         }
@@ -386,7 +389,8 @@ impl Model {
         }
     }
 
-    /// The model has no clock, so a lease that exists has all of its TTL left.
+    /// The reply to `LeaseTimeToLive`. The model has no clock, so a lease that exists has all of
+    /// its TTL left. etcd reports an unknown lease with a TTL of -1, and not with an error.
     fn time_to_live(&self, id: i64, wants_keys: bool) -> Body {
         let Some(lease) = self.leases.get(id) else {
             return Body::LeaseTimeToLive { id, ttl_s: -1, granted_ttl_s: 0, keys: Vec::new() };

@@ -160,38 +160,26 @@ fn execute(
         runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         let Err(stop) = interpreter.execute(runner, step) else { continue };
         runner.execution.statements.push(began);
-        let location = step.location().map(|location| format!("{location}: ")).unwrap_or_default();
         // A retry storm always ends the run, and is not the failure of a statement.
-        if matches!(stop, Stop::Failed)
-            && !runner.app_calls.has_stormed
-            && let Some(deviation) = runner.execution.deviations.last_mut()
-        {
-            deviation.statement = label(&steps[..executed], step);
-            // The rounds of a `repeat` have the same text, so the message needs the location.
-            if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
-                deviation.what.insert_str(0, &location);
-            }
-            let is_allowed = deviation.is_allowed(&policy::of(script, executed, &runner.options));
-            let may_go_on = match step.statement {
-                // A request without `; expect` prepares later lines, which need its success.
-                Statement::Operation(request) if request.expect.is_empty() => is_allowed,
-                Statement::Operation(_) | Statement::Expect(_) => {
-                    is_allowed || (unmet < UNMET_MAX && !runner.options.fails_fast())
+        if matches!(stop, Stop::Failed) && !runner.app_calls.has_stormed {
+            match attribute_deviation(runner, script, &steps[..executed], step) {
+                Severity::Allowed => {
+                    interpreter.plan.push(step.statement.clone());
+                    continue;
                 }
-                _ => false,
-            };
-            if may_go_on {
-                if !is_allowed {
+                Severity::Unmet if unmet < UNMET_MAX && !runner.options.fails_fast() => {
                     if unmet == 0 {
                         interpreter.plan.mark_first_failure();
                     }
                     unmet += 1;
+                    interpreter.plan.push(step.statement.clone());
+                    continue;
                 }
-                interpreter.plan.push(step.statement.clone());
-                continue;
+                Severity::Unmet | Severity::Fatal => {}
             }
         }
-        let locate = |what: String| format!("{location}`{}`: {what}", step.statement);
+        let locate =
+            |what: String| format!("{}`{}`: {what}", location_prefix(step), step.statement);
         let stop = match stop {
             // After a failed expectation, a statement may be impossible as a consequence, for
             // example because there is no leader. That is not a second failure.
@@ -203,6 +191,44 @@ fn execute(
         return (Some(stop), executed);
     }
     (None, steps.len())
+}
+
+/// What a failed statement means for the rest of the script.
+enum Severity {
+    /// The scenario allows the deviation, so the script continues.
+    Allowed,
+    /// An expectation has failed, but the later statements do not depend on it.
+    Unmet,
+    /// The later statements may depend on the one that has failed.
+    Fatal,
+}
+
+/// Marks the latest deviation as that of `step`, which has just failed after the steps `earlier`.
+fn attribute_deviation(
+    runner: &mut Runner<'_>,
+    script: &Script,
+    earlier: &[Step<'_>],
+    step: &Step<'_>,
+) -> Severity {
+    let Some(deviation) = runner.execution.deviations.last_mut() else { return Severity::Fatal };
+    deviation.statement = label(earlier, step);
+    // The rounds of a `repeat` have the same text, so the message needs the location.
+    if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
+        deviation.what.insert_str(0, &location_prefix(step));
+    }
+    let is_allowed = deviation.is_allowed(&policy::of(script, earlier.len(), &runner.options));
+    match step.statement {
+        Statement::Operation(_) | Statement::Expect(_) if is_allowed => Severity::Allowed,
+        // A request without `; expect` prepares later lines, which need its success.
+        Statement::Operation(request) if request.expect.is_empty() => Severity::Fatal,
+        Statement::Operation(_) | Statement::Expect(_) => Severity::Unmet,
+        _ => Severity::Fatal,
+    }
+}
+
+/// A step's location as the beginning of a message. It is empty if the step has no location.
+fn location_prefix(step: &Step<'_>) -> String {
+    step.location().map(|location| format!("{location}: ")).unwrap_or_default()
 }
 
 /// The text of a step's statement. If earlier lines have the same text, a comment numbers this

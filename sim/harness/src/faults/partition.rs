@@ -144,7 +144,7 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
             let Some(leader) = leader else { return Vec::new() };
             order.retain(|member| *member != leader);
             order.insert(0, leader);
-            order.truncate(((view.members - 1) / 2).max(1));
+            order.truncate(((count - 1) / 2).max(1));
             order.sort_unstable();
             apart(&order)
         }

@@ -321,7 +321,6 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
         .filter(|host| has_intact_links(*host) && caller.is_none_or(|calling| calling == *host));
     View {
         names: cluster.members.iter().map(|member| member.name.clone()).collect(),
-        members: configured.len(),
         healthy: configured.iter().copied().filter(|index| cluster.is_working(*index)).collect(),
         configured,
         leader,

@@ -52,7 +52,6 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
     let flags: Vec<(String, String)> = flags.collect();
     View {
         names: (1..=hosts).map(|number| format!("n{number}")).collect(),
-        members,
         configured: (0..members).map(MemberIndex).collect(),
         healthy: (0..members).map(MemberIndex).collect(),
         apps: Vec::new(),

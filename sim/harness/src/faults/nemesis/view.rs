@@ -12,8 +12,6 @@ use crate::faults::application::Caller;
 pub struct View {
     /// Member names by index.
     pub names: Vec<String>,
-    /// How many members are in the configuration.
-    pub members: usize,
     /// The members of the configuration, in ascending order.
     pub configured: Vec<MemberIndex>,
     /// The members that a fault may hit, in ascending order. They are running, and neither paused
@@ -86,10 +84,11 @@ impl View {
             "follower" => Some(*host) != self.leader,
             _ => true,
         });
+        let members = self.configured.len();
         let count = match role {
-            "minority" => (self.members - 1) / 2,
-            "majority" => self.members / 2 + 1,
-            "all" => self.members,
+            "minority" => (members - 1) / 2,
+            "majority" => members / 2 + 1,
+            "all" => members,
             _ => 1,
         };
         hosts.truncate(count);

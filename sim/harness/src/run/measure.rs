@@ -80,7 +80,7 @@ fn is_served(outcome: &Outcome) -> bool {
 pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> Vec<Sample<'a>> {
     let load = &history.load;
     let mut samples = Vec::new();
-    for operation in history.operations.iter().filter(|it| !load.retried.contains(&it.id)) {
+    for operation in history.operations.iter().filter(|sent| !load.retried.contains(&sent.id)) {
         let due = load.due(operation);
         let outcome = operation.outcome.as_ref();
         let latency = match outcome {
@@ -128,8 +128,8 @@ pub fn requests(
         requests.served = requests.ended;
     }
     for sample in samples.iter().filter(|sample| class.contains(&sample.operation.call)) {
-        let is_served = sample.outcome.is_some() && sample.latency != NEVER;
-        requests.served += u64::from(is_served && period.contains(&sample.operation.completed));
+        let was_served = sample.outcome.is_some_and(is_served);
+        requests.served += u64::from(was_served && period.contains(&sample.operation.completed));
         if sample.is_in(class, period) {
             requests.latencies.record(sample.latency);
             requests.ended += u64::from(sample.outcome.is_some());
@@ -237,9 +237,9 @@ fn latency_parts(
         return None;
     }
     writes.retain(|write| write.latency.abs_diff(median) <= median / TYPICAL_WITHIN);
-    let vias = Vec::from_iter(writes.iter().map(|write| write.operation.member));
-    let served = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
-    resources::split_latency(usage, median, &vias, served.count() as u64)
+    let entry_members = Vec::from_iter(writes.iter().map(|write| write.operation.member));
+    let ended = samples.iter().filter(|sample| period.contains(&sample.operation.completed));
+    resources::split_latency(usage, median, &entry_members, ended.count() as u64)
 }
 
 /// The requests of a load that has ended, and their period. The period begins `warm_up` before the
@@ -301,22 +301,24 @@ fn outages_of(
     let mut all = outages(selected.filter(|request| !is_refused(request)), &(start..measured.end));
     all.retain(|outage| measured.start < outage.until());
     if let Some(last) = all.last_mut().filter(|last| !last.has_ended) {
-        // The outage is not still open if clients merely stopped sending such requests while the
-        // cluster served their other writes.
-        let later = last.until().after(ABANDONED)..load.end;
-        let mut sent = history.operations.iter().filter(|request| later.contains(&request.invoked));
-        last.has_ended = sent.any(|request| request.call.may_put() && request.reply().is_some());
-        // If the newest request has succeeded, the older ones were only lost, for example at a
-        // deposed leader. That is not an outage.
         let newest = history
             .operations
             .iter()
             .rfind(|request| is_relevant(&request.call) && request.invoked < measured.end);
-        if let Some(newest) = newest
-            && newest.reply().is_some()
-            && newest.completed <= measured.end
+        if newest.is_some_and(|newest| newest.reply().is_some() && newest.completed <= measured.end)
         {
+            // The newest request has succeeded, so the older ones were only lost, for example at a
+            // deposed leader. That is not an outage.
             all.pop();
+        } else {
+            // The outage is not still open if clients merely stopped sending such requests while
+            // the cluster served their other writes.
+            let later = last.until().after(ABANDONED)..load.end;
+            last.has_ended = history.operations.iter().any(|request| {
+                later.contains(&request.invoked)
+                    && request.call.may_put()
+                    && request.reply().is_some()
+            });
         }
     }
     all

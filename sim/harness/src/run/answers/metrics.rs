@@ -3,19 +3,18 @@
 use detsim_language::response::Comparison;
 use detsim_record::split_series;
 
-/// One series of the metrics, or a selector. A selector's value is unused.
+/// The name and the labels of a series, or of a selector.
 struct Series<'a> {
     name: &'a str,
     labels: Vec<(&'a str, &'a str)>,
-    value: f64,
 }
 
 impl<'a> Series<'a> {
-    fn new(text: &'a str, value: f64) -> Series<'a> {
+    fn parse(text: &'a str) -> Series<'a> {
         let (name, labels) = split_series(text);
         let labels = labels.filter_map(|label| label.split_once('='));
         let labels = labels.map(|(label, value)| (label, value.trim_matches('"'))).collect();
-        Series { name, labels, value }
+        Series { name, labels }
     }
 }
 
@@ -26,22 +25,22 @@ fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     if !page.starts_with("# ") {
         return Err("a response that is not in the Prometheus text format".to_owned());
     }
-    let wanted = Series::new(selector, 0.0);
+    let wanted = Series::parse(selector);
     let samples = page.lines().filter(|line| line.starts_with(wanted.name)).filter_map(|line| {
         let (series, value) = line.rsplit_once(' ')?;
-        Some(Series::new(series, value.parse().ok()?))
+        Some((Series::parse(series), value.parse::<f64>().ok()?))
     });
-    let mut named = Vec::from_iter(samples.filter(|series| series.name == wanted.name));
+    let mut named = Vec::from_iter(samples.filter(|(series, _)| series.name == wanted.name));
     if named.is_empty() {
         return Ok(None);
     }
     let exists =
-        |label| named.iter().flat_map(|series| &series.labels).any(|(name, _)| *name == label);
+        |label| named.iter().flat_map(|(series, _)| &series.labels).any(|(name, _)| *name == label);
     if let Some((label, _)) = wanted.labels.iter().find(|(label, _)| !exists(*label)) {
         return Err(format!("no label {label} in {}", wanted.name));
     }
-    named.retain(|series| wanted.labels.iter().all(|label| series.labels.contains(label)));
-    Ok(Some(named.iter().map(|series| series.value).collect()))
+    named.retain(|(series, _)| wanted.labels.iter().all(|label| series.labels.contains(label)));
+    Ok(Some(named.iter().map(|(_, value)| *value).collect()))
 }
 
 /// Compares the sum of the selected series with a number or with another sum. A server creates a
@@ -50,8 +49,7 @@ pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {
     let Comparison { subject, relation, operand } = comparison;
     let sum = |selector: &str| -> Result<f64, String> {
         let values = select(selector, page)?;
-        let values =
-            values.ok_or_else(|| format!("no metric {}", Series::new(selector, 0.0).name))?;
+        let values = values.ok_or_else(|| format!("no metric {}", Series::parse(selector).name))?;
         // `sum` would give -0 for no values, which a message would show with its sign.
         Ok(values.iter().fold(0.0, |sum, value| sum + value))
     };

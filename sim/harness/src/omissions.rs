@@ -10,7 +10,7 @@ use detsim_record::MemberIndex;
 #[derive(Debug, Default)]
 pub struct Omissions {
     /// The crash points that have not fired, each with its member and its statement.
-    awaited: Vec<(MemberIndex, String)>,
+    armed: Vec<(MemberIndex, String)>,
     /// The stalls in named functions, each with its member. The member may never call them.
     pub named_stalls: Vec<(MemberIndex, Action)>,
     /// The kinds of the workloads that have no rate, and whose clients only pause after each
@@ -31,7 +31,7 @@ impl Omissions {
 
     /// Notes that the run reports percentiles. Adds a remark for each workload without a rate,
     /// because those distort percentiles.
-    pub fn reports_percentiles(&mut self) {
+    pub fn note_percentiles(&mut self) {
         let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
              percentiles are therefore too low; only `max` and `outage` are reliable";
         for kind in std::mem::take(&mut self.unpaced) {
@@ -40,18 +40,18 @@ impl Omissions {
     }
 
     /// Records that a crash point was armed.
-    pub fn awaits(&mut self, member: MemberIndex, action: &Action) {
-        self.awaited.push((member, action.to_string()));
+    pub fn note_armed(&mut self, member: MemberIndex, action: &Action) {
+        self.armed.push((member, action.to_string()));
     }
 
     /// Records that a crash point fired or was disarmed.
-    pub fn stop_awaiting(&mut self, member: MemberIndex) {
-        self.awaited.retain(|(whose, _)| *whose != member);
+    pub fn note_disarmed(&mut self, member: MemberIndex) {
+        self.armed.retain(|(whose, _)| *whose != member);
     }
 
     /// Returns the remarks. `unanswered` lists the workloads without a successful operation.
     pub fn remarks(mut self, unanswered: &[&str]) -> Vec<String> {
-        for (_, given) in std::mem::take(&mut self.awaited) {
+        for (_, given) in std::mem::take(&mut self.armed) {
             self.leave_out(&given, "never happened");
         }
         self.left_out

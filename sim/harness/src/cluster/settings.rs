@@ -71,13 +71,13 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let default = Settings::default();
     let number = |flag, default| process.number(flag).unwrap_or(default);
     // Unlike for the other flags, 0 is a real limit for these counts and not the default.
-    let count =
+    let number_or_zero =
         |flag, default| process.flag(flag).and_then(|value| value.parse().ok()).unwrap_or(default);
     let timing = Timing::of(&process.flags);
     let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
     Settings {
-        max_txn_ops: count("max-txn-ops", default.max_txn_ops),
-        max_learners: count("max-learners", default.max_learners),
+        max_txn_ops: number_or_zero("max-txn-ops", default.max_txn_ops),
+        max_learners: number_or_zero("max-learners", default.max_learners),
         election_timeout_ms: timing.election_ms,
         lease_ttl_min_s: timing.lease_ttl_min_s() as i64,
         quota_bytes: number("quota-backend-bytes", default.quota_bytes),
@@ -90,13 +90,13 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
 }
 
 /// What the flags of each real server promise, such as how much history it keeps. Empty if
-/// `promised` fails for any of them, because the rules about flags need those of all processes.
+/// `promises_of` fails for any of them, because the rules about flags need those of all processes.
 pub fn promises(history: &History) -> Vec<ProcessFlags> {
-    history.processes.iter().map(promised).collect::<Option<_>>().unwrap_or_default()
+    history.processes.iter().map(promises_of).collect::<Option<_>>().unwrap_or_default()
 }
 
 /// What the flags of one process promise. `None` if a retention or an interval cannot be parsed.
-fn promised(process: &ServerProcess) -> Option<ProcessFlags> {
+fn promises_of(process: &ServerProcess) -> Option<ProcessFlags> {
     let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
     let is_on = |flag, default| process.flag(flag).map_or(default, |value| value == "true");
     let kept =

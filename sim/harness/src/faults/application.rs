@@ -117,7 +117,7 @@ pub struct Caller {
     host: MemberIndex,
     /// The member that got the application's latest call, followed by the members of its open
     /// calls. For a Kubernetes controller, this is the API server.
-    members: Vec<MemberIndex>,
+    callees: Vec<MemberIndex>,
     /// Whether the latest call opens a watch.
     opens_watch: bool,
     is_watching: bool,
@@ -130,15 +130,15 @@ impl Caller {
     pub(crate) fn of(history: &History, host: MemberIndex) -> Option<Caller> {
         let app = history.app_on(host)?;
         if history.api_requests_of(app).next().is_some() {
-            let members = vec![history.api_server()?.host?];
-            return Some(Caller { host, members, ..Caller::default() });
+            let callees = vec![history.api_server()?.host?];
+            return Some(Caller { host, callees, ..Caller::default() });
         }
         let mut calls = history.calls_of(app);
         let latest = calls.clone().next_back()?;
         let mut open = calls.clone().filter(|call| call.outcome.is_none());
         Some(Caller {
             host,
-            members: [latest].into_iter().chain(open.clone()).map(|call| call.member).collect(),
+            callees: [latest].into_iter().chain(open.clone()).map(|call| call.member).collect(),
             opens_watch: matches!(latest.call, Call::Watch(_)),
             is_watching: open.any(|call| matches!(call.call, Call::Watch(_))),
             has_token: calls.any(|call| {
@@ -147,11 +147,16 @@ impl Caller {
             ttl: history.ttl_of(app, Time::NEVER),
         })
     }
+
+    /// The member that got the application's latest call.
+    fn latest_callee(&self) -> MemberIndex {
+        self.callees[0]
+    }
 }
 
 /// The kinds of calls that trigger the faults of a built-in nemesis. Empty if its faults need no
 /// trigger.
-pub fn awaited(settings: &Settings) -> &[String] {
+pub fn triggering_calls(settings: &Settings) -> &[String] {
     settings.words(ON.name)
 }
 
@@ -209,7 +214,7 @@ fn tick() -> Request {
 /// Blocks the responses to an application's latest call, and then continues as `then=` says.
 fn lost_answer(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
-    strike.members = vec![caller.members[0]];
+    strike.members = vec![caller.latest_callee()];
     let responses = strike.view.sides(&strike.members, &[caller.host], Direction::OneWay);
     let from =
         if caller.opens_watch { *strike.stream.pick(&[NOW, WATCH_CREATION_TIME]) } else { NOW };
@@ -279,7 +284,7 @@ fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
     if !strike.view.has_free_peer_links() {
         return Vec::new();
     }
-    let member = *strike.stream.pick(&caller.members);
+    let member = *strike.stream.pick(&caller.callees);
     partition(&strike.view.links_of(&[member]), NOW, strike.lasts)
 }
 
@@ -290,7 +295,7 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
     }
     // A former leader is a whole term behind, whereas a follower only lacks some revisions. Both
     // cases are tried.
-    let any = *strike.stream.pick(&strike.view.others(&caller.members[..1]));
+    let any = *strike.stream.pick(&strike.view.others(&[caller.latest_callee()]));
     let stale = *strike.stream.pick(&[any, strike.view.leader.unwrap_or(any)]);
     let others = strike.view.others(&[stale]);
     // Until `turn`, the application talks to the others, and learns of a newer revision. From then
@@ -310,7 +315,7 @@ fn stale_member(strike: &mut Strike<'_>) -> Parts {
 
 fn silent_connection(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
-    let member = *strike.stream.pick(&caller.members);
+    let member = *strike.stream.pick(&caller.callees);
     vec![(NOW, Action::HalfOpen(strike.view.sides(&[caller.host], &[member], Direction::OneWay)))]
 }
 
@@ -318,7 +323,7 @@ fn silent_connection(strike: &mut Strike<'_>) -> Parts {
 /// the cluster.
 fn token_expiry(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |caller| caller.has_token) else { return Vec::new() };
-    let ttl_s = value_of(&strike.view.flags[caller.members[0]], "auth-token-ttl")
+    let ttl_s = value_of(&strike.view.flags[caller.latest_callee()], "auth-token-ttl")
         .and_then(|seconds| seconds.parse().ok())
         .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
     isolate(strike, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)

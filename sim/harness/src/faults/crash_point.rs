@@ -105,9 +105,9 @@ pub fn kill_at(targets: &mut Targets, point: Option<CrashPoint>) -> Injection<'_
     let given = Action::KillAt(targets.clone(), point);
     let mut injection = Injection::on_members(targets, move |control, member| {
         if point.is_none() {
-            control.omissions.stop_awaiting(member);
+            control.omissions.note_disarmed(member);
         } else if control.source == Source::Statement {
-            control.omissions.awaits(member, &given);
+            control.omissions.note_armed(member, &given);
         }
         arm(control, member, point)
     });
@@ -184,7 +184,7 @@ pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Dur
 /// n1`.
 fn take_fired(control: &mut Control<'_>, member: MemberIndex) -> (Option<CrashPoint>, String) {
     let point = control.cluster[member].crash_point.take();
-    control.omissions.stop_awaiting(member);
+    control.omissions.note_disarmed(member);
     control.end_member_fault(ARMED, member);
     let (keyword, hit) = if point.is_some_and(|point| point.power) {
         ("power-loss", control.cluster.host_of(member))

@@ -135,8 +135,8 @@ pub fn damage_files(
 /// Copies a disk to another host, which takes over the member's identity, role and acknowledged
 /// data. The source must stay down, or the same member would run twice. The injection fails if both
 /// targets are the same host.
-pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> {
-    let names = vec![("copied disk".to_owned(), vec![copy.clone()])];
+pub fn copy_disk<'a>(to_target: &'a mut Target, from_target: &'a mut Target) -> Injection<'a> {
+    let names = vec![("copied disk".to_owned(), vec![to_target.clone()])];
     let inject = |control: &mut Control<'_>, hosts: Vec<MemberIndex>| {
         // The hosts are in the order of the targets in the scope below.
         let to = hosts[0];
@@ -162,7 +162,10 @@ pub fn copy_disk<'a>(copy: &'a mut Target, of: &'a mut Target) -> Injection<'a> 
         source.disk.lose_data();
         Ok(())
     };
-    Injection { names, ..Injection::new(Scope::Cluster(vec![copy, of], Box::new(inject))) }
+    Injection {
+        names,
+        ..Injection::new(Scope::Cluster(vec![to_target, from_target], Box::new(inject)))
+    }
 }
 
 /// Checks whether a member has restarted and serves despite damage, and returns that damage. After

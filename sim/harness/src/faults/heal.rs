@@ -34,7 +34,7 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
         assert!(!is_left, "each kind of fault that delays recovery must define `heal`");
     }
     control.note_joined();
-    control.cluster.recovery_delay = delay_of_joining(control) + delay_of_transfers(control);
+    control.cluster.recovery_delay = delay_of_joining(control) + note_stuck_transfers(control);
     let within = control.cluster.recovery + control.cluster.recovery_delay;
     let now = control.world.now();
     if within > control.history.recovery_within(now) {
@@ -49,23 +49,23 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
 fn delay_of_joining(control: &Control<'_>) -> Duration {
     let joining = control.cluster.select(|member| member.is_up() && member.is_joining()).len();
     let gone = control.cluster.select(|member| member.is_voter() && !member.is_up()).len();
-    let silent = match joining {
+    let unanswering = match joining {
         0 => 0,
         _ if control.world.capabilities().has(Capability::Detcd) => gone,
         _ => gone + joining - 1,
     };
-    JOIN_PER_PEER * silent as u32
+    JOIN_PER_PEER * unanswering as u32
 }
 
 /// The extra recovery time for a stuck snapshot transfer. etcd has no timeout for sending a
 /// snapshot. If the receiver has lost the connection without a reset, only a TCP keepalive probe
 /// reveals that.
-fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
+fn note_stuck_transfers(control: &mut Control<'_>) -> Duration {
     let capabilities = control.world.capabilities();
     let is_simulated_etcd =
         capabilities.has(Capability::VirtualTime) && !capabilities.has(Capability::Detcd);
     let mut events = control.history.nemesis_events.iter().flat_map(|event| &event.fault_events);
-    let is_silent = |event: &FaultEvent| match event {
+    let loses_connections = |event: &FaultEvent| match event {
         FaultEvent::Begins(fault) | FaultEvent::Happens { fault, .. } => {
             fault.kind == FaultKind::HalfOpen
         }
@@ -73,7 +73,7 @@ fn delay_of_transfers(control: &mut Control<'_>) -> Duration {
     };
     let mut servers = control.cluster.servers().into_iter();
     let is_stuck = is_simulated_etcd
-        && events.any(is_silent)
+        && events.any(loses_connections)
         && servers.any(|server| control.world.status(server).is_sending_snapshot);
     if !is_stuck {
         return Duration::ZERO;

@@ -17,6 +17,8 @@ use detsim_record::{
 use super::runner::Runner;
 use super::watches;
 
+/// A read at this revision sees the newest one.
+const NEWEST: i64 = 0;
 /// The number of leases, of users and of roles that an audit inspects at most.
 const ITEMS_MAX: usize = 4;
 /// The number of keys that a read returns at most. The response still counts all keys, and hashes
@@ -90,7 +92,7 @@ pub fn poll(runner: &mut Runner<'_>) {
 /// Begins the audit of a member. A linearizable read comes first, so that the later serializable
 /// reads are up to date too. The run must have `option audit`.
 pub fn begin(runner: &mut Runner<'_>, member: MemberIndex) {
-    ask(runner, member, all_keys(0), Duration::ZERO);
+    ask(runner, member, all_keys(NEWEST), Duration::ZERO);
 }
 
 /// Continues the audit that a completed operation belongs to, if it belongs to one.
@@ -104,7 +106,7 @@ pub fn answered(runner: &mut Runner<'_>, op: OpId) {
     let patience = operation.completed.since(operation.invoked) * PATIENCE_FACTOR;
     let Some(reply) = operation.reply() else {
         // A failure ends the audit, unless it is that of the first read.
-        if operation.call == all_keys(0) {
+        if operation.call == all_keys(NEWEST) {
             schedule_retry(audits, &runner.history, operation);
         }
         return;
@@ -144,7 +146,7 @@ fn healthy_peer(runner: &Runner<'_>, member: MemberIndex) -> Option<MemberIndex>
 fn follow_ups(call: &Call, reply: &Reply, history: &History) -> Vec<Call> {
     let auth = |call| Call::Auth(Box::new(call));
     match (call, &reply.body) {
-        (Call::Range(Range { revision: 0, .. }), _) => {
+        (Call::Range(Range { revision: NEWEST, .. }), _) => {
             let mut calls = historical_reads(last_compaction(history), reply.header.revision);
             // `Status` includes the alarms. Unlike `AlarmList`, it adds no entry to the Raft log.
             calls.extend([
@@ -190,8 +192,8 @@ fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
         start_revision: compacted,
         ..Watch::default()
     };
-    let is_near = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
-    revisions.into_iter().map(all_keys).chain(is_near.then_some(Call::Watch(watch))).collect()
+    let is_recent = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
+    revisions.into_iter().map(all_keys).chain(is_recent.then_some(Call::Watch(watch))).collect()
 }
 
 /// Sends a call of an audit, with a timeout of at least `patience`. Sends nothing unless the member

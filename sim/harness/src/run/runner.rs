@@ -59,10 +59,10 @@ pub enum ToolExit {
     Killed(Option<Duration>),
 }
 
-/// The two readings of a measured period, in their order in `Load::usage`.
+/// The two readings of a measured period, each with its index in `Load::usage`.
 pub enum Reading {
-    Beginning,
-    End,
+    Beginning = 0,
+    End = 1,
 }
 
 /// The result of a scripted operation.
@@ -126,7 +126,8 @@ impl<'w> Runner<'w> {
         let streams = Streams::new(initial_seed);
         let mut history = History::default();
         history.settings.recovery_within_ms = options.recovery().as_millis() as u64;
-        history.hardware.round_trip_ns = options.latency().1.as_nanos() as u64 * 2;
+        let (_, longest_latency) = options.latency();
+        history.hardware.round_trip_ns = longest_latency.as_nanos() as u64 * 2;
         // The checkers must know the watch limits that the scenario changes in etcd's binary.
         for (name, value) in options.go_variables() {
             match name.rsplit('.').next() {
@@ -512,7 +513,7 @@ impl<'w> Runner<'w> {
 
     /// Records the members that serve from a log whose damage they should have detected. Members
     /// that have recovered from damage to other files count as intact again.
-    pub fn find_accepted_damage(&mut self) {
+    pub fn note_accepted_damage(&mut self) {
         for member in self.cluster.members.indices() {
             let tolerated = note_tolerated_damage(self.control(), member);
             if tolerated == Some(Damage::Log) {

@@ -24,7 +24,7 @@ use super::registry::Registry;
 use super::runner::Runner;
 use crate::cluster::Source;
 use crate::cluster::member::{Join, Member};
-use crate::faults::application::{Caller, awaited};
+use crate::faults::application::{Caller, triggering_calls};
 use crate::faults::nemesis::view::View;
 use crate::faults::nemesis::{DrawFault, EVERY, draw_fault};
 use crate::faults::{MEMBERSHIP, injection_of};
@@ -89,7 +89,9 @@ impl Schedule {
     /// the call's kind, as `on=` names it.
     pub fn called(&mut self, host: MemberIndex, kind: &str, now: Time) {
         for (index, nemesis) in self.nemeses.iter_mut().enumerate() {
-            if !nemesis.is_waiting || !awaited(&nemesis.settings).iter().any(|it| it == kind) {
+            if !nemesis.is_waiting
+                || !triggering_calls(&nemesis.settings).iter().any(|trigger| trigger == kind)
+            {
                 continue;
             }
             // A nemesis ignores a third of the calls at random. Otherwise the second call of a
@@ -173,7 +175,7 @@ pub fn run_for(
     }
     runner.schedule = schedule;
     let passed = do_scheduled(runner).and_then(|()| runner.pass(time));
-    runner.find_accepted_damage();
+    runner.note_accepted_damage();
     let schedule = std::mem::take(&mut runner.schedule);
     runner.schedule.earlier_nemeses = earlier_nemeses + schedule.nemeses.len();
     for nemesis in schedule.nemeses.iter().filter(|nemesis| !nemesis.has_struck) {
@@ -197,7 +199,7 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
             }
             Pending::Begin(index) => {
                 let nemesis = &mut runner.schedule.nemeses[index];
-                if nemesis.own.is_none() && !awaited(&nemesis.settings).is_empty() {
+                if nemesis.own.is_none() && !triggering_calls(&nemesis.settings).is_empty() {
                     nemesis.is_waiting = true;
                 } else {
                     begin_fault(runner, at, index, None);

@@ -129,7 +129,7 @@ fn await_recovery(
             cluster.iter().any(|member| is_unsure(&runner.cluster[*member]));
         resolve_configuration(runner, until)?;
     }
-    runner.find_accepted_damage();
+    runner.note_accepted_damage();
     let mut survivors = survivors_of(runner, cluster);
     runner.history.survivors.extend(survivors.iter().flatten());
 

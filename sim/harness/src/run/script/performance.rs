@@ -210,7 +210,7 @@ pub fn expect_performance(
         expectation.limit,
         Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. }
     ) {
-        runner.omissions.reports_percentiles();
+        runner.omissions.note_percentiles();
     }
     let runs_etcd = runner.world.releases().iter().any(Option::is_some);
     let execution = &mut runner.execution;

@@ -156,7 +156,7 @@ fn start(runner: &mut Runner<'_>, kind: &str, workload: Box<dyn Workload>) {
     let is_benchmark = runner.options.is_benchmark();
     let scrapes = is_first && is_benchmark && runner.world.capabilities().has(Capability::Http);
     if is_benchmark {
-        runner.omissions.reports_percentiles();
+        runner.omissions.note_percentiles();
     }
     if !runner.history.load.is_paced {
         runner.read_usage(Reading::Beginning);

@@ -250,10 +250,23 @@ fn record_stops(control: &mut Control<'_>, members: &[MemberIndex]) -> Result<()
 
 /// Adds separate fault names for a wipe, and for each flag that changes a member's identity.
 fn name_overrides<'a>(injection: Injection<'a>, flags: &[Flag], wipe: bool) -> Injection<'a> {
-    let flags = flags.iter().filter(|flag| IDENTITY_FLAGS.contains(&flag.name.as_str()));
+    let flags = flags.iter().filter(|flag| IDENTITY_FLAGS.contains(&setting(&flag.name).as_str()));
     let mut injection = injection.called(wipe.then_some("disk wipe"));
     for flag in flags {
         injection = injection.called(&*format!("`{}` override", flag.name));
     }
     injection
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_variable_changes_the_identity_like_its_flag() {
+        let flags = vec![Flag::new("ETCD_DATA_DIR", "/other"), Flag::new("ETCD_MAX_WALS", "1")];
+        let mut action = StartAction { targets: Vec::new(), wipe: false, flags };
+        let names = start(&mut action).names;
+        assert_eq!(names, [("`ETCD_DATA_DIR` override".to_owned(), Vec::new())]);
+    }
 }

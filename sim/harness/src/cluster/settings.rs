@@ -71,18 +71,19 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let default = Settings::default();
     let number = |flag, default| process.number(flag).unwrap_or(default);
     // Unlike for the other flags, 0 is a real limit for these counts and not the default.
-    let number_or_zero =
+    let number_allowing_zero =
         |flag, default| process.flag(flag).and_then(|value| value.parse().ok()).unwrap_or(default);
     let timing = Timing::of(&process.flags);
     let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
     Settings {
-        max_txn_ops: number_or_zero("max-txn-ops", default.max_txn_ops),
-        max_learners: number_or_zero("max-learners", default.max_learners),
+        max_txn_ops: number_allowing_zero("max-txn-ops", default.max_txn_ops),
+        max_learners: number_allowing_zero("max-learners", default.max_learners),
         election_timeout_ms: timing.election_ms,
         lease_ttl_min_s: timing.lease_ttl_min_s() as i64,
         quota_bytes: number("quota-backend-bytes", default.quota_bytes),
         max_request_bytes: number("max-request-bytes", default.max_request_bytes),
         compaction_batch_limit: number("compaction-batch-limit", default.compaction_batch_limit),
+        // The sleep only lengthens a deadline, so one below the default counts as the default.
         compaction_sleep_ms: default.compaction_sleep_ms.max(sleep.as_millis() as u64),
         auth_token_ttl_s: number("auth-token-ttl", default.auth_token_ttl_s),
         ..*of_run

@@ -120,8 +120,11 @@ pub struct Caller {
     callees: Vec<MemberIndex>,
     /// Whether the latest call opens a watch.
     opens_watch: bool,
+    /// Whether any of the open calls is a watch.
     is_watching: bool,
+    /// Whether the application has ever logged in successfully.
     has_token: bool,
+    /// The TTL of the application's lease, if it has one.
     ttl: Option<Duration>,
 }
 
@@ -216,8 +219,10 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     strike.members = vec![caller.latest_callee()];
     let responses = strike.view.sides(&strike.members, &[caller.host], Direction::OneWay);
+    // A watch loses either the confirmation of its creation, or only the events after that.
     let from =
         if caller.opens_watch { *strike.stream.pick(&[NOW, WATCH_CREATION_TIME]) } else { NOW };
+    // The call gets `COMMIT_TIME` to take effect before a reset or a kill.
     let late = COMMIT_TIME + strike.lasts;
     match strike.word("then") {
         "silence" => partition_and_reset(&responses, from, late, late),
@@ -240,6 +245,7 @@ fn lost_answer(strike: &mut Strike<'_>) -> Parts {
     }
 }
 
+/// Keeps an application from renewing its lease, for somewhat less or more than the TTL.
 fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
     let Some(&Caller { host, ttl: Some(ttl), .. }) =
         choose_caller(strike, |caller| caller.ttl.is_some())
@@ -262,6 +268,7 @@ fn lease_timeout(strike: &mut Strike<'_>) -> Parts {
     }
 }
 
+/// Breaks an application's connections, and advances the revision before it can watch again.
 fn broken_watch(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |caller| caller.is_watching) else {
         return Vec::new();
@@ -288,6 +295,8 @@ fn leaderless_member(strike: &mut Strike<'_>) -> Parts {
     partition(&strike.view.links_of(&[member]), NOW, strike.lasts)
 }
 
+/// Isolates a member, shows an application a newer revision on another one, and then leaves it only
+/// the isolated member.
 fn stale_member(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |_| true) else { return Vec::new() };
     if !strike.view.has_free_peer_links() {
@@ -326,5 +335,6 @@ fn token_expiry(strike: &mut Strike<'_>) -> Parts {
     let ttl_s = value_of(&strike.view.flags[caller.latest_callee()], "auth-token-ttl")
         .and_then(|seconds| seconds.parse().ok())
         .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
+    // etcd notices the expiry up to `EXPIRY_LAG` late, and as much again is a margin.
     isolate(strike, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
 }

@@ -57,6 +57,7 @@ fn reissue(
             let mut certificate = certificate.clone();
             certificate.valid = validity(control.world.now(), lifetime);
             if let Some(name) = by {
+                // The parser accepts only an authority that was declared earlier.
                 certificate.issuer = Some(Box::new(known.authorities[name].clone()));
             }
             renewed.push(Installed::Certificate {
@@ -73,6 +74,7 @@ fn reissue(
     Ok(has_any)
 }
 
+/// Renews a host's certificates that are not valid according to the clients' clock.
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
     let host = End::Member(member);
     let now_ms = control.wall_clock_ms(End::Clients);

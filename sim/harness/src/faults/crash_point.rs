@@ -145,6 +145,7 @@ fn arm(
 
 /// Handles a crash point that has hit the process of a member or an application.
 pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
+    // The crash counts as a scheduled fault, which `heal` undoes, even if a statement armed it.
     control.source = Source::Schedule;
     let has_lost_power = control.cluster[process].crash_point.is_some_and(|point| point.power);
     // A power loss hits the whole host, also if the crash point was that of a sidecar on it.
@@ -153,6 +154,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     if is_sidecar {
         control.interrupted(member);
     } else if member == process || control.cluster[member].is_up() {
+        // If a sidecar's crash point has cut the power, the member may have been down already.
         control.note_killed(member);
     }
     let (point, what) = take_fired(&mut control, process);

@@ -87,6 +87,8 @@ fn while_down(fault: DiskFault, strike: &Strike<'_>) -> Parts {
 }
 
 /// Damages a member's files, or takes the checkpoint for a later rollback. Returns whether it did.
+/// Faults under a running process do not come here, but are handled in the module `disk`.
+///
 /// Scheduled damage is skipped if the member runs, or its disk is not intact. Unless the damage is
 /// inside the WAL, it is also skipped if the next power loss will lose synced data.
 pub fn damage_files(
@@ -126,6 +128,7 @@ pub fn damage_files(
         Rot | CorruptLogMiddle | DiskFault::FileDamage(_) => {
             disk.data = Data::Damaged(Damage::Files, now);
         }
+        // A starting member cannot be relied on to notice lost files, a torn tail or a rollback.
         _ => disk.lose_data(),
     }
     control.cluster.faults.begin(active, target, before);

@@ -37,6 +37,7 @@ fn heal_all(control: &mut Control<'_>) -> Result<(), WorldError> {
     control.cluster.recovery_delay = delay_of_joining(control) + note_stuck_transfers(control);
     let within = control.cluster.recovery + control.cluster.recovery_delay;
     let now = control.world.now();
+    // The checkers learn of a longer deadline from the history, where deadlines only ever grow.
     if within > control.history.recovery_within(now) {
         control.history.recovery_extensions.push((now, within.as_millis() as u64));
     }
@@ -57,9 +58,10 @@ fn delay_of_joining(control: &Control<'_>) -> Duration {
     JOIN_PER_PEER * unanswering as u32
 }
 
-/// The extra recovery time for a stuck snapshot transfer. etcd has no timeout for sending a
-/// snapshot. If the receiver has lost the connection without a reset, only a TCP keepalive probe
-/// reveals that.
+/// Returns the extra recovery time for a snapshot transfer that may be stuck, and lists it among
+/// the run's workarounds. etcd has no timeout for sending a snapshot. If the receiver has lost the
+/// connection without a reset, only a TCP keepalive probe reveals that. A transfer is suspect if
+/// any earlier fault was a half-open connection or a power loss.
 fn note_stuck_transfers(control: &mut Control<'_>) -> Duration {
     let capabilities = control.world.capabilities();
     let is_simulated_etcd =

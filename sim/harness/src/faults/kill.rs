@@ -17,8 +17,8 @@ const KILL: Nemesis = Nemesis::new("kill", "processes are killed, and started ag
 
 /// Implements the statement `kill TARGETS`.
 pub fn kill(targets: &mut Targets) -> Injection<'_> {
-    // A named member that is down is an error, unless it was removed and has exited. That one case
-    // may miss.
+    // The runner already rejects a named member that is down, unless it has exited after its
+    // removal. So a statement with names misses only in that case, which is no error.
     let may_miss = is_named(targets);
     let injection = Injection::on_members(targets, |control, member| {
         let is_up = control.cluster[member].is_up();

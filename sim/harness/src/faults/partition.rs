@@ -139,7 +139,7 @@ fn links_of_shape(shape: &str, view: &View, stream: &mut Stream) -> Vec<Sides> {
     match shape {
         "leader-minority" => {
             // The minority is the leader with as many other members as still leave a majority on
-            // the other side.
+            // the other side. In a cluster of two, it is the leader alone.
             let leader = view.leader.filter(|leader| order.contains(leader));
             let Some(leader) = leader else { return Vec::new() };
             order.retain(|member| *member != leader);

@@ -46,6 +46,7 @@ const POWER_LOSS: Nemesis =
 /// Implements the statement `power-loss TARGETS`. It skips a host without a process or sidecars,
 /// unless that host has a read-only mount for the reboot to end.
 pub fn power_loss(targets: &mut Targets) -> Injection<'_> {
+    // This only selects the hosts. `finish` then cuts the power of all of them at once.
     let injection = Injection::on_members(targets, |control, member| {
         let has_sidecars = !control.cluster.sidecars_of(member).is_empty();
         Ok(has_sidecars

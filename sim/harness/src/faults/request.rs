@@ -80,6 +80,7 @@ pub fn ask(operation: &mut Operation) -> Injection<'_> {
         Request::AlarmRaise(_) => Some("raised alarm"),
         _ => None,
     };
+    // The only member that a request hits is the one that it was sent to.
     let finish = |control: &mut Control<'_>, via: &[MemberIndex]| {
         control.begin_member_fault(ActiveFault::OPERATION, via[0]);
         Ok(())

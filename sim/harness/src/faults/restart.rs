@@ -176,6 +176,7 @@ fn start_host(
     } else {
         Launch { wipe, ..launch(control.world, &control.cluster.members, index, flags) }
     };
+    // A first start with its own bootstrap flags may form a cluster that the runner does not track.
     let bootstraps =
         |flag: &Flag| matches!(&*setting(&flag.name), "initial-cluster" | "initial-cluster-token");
     control.cluster.has_other_bootstrap |= member.launch.is_none() && flags.iter().any(bootstraps);

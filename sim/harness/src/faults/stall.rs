@@ -148,6 +148,7 @@ fn draw(settings: &Settings, stream: &mut Stream) -> Stall {
         other => unreachable!("`{other}` is not in `SITES`"),
     };
     let longest = settings.duration("longest").unwrap_or(Duration::from_millis(longest_ms));
+    // The plan's `stall` statement must parse, and does not accept `longest=0s`.
     let longest = longest.max(Duration::from_nanos(1));
     Stall { sites, one_in: given("one-in").unwrap_or(passes), longest, shortest: Duration::ZERO }
 }

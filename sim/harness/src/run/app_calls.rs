@@ -136,6 +136,7 @@ fn note_call(runner: &mut Runner<'_>, host: Option<MemberIndex>, event: &AppEven
             runner.schedule.called(host, kind_of_call(call), runner.world.now());
         }
     } else if let AppEvent::Claimed(_, Claim::Request(request)) = event
+        // The audit log reports a request without a status code when it arrives.
         && request.code.is_none()
         && !request.is_from_kubectl
         && let Ok(caller) = runner.cluster.index_of(&request.user)

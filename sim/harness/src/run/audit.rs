@@ -192,6 +192,7 @@ fn historical_reads(compacted: i64, newest: i64) -> Vec<Call> {
         start_revision: compacted,
         ..Watch::default()
     };
+    // `last_compaction` gives 1 if nothing was compacted.
     let is_recent = compacted > 1 && (0..=REVISIONS_MAX).contains(&(newest - compacted));
     revisions.into_iter().map(all_keys).chain(is_recent.then_some(Call::Watch(watch))).collect()
 }
@@ -204,6 +205,7 @@ fn ask(runner: &mut Runner<'_>, member: MemberIndex, call: Call, patience: Durat
     if !host.is_voter() || !host.is_up() || !host.disk.is_intact() {
         return;
     }
+    // A linearizable call may have to wait for an election, which can take two election timeouts.
     let usual = runner.time_limit(runner.traffic.timeout().max(runner.election() * 2));
     let timeout = Some(usual.max(patience));
     let op = if let Call::Watch(_) = call {

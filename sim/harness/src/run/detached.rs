@@ -38,6 +38,7 @@ pub fn request_detached(
         let Some(to) = resolve_now(runner, to)? else { return Ok(None) };
         operation.request = Request::MoveLeader { to: runner.cluster.name_of(to) };
     }
+    // `may_ask` goes by the known configuration, which a change in flight would make outdated.
     let overlaps = operation.request.reconfigures().is_some() && is_changing(runner);
     if !runner.cluster.may_ask(&operation.request)? || overlaps {
         return Ok(None);

@@ -56,10 +56,13 @@ pub fn period(history: &History, now: Time) -> Range<Time> {
         .filter(|request| RequestClass::All.contains(&request.call))
         .map(|request| request.completed)
         .min();
-    // The first response counts only if more than one request was sent before it.
+    // Requests count as having waited for the bootstrap if a second one was sent before the first
+    // response. Otherwise the first response does not move the period's start.
     let is_awaited =
         |first: &Time| history.operations.get(1).is_some_and(|second| second.invoked < *first);
     let start = first.filter(is_awaited).max(history.load.begins).unwrap_or(Time::ZERO);
+    // If the load's end was not recorded, the period ends when the runner begins to wait for leases
+    // to expire, because it polls the cluster from then on.
     let expiry =
         history.waits.iter().find(|wait| wait.what == Awaited::Expiry).map(|wait| wait.from);
     start..history.load.ends.or(expiry).unwrap_or(now).min(now).max(start)
@@ -106,7 +109,7 @@ pub fn samples<'a>(history: &'a History, unsent: &[(Time, OpId)], now: Time) -> 
 }
 
 impl Sample<'_> {
-    /// Whether the request is of this class, and was due within the period.
+    /// Whether the request is of this class, and was due within the period or exactly at its end.
     pub fn is_in(&self, class: RequestClass, period: &Range<Time>) -> bool {
         (period.start..=period.end).contains(&self.due) && class.contains(&self.operation.call)
     }
@@ -139,7 +142,8 @@ pub fn requests(
     requests
 }
 
-/// Divides a period into `count` equal intervals, and measures those that have requests.
+/// Divides a period into `count` equal intervals, and measures those that have requests. An
+/// interval's `p50` is the median of all requests or that of the writes, whichever is higher.
 fn intervals(
     history: &History,
     samples: &[Sample<'_>],
@@ -255,6 +259,7 @@ fn with_warm_up(history: &History, warm_up: Duration) -> (Vec<Sample<'_>>, Range
 /// The backlog of a constant load, from the beginning of its warm-up.
 pub fn backlog(history: &History, warm_up: Duration) -> Backlog {
     let (samples, period) = with_warm_up(history, warm_up);
+    // Each request is in the backlog from when it was due until it was served, which may be never.
     let times = |sample: &Sample<'_>| {
         (
             sample.due.0,

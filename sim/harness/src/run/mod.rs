@@ -128,6 +128,7 @@ pub fn record(
     let avoided = workloads.workarounds(&mut runner);
     let execution = finish_execution(&mut runner, ending);
     if runner.cluster.store().is_some() {
+        // An application has served all requests, so none belongs in the members' history.
         runner.history.set_all_apart();
     }
     RunRecord {
@@ -272,7 +273,8 @@ fn shut_down(
         Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => settle(runner),
         Some(_) => Ok(()),
     };
-    // Any other error while the run settles takes the place of the original reason.
+    // An error while the run settles takes the place of the original reason. A failure does not,
+    // because it is recorded as a deviation, and neither does reaching the end of the run.
     let later = settled.err().filter(|error| !matches!(error, Stop::Failed | Stop::Ended));
     match later.or(stop) {
         None | Some(Stop::Ended) => Ending::Completed,
@@ -288,6 +290,7 @@ fn shut_down(
                 None => Ending::Completed,
             }
         }
+        // A run has not begun as long as no process was started.
         Some(Stop::Unsupported(why))
             if runner.cluster.members.iter().all(|host| host.launch.is_none()) =>
         {
@@ -304,8 +307,8 @@ fn shut_down(
 /// world has observed inside the members.
 fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.ended = runner.world.now();
-    // The recovery period of a final `converge` lasts to the end of the run, so it needs no entry
-    // of its own.
+    // `healed` and `survivors` describe the final recovery period, if there are survivors.
+    // `quiet_periods` lists only the earlier ones, so the entry of a final `converge` is removed.
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|period| Some(period.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
@@ -359,7 +362,8 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
             .iter()
             .filter(|operation| !matches!(operation.call, Call::Watch(_)))
     };
-    // The start is over when every request that was sent before the first success has completed.
+    // Clients are held up until the first election. That phase is over when every request that was
+    // sent before the first linearizable success has completed.
     let first_success = requests()
         .find(|request| request.call.is_linearizable() && request.reply().is_some())
         .map_or(Time::NEVER, |request| request.completed);

@@ -86,7 +86,8 @@ pub struct Runner<'w> {
     pub target_stream: Stream,
     /// The run's `until=` time.
     ends_at: Time,
-    /// The seed of the run, which `streams` follow only after `reseed` if the script has that.
+    /// The seed of the run. If the script has a `reseed` statement, `streams` begin with a fixed
+    /// seed, and depend on this one only from that statement on.
     pub seed: u64,
     /// The branches (`from` statements) that are not reached yet, with the latest first.
     pub branches: Vec<Branch>,
@@ -172,7 +173,8 @@ impl<'w> Runner<'w> {
         }
     }
 
-    /// Borrows the parts that a change of the cluster needs.
+    /// Borrows the parts that a change of the cluster needs. The change counts as that of a
+    /// statement, unless the caller sets another `source`.
     pub fn control(&mut self) -> Control<'_> {
         let Runner { world, cluster, history, omissions, .. } = self;
         Control { world: &mut **world, cluster, history, omissions, source: Source::Statement }
@@ -322,6 +324,7 @@ impl<'w> Runner<'w> {
         let event = self.advance(restarts.chain(timers).fold(until, Time::min));
         self.handle(event)?;
         self.memory.count_requests(&self.history.operations);
+        // This is the lower of the two limits. `limit_memory` decides which one applies.
         if self.memory.exceeds(KEPT_MAX_GB) && !self.traffic.is_settling() {
             self.limit_memory()?;
         }
@@ -377,6 +380,7 @@ impl<'w> Runner<'w> {
             }
             WorldEvent::Failed(error) => return Err(error.into()),
             WorldEvent::Interrupted => return Err(Stop::Ended),
+            // No statement waits for a tool on any host but `tool_host`.
             WorldEvent::Restored { .. } | WorldEvent::Reached => {}
         }
         Ok(())

@@ -199,6 +199,7 @@ pub fn do_scheduled(runner: &mut Runner<'_>) -> Result<(), Stop> {
             }
             Pending::Begin(index) => {
                 let nemesis = &mut runner.schedule.nemeses[index];
+                // A user's nemesis may have a parameter `on=` too, but it is never a trigger.
                 if nemesis.own.is_none() && !triggering_calls(&nemesis.settings).is_empty() {
                     nemesis.is_waiting = true;
                 } else {
@@ -269,7 +270,8 @@ fn do_fault(
     Ok(true)
 }
 
-/// Draws a fault of the nemesis `index`, and schedules its actions and the next fault.
+/// Draws a fault of the nemesis `index`, and schedules its actions and the next fault. `caller` is
+/// the application whose call has triggered the fault, if one has.
 fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<MemberIndex>) {
     let view = view(runner, caller);
     let nemesis = &mut runner.schedule.nemeses[index];
@@ -296,6 +298,7 @@ fn begin_fault(runner: &mut Runner<'_>, at: Time, index: usize, caller: Option<M
     }
     let mut last = at;
     for (after, action) in parts {
+        // A fault may have actions after its `for=` duration, which must fit into the `run` too.
         let after = after.min(longest);
         last = last.max(at.after(after));
         runner.schedule.push(at.after(after), Pending::Part(index, action));

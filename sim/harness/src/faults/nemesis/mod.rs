@@ -102,7 +102,7 @@ pub enum Aim {
     Members,
     /// Like `Members`, but selects only members that may lose synced data.
     Expendable,
-    /// Checks that no peer link has a fault.
+    /// Checks that no peer link has a fault, and that at least two members are healthy.
     PeerLinks,
     /// The nemesis chooses its targets itself.
     Own,
@@ -140,7 +140,8 @@ pub struct Strike<'a> {
     pub stream: &'a mut Stream,
     /// The fault's duration, drawn from `for=`.
     pub lasts: Duration,
-    /// The members that [`Aim`] has chosen.
+    /// The members that the fault hits. With `Aim::PeerLinks` or `Aim::Own` this starts empty, and
+    /// the nemesis must fill it before it calls a method that uses the chosen members.
     pub members: Vec<MemberIndex>,
 }
 

@@ -25,7 +25,7 @@ pub struct View {
     pub leader: Option<MemberIndex>,
     /// Whether any link between members is already partitioned or degraded.
     pub has_peer_link_faults: bool,
-    /// Whether any link to clients is already partitioned or degraded.
+    /// Whether any link to the clients or to an application is already partitioned or degraded.
     pub has_client_link_faults: bool,
     /// How many members vote.
     pub voters: usize,
@@ -41,7 +41,8 @@ pub struct View {
     pub is_changing: bool,
     /// Whether the world can decode Raft messages, and so tell their types apart.
     pub sees_messages: bool,
-    /// The flags that each member was started with.
+    /// The flags that each host was last started with. The content of a configuration file is not
+    /// included.
     pub flags: Vec<Vec<(String, String)>>,
 }
 
@@ -62,7 +63,7 @@ impl View {
     }
 
     /// Whether a fault of peer links may begin. Two such faults must not overlap, because ending
-    /// one would heal both.
+    /// one would heal both. There must also be two healthy members whose traffic it can disturb.
     pub fn has_free_peer_links(&self) -> bool {
         !self.has_peer_link_faults && self.healthy.len() >= 2
     }
@@ -107,6 +108,7 @@ impl View {
         let mut targets = self.targets(settings, stream);
         targets.retain(|member| !self.lost.contains(member));
         let may_fail = self.voters.saturating_sub(1) / 2;
+        // Which members are a minority is unknown while the configuration may be changing.
         let left = if self.is_config_uncertain || self.is_changing {
             0
         } else {

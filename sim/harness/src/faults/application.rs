@@ -189,7 +189,12 @@ fn partition(sides: &Sides, from: Duration, until: Duration) -> Parts {
 
 /// A partition whose connections are reset at the time `reset`. The reset discards the data that
 /// TCP would deliver after the partition.
-fn partition_and_reset(sides: &Sides, from: Duration, reset: Duration, until: Duration) -> Parts {
+pub fn partition_and_reset(
+    sides: &Sides,
+    from: Duration,
+    reset: Duration,
+    until: Duration,
+) -> Parts {
     let mut parts = partition(sides, from, until);
     parts.insert(1, (reset, Action::Reset(Sides { direction: Direction::Both, ..sides.clone() })));
     parts

@@ -6,11 +6,11 @@ use std::time::Duration;
 use detsim_kernel::seed::Draw;
 use detsim_language::ast::{Action, Request};
 use detsim_language::capability::Capability;
-use detsim_language::fault::MessageClass;
 use detsim_language::value::Parameter;
 use detsim_record::MemberIndex;
 
 use super::Kind;
+use super::application::partition_and_reset;
 use super::crash_point::POWER;
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choice};
 use super::request::sent;
@@ -63,12 +63,8 @@ fn choose_target_and_minorities(strike: &mut Strike<'_>) -> Option<[Vec<MemberIn
 /// final reset discards the messages that TCP has buffered for them, which would let them catch up
 /// without a snapshot.
 fn isolate(strike: &Strike<'_>, members: &[MemberIndex], from: Duration) -> Parts {
-    let sides = strike.view.links_of(members);
-    vec![
-        (from, Action::Partition(sides.clone(), MessageClass::All)),
-        (from + strike.lasts, Action::Reset(sides.clone())),
-        (from + strike.lasts, Action::Heal(Some(sides))),
-    ]
+    let until = from + strike.lasts;
+    partition_and_reset(&strike.view.links_of(members), from, until, until)
 }
 
 fn crash(strike: &mut Strike<'_>, at: Duration) -> Parts {

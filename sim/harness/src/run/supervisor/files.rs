@@ -105,10 +105,13 @@ fn manifest(
 }
 
 /// Whether a file in the manifest directory counts, by its name. The temporary file of `sed -i`
-/// does not, because it is about to replace the manifest.
+/// does not, because it is about to replace the manifest. GNU sed names that file `sed`, followed
+/// by six random letters or digits.
 fn is_loaded(path: &str) -> bool {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
-    !name.starts_with('.') && !name.starts_with("sed")
+    let is_temporary =
+        name.strip_prefix("sed").is_some_and(|rest| rest.len() == 6 && !rest.contains('.'));
+    !name.starts_with('.') && !is_temporary
 }
 
 /// Gives the member's next start the flags of its files, if it has any. The run stops as
@@ -144,6 +147,8 @@ mod tests {
     fn only_the_name_of_a_file_decides_whether_it_is_loaded() {
         assert!(is_loaded("/srv/k8s/.config/manifests/etcd.yaml"));
         assert!(is_loaded("/srv/sedona/manifests/etcd.yaml"));
+        assert!(is_loaded("/etc/kubernetes/manifests/sedona-etcd.yaml"));
+        assert!(is_loaded("/etc/kubernetes/manifests/seda.yaml"));
         assert!(!is_loaded("/etc/kubernetes/manifests/.etcd.yaml.swp"));
         assert!(!is_loaded("/etc/kubernetes/manifests/sedA1b2C3"));
     }

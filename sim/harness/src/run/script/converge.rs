@@ -293,8 +293,8 @@ fn not_recovered(
                 survivors.iter().map(|member| runner.cluster[*member].name.as_str()).collect();
             let proof =
                 format!("; {} have intact disks and form a connected quorum", names.join(", "));
-            let token = runner.traffic.stale_token(&runner.history);
-            runner.observe(Observed::NoRecovery(survivors), what + &proof + token)
+            let hint = runner.traffic.stale_token_hint(&runner.history);
+            runner.observe(Observed::NoRecovery(survivors), what + &proof + hint)
         }
         Err(why) => Stop::CutShort(format!("{what}; recovery was not required: {why}")),
     }

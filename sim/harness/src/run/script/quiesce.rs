@@ -289,10 +289,10 @@ pub fn await_service(
             if let Some(member) = unanswered {
                 let state = runner.control().describe_members();
                 let name = &runner.cluster[member].name;
-                let token = runner.traffic.stale_token(&runner.history);
+                let hint = runner.traffic.stale_token_hint(&runner.history);
                 let what = format!(
                     "no linearizable read succeeds through {name} within \
-                     `option recovery=`{token}: {state}"
+                     `option recovery=`{hint}: {state}"
                 );
                 runner.observe(Observed::NoRecovery(survivors), what);
             }

@@ -33,7 +33,8 @@ pub struct Failover {
 }
 
 impl Failover {
-    /// The member that gets a request for `wanted`; `None` if all are down.
+    /// The member that gets a request for `wanted`; `None` if all are down. While `wanted` is down,
+    /// each call moves on to the next of the members that are up.
     pub fn route(&mut self, wanted: MemberIndex, members: usize) -> Option<MemberIndex> {
         if !self.down.contains_key(&wanted) {
             return Some(wanted);
@@ -45,9 +46,9 @@ impl Failover {
         up.get(self.turn.checked_rem(up.len())?).copied()
     }
 
-    /// The members that are due for a reconnection attempt. The caller must call `reconnected` for
-    /// each.
-    pub fn reconnects(&mut self, now: Time) -> Vec<MemberIndex> {
+    /// Marks the reconnection attempts that are due as in flight, and returns their members. The
+    /// caller must make each attempt, and pass its outcome to [`Self::end_reconnect`].
+    pub fn begin_reconnects(&mut self, now: Time) -> Vec<MemberIndex> {
         let mut due = Vec::new();
         for (member, at) in self.down.iter_mut().filter(|(_, at)| **at <= now) {
             *at = Time::NEVER;
@@ -57,7 +58,7 @@ impl Failover {
     }
 
     /// Handles the outcome of an attempt to reach a member that was down.
-    pub fn reconnected(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
+    pub fn end_reconnect(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
         if outcome.is_ok() {
             self.down.remove(&member);
         } else {
@@ -65,27 +66,30 @@ impl Failover {
         }
     }
 
-    /// Notes from the outcome of a request whether its member is down. Returns whether the client
-    /// sends the request again. It never does that for a watch, which its workload reopens.
-    pub fn ended(
-        &mut self,
-        member: MemberIndex,
-        call: &Call,
-        outcome: &Outcome,
-        now: Time,
-    ) -> bool {
+    /// Notes from the outcome of a request whether its member is down.
+    pub fn note_outcome(&mut self, member: MemberIndex, outcome: &Outcome, now: Time) {
         let (Outcome::Fail(text) | Outcome::Unknown(text)) = outcome else {
             self.down.remove(&member);
-            return false;
+            return;
         };
-        let is_unsent = UNSENT.iter().any(|error| text.contains(error));
-        if is_unsent || text == CONNECTION_LOST {
+        if is_unsent(text) || text == CONNECTION_LOST {
             self.down.entry(member).or_insert(now.after(RECONNECT));
         }
-        let is_unavailable =
-            text == CONNECTION_LOST || UNAVAILABLE.iter().any(|error| text.contains(error));
-        !matches!(call, Call::Watch(_)) && (is_unsent || (call.is_read() && is_unavailable))
     }
+}
+
+/// Whether the client sends a request again after this outcome. It never does that for a watch,
+/// which its workload reopens.
+pub fn is_retried(call: &Call, outcome: &Outcome) -> bool {
+    let (Outcome::Fail(text) | Outcome::Unknown(text)) = outcome else { return false };
+    let is_unavailable =
+        text == CONNECTION_LOST || UNAVAILABLE.iter().any(|error| text.contains(error));
+    !matches!(call, Call::Watch(_)) && (is_unsent(text) || (call.is_read() && is_unavailable))
+}
+
+/// Whether an error says that the request was never sent.
+fn is_unsent(text: &str) -> bool {
+    UNSENT.iter().any(|error| text.contains(error))
 }
 
 #[cfg(test)]
@@ -101,14 +105,15 @@ mod tests {
         let put = Call::Put(Put::default());
         let get = Call::Range(Range::default());
         let lost = Outcome::Unknown(CONNECTION_LOST.to_owned());
-        assert!(!failover.ended(n1, &put, &lost, Time::ZERO), "it may have been applied");
-        assert!(failover.ended(n1, &get, &Outcome::Fail(CONNECTION_LOST.to_owned()), Time::ZERO));
+        assert!(!is_retried(&put, &lost), "it may have been applied");
+        assert!(is_retried(&get, &Outcome::Fail(CONNECTION_LOST.to_owned())));
+        failover.note_outcome(n1, &lost, Time::ZERO);
         assert_eq!((failover.route(n1, 2), failover.route(n1, 1)), (Some(n2), None));
         let later = Time::ZERO.after(RECONNECT);
-        let reconnects = [Time::ZERO, later, later].map(|at| failover.reconnects(at).len());
+        let reconnects = [Time::ZERO, later, later].map(|at| failover.begin_reconnects(at).len());
         assert_eq!(reconnects, [0, 1, 0]);
         let status = Outcome::Ok(Reply { header: Header::default(), body: Body::Compact });
-        failover.reconnected(n1, &status, later);
+        failover.end_reconnect(n1, &status, later);
         assert_eq!(failover.route(n1, 2), Some(n1));
     }
 }

@@ -11,7 +11,7 @@ pub(super) struct Login {
     user: String,
     password: String,
     /// Whether a new login is in flight, because the token was rejected.
-    is_asking: bool,
+    is_renewing: bool,
     /// The operation that logged in. A late response to an earlier login is ignored.
     by: OpId,
 }
@@ -33,15 +33,15 @@ impl Traffic {
                 self.login = Some(Login {
                     user: user.clone(),
                     password: password.clone(),
-                    is_asking: false,
+                    is_renewing: false,
                     by: ended.id,
                 });
             } else if let Some(login) = &mut self.login {
-                login.is_asking = false;
+                login.is_renewing = false;
             }
             return;
         }
-        let Some(login) = self.login.as_mut().filter(|login| !login.is_asking) else { return };
+        let Some(login) = self.login.as_mut().filter(|login| !login.is_renewing) else { return };
         // A `login` statement in flight may be for another user, and an automatic login must not
         // undo it.
         let is_scripted_login = |(op, owner): (&OpId, &Owner)| {
@@ -51,7 +51,7 @@ impl Traffic {
         if outcome.failed_with(LOGGED_OUT)
             && !self.client_table.pending.iter().any(is_scripted_login)
         {
-            login.is_asking = true;
+            login.is_renewing = true;
             let call =
                 Call::Authenticate { user: login.user.clone(), password: login.password.clone() };
             self.invoke_detached(ended.member, call, None, context);
@@ -60,7 +60,7 @@ impl Traffic {
 
     /// A hint for error messages if the shared token is older than a restore, which makes requests
     /// hang. Otherwise the hint is empty.
-    pub fn stale_token(&self, history: &History) -> &'static str {
+    pub fn stale_token_hint(&self, history: &History) -> &'static str {
         let issued = self.login.as_ref().map(|login| history.operation(login.by).completed);
         let restored = history.restored.last().and_then(|restored| restored.entered.first());
         if issued.zip(restored).is_none_or(|(issued, (_, at))| *at < issued) {
@@ -72,6 +72,6 @@ impl Traffic {
 
     /// Whether a login that replaces a rejected token is in flight.
     pub fn is_logging_in(&self) -> bool {
-        self.login.as_ref().is_some_and(|login| login.is_asking)
+        self.login.as_ref().is_some_and(|login| login.is_renewing)
     }
 }

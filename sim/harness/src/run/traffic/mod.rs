@@ -23,7 +23,7 @@ use detsim_world::World;
 use detsim_world::interner::Interner;
 use detsim_world::options::Options;
 
-use self::failover::{Failover, RETRY};
+use self::failover::{Failover, RETRY, is_retried};
 use self::login::Login;
 use self::pacing::{Schedule, Turns};
 use crate::workload::Workload;
@@ -421,11 +421,11 @@ impl Traffic {
             Owner::Reconnect => {
                 let failover = self.client_table.failover.as_mut();
                 let failover = failover.expect("only clients that fail over reconnect");
-                failover.reconnected(record.member, outcome, record.completed);
+                failover.end_reconnect(record.member, outcome, record.completed);
             }
             Owner::Slot { workload, slot } => {
-                let is_retried = self.plan_retry(workload, slot, record, context.members);
-                if is_retried {
+                let will_retry = self.plan_retry(workload, slot, record, context.members);
+                if will_retry {
                     return;
                 }
                 let active = &mut self.workloads[workload];
@@ -450,8 +450,8 @@ impl Traffic {
         }
     }
 
-    /// Sets a slot's timer for another attempt, if its client would make one. Returns whether it
-    /// did.
+    /// Notes for the failover whether the operation's member is down. Then sets the slot's timer
+    /// for another attempt, if its client would make one, and returns whether it did.
     fn plan_retry(
         &mut self,
         workload: usize,
@@ -462,7 +462,8 @@ impl Traffic {
         let Some(failover) = &mut self.client_table.failover else { return false };
         let outcome = ended.outcome.as_ref().expect("it has ended");
         let now = ended.completed;
-        if !failover.ended(ended.member, &ended.call, outcome, now) {
+        failover.note_outcome(ended.member, outcome, now);
+        if !is_retried(&ended.call, outcome) {
             return false;
         }
         let own = &mut self.workloads[workload].slots[slot];

@@ -77,7 +77,7 @@ impl Session<'_, '_> {
     fn route(&mut self, wanted: MemberIndex) -> MemberIndex {
         let Some(failover) = &mut self.client_table.failover else { return wanted };
         let routed = failover.route(wanted, self.context.members).unwrap_or(wanted);
-        for member in failover.reconnects(self.context.world.now()) {
+        for member in failover.begin_reconnects(self.context.world.now()) {
             let client = self.client_table.new_client();
             self.client_table.invoke(
                 self.context,

@@ -74,8 +74,8 @@ fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>
         members.iter().partition(|host| runner.cluster[**host].membership.role == Role::Outside);
     for host in &outside {
         let leader = runner.world.status(*host).leader.filter(|leader| outside.contains(leader));
-        let is_apart = |member: &MemberIndex| runner.world.status(*member).leader != leader;
-        if leader.is_some() && !inside.is_empty() && inside.iter().all(is_apart) {
+        let follows_other = |member: &MemberIndex| runner.world.status(*member).leader != leader;
+        if leader.is_some() && !inside.is_empty() && inside.iter().all(follows_other) {
             members.retain(|member| member != host);
         }
     }
@@ -94,8 +94,8 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
 
     runner.history.survivors.clear();
     let mut clusters = runner.cluster.clusters();
-    for cluster in &mut clusters {
-        await_recovery(runner, cluster, until, within)?;
+    for hosts in &mut clusters {
+        await_recovery(runner, hosts, until, within)?;
     }
     // Members that were removed in the meantime, or have failed to join, need not recover.
     let has_failed_to_join =
@@ -111,30 +111,30 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
 }
 
 /// Waits until one cluster has a leader and serves, and adds the members that must serve to
-/// `History::survivors`. Hosts that belong to another cluster are removed from `cluster`. `within`
+/// `History::survivors`. Hosts that belong to another cluster are removed from `hosts`. `within`
 /// is only for the message of a failure.
 fn await_recovery(
     runner: &mut Runner<'_>,
-    cluster: &mut Vec<MemberIndex>,
+    hosts: &mut Vec<MemberIndex>,
     until: Time,
     within: Duration,
 ) -> Result<(), Stop> {
-    let has_leader = await_agreement(runner, cluster, until)?;
-    exclude_foreign_hosts(runner, cluster);
+    let has_leader = await_agreement(runner, hosts, until)?;
+    exclude_foreign_hosts(runner, hosts);
     if has_leader {
         // A removal that timed out may have been committed after the last member list was read.
         let is_unsure =
             |member: &Member| member.was_removed_while_joining() && member.is_in_configuration();
         runner.cluster.has_unresolved_change |=
-            cluster.iter().any(|member| is_unsure(&runner.cluster[*member]));
+            hosts.iter().any(|member| is_unsure(&runner.cluster[*member]));
         resolve_configuration(runner, until)?;
     }
     runner.note_accepted_damage();
-    let mut survivors = survivors_of(runner, cluster);
+    let mut survivors = survivors_of(runner, hosts);
     runner.history.survivors.extend(survivors.iter().flatten());
 
     let failure = if has_leader {
-        probe(runner, cluster, until)?
+        probe(runner, hosts, until)?
     } else {
         Some("the running members do not agree on a leader".to_owned())
     };
@@ -143,9 +143,9 @@ fn await_recovery(
     // The failure is a finding only if recovery was possible. Without a `heal`, the probe itself
     // may have triggered a fault, such as a disk error, so the survivors are determined again.
     if survivors.is_ok() && runner.history.healed.is_none() {
-        survivors = survivors_of(runner, cluster);
+        survivors = survivors_of(runner, hosts);
     }
-    if let Some(why) = unreachable_voter(runner, cluster) {
+    if let Some(why) = unreachable_voter(runner, hosts) {
         survivors = Err(why);
     }
     Err(not_recovered(runner, &failure, within, survivors))
@@ -159,23 +159,22 @@ fn compare_members(
     within: Duration,
 ) -> Result<(), Stop> {
     let until = runner.deadline(within);
-    for cluster in clusters {
-        let has_caught_up =
-            runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
-        if !has_caught_up && !reports_caught_up(runner, cluster)? {
+    for hosts in clusters {
+        let has_caught_up = runner.pass_until(until, &mut |runner| is_caught_up(runner, hosts))?;
+        if !has_caught_up && !reports_caught_up(runner, hosts)? {
             let failure = "members have not applied the same entries";
-            return Err(not_recovered(runner, failure, within, survivors_of(runner, cluster)));
+            return Err(not_recovered(runner, failure, within, survivors_of(runner, hosts)));
         }
     }
-    for cluster in clusters {
-        request_hashes(runner, cluster)?;
+    for hosts in clusters {
+        request_hashes(runner, hosts)?;
         if runner.options.audits() {
             let mut survivors = runner.history.survivors.clone();
-            survivors.retain(|survivor| cluster.contains(survivor));
+            survivors.retain(|survivor| hosts.contains(survivor));
             audit_all(runner, &survivors)?;
             // Give the members time to apply the audit's own writes. Catching up was already
             // required above, so a timeout is no failure here.
-            runner.pass_until(until, &mut |runner| is_caught_up(runner, cluster))?;
+            runner.pass_until(until, &mut |runner| is_caught_up(runner, hosts))?;
         }
     }
     Ok(())
@@ -217,14 +216,18 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
 /// starting when it tried to join.
 fn await_agreement(
     runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
+    hosts: &[MemberIndex],
     until: Time,
 ) -> Result<bool, Stop> {
     loop {
         let is_in_time = runner.pass_until(until, &mut |runner| {
-            needed_joiner(runner, cluster).is_some() || agrees_on_leader(runner, cluster)
+            if needed_joiner(runner, hosts).is_some() {
+                return true;
+            }
+            runner.control().note_joined();
+            agrees_on_leader(runner, hosts)
         })?;
-        let Some(joiner) = needed_joiner(runner, cluster) else { return Ok(is_in_time) };
+        let Some(joiner) = needed_joiner(runner, hosts) else { return Ok(is_in_time) };
         if runner.world.now() >= until {
             return Ok(false);
         }
@@ -233,10 +236,10 @@ fn await_agreement(
     }
 }
 
-/// Notes which members have joined, and returns whether those of `cluster` follow one leader.
-fn agrees_on_leader(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
-    runner.control().note_joined();
-    let mut members = cluster.to_vec();
+/// Whether the members of a cluster follow one leader. A member that was removed while it joined
+/// does not count, because it may never hear from its peers.
+fn agrees_on_leader(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> bool {
+    let mut members = hosts.to_vec();
     members.retain(|member| !runner.cluster[*member].was_removed_while_joining());
     // Another cluster may still be electing its leader, so foreign hosts are determined anew each
     // time.
@@ -250,8 +253,8 @@ fn has_yet_to_join(member: &Member) -> bool {
 }
 
 /// A new voter that is down and has yet to join, if the running voters are not a quorum without it.
-fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberIndex> {
-    let voters = || cluster.iter().copied().filter(|member| runner.cluster[*member].is_voter());
+fn needed_joiner(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Option<MemberIndex> {
+    let voters = || hosts.iter().copied().filter(|member| runner.cluster[*member].is_voter());
     let running = voters().filter(|voter| runner.cluster[*voter].is_up()).count();
     if running * 2 > voters().count() {
         return None;
@@ -261,7 +264,7 @@ fn needed_joiner(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<MemberI
 
 /// Describes a voter that the probes cannot reach, if a fault blocks a link between the clients and
 /// a voter. [`survivors_of`] covers the links between members.
-fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<String> {
+fn unreachable_voter(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Option<String> {
     let blocks =
         |fault: ActiveFault| matches!(fault.kind, FaultKind::Partition | FaultKind::Certificate);
     let blocked = runner.cluster.faults.links(blocks).filter_map(|link| match link {
@@ -269,7 +272,7 @@ fn unreachable_voter(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Option<Str
         _ => None,
     });
     let voter = blocked
-        .filter(|member| cluster.contains(member) && runner.cluster[*member].is_voter())
+        .filter(|member| hosts.contains(member) && runner.cluster[*member].is_voter())
         .min()?;
     Some(format!("clients cannot reach {}", runner.cluster[voter].name))
 }
@@ -338,8 +341,8 @@ fn run_past_deadline(runner: &mut Runner<'_>, clusters: &[Vec<MemberIndex>]) -> 
     }
     if !left.is_zero() {
         // The checkers evaluate these probes from the history, so their result is not needed.
-        for cluster in clusters {
-            probe(runner, cluster, until.after(PROBE_GRACE))?;
+        for hosts in clusters {
+            probe(runner, hosts, until.after(PROBE_GRACE))?;
         }
     }
     Ok(())
@@ -386,13 +389,13 @@ fn attempt(
 /// retried until the time `until`. Returns a description of what failed, if anything did.
 fn probe(
     runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
+    hosts: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
-    if let Some(failure) = probe_write(runner, cluster, until)? {
+    if let Some(failure) = probe_write(runner, hosts, until)? {
         return Ok(Some(failure));
     }
-    for &index in cluster {
+    for &index in hosts {
         if !runner.cluster.is_healthy(index) {
             continue;
         }
@@ -420,12 +423,12 @@ fn probe(
 /// The write of [`probe`]. The run is cut short if the client lacks the permission for it.
 fn probe_write(
     runner: &mut Runner<'_>,
-    cluster: &[MemberIndex],
+    hosts: &[MemberIndex],
     until: Time,
 ) -> Result<Option<String>, Stop> {
     let mut denials = 0;
     loop {
-        let Some(leader) = runner.control().leader_among(cluster) else {
+        let Some(leader) = runner.control().leader_among(hosts) else {
             // A restart requested before the faults ended may take the leader down only now.
             if runner.world.now() >= until {
                 return Ok(Some("the cluster lost its leader again".to_owned()));
@@ -456,8 +459,8 @@ fn probe_write(
 
 /// Asks every healthy member of a cluster for the hash of its keys, for the checkers to compare.
 /// The members must have caught up, because the revision is that of the first.
-fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<(), Stop> {
-    let mut running = running_members(runner, cluster);
+fn request_hashes(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> Result<(), Stop> {
+    let mut running = running_members(runner, hosts);
     running.retain(|member| runner.cluster.is_healthy(*member));
     let Some(&first) = running.first() else { return Ok(()) };
     let revision = runner.world.status(first).revision;
@@ -468,9 +471,9 @@ fn request_hashes(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<()
 }
 
 /// Whether all running members of a cluster have applied the same entries.
-pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
+pub fn is_caught_up(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> bool {
     let mut first = None;
-    for index in running_members(runner, cluster) {
+    for index in running_members(runner, hosts) {
         let status = runner.world.status(index);
         let position = (status.applied, status.revision);
         let expected = *first.get_or_insert(position);
@@ -484,13 +487,13 @@ pub fn is_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> bool {
 /// Like [`is_caught_up`], but asks the members for their status. This is needed for real servers,
 /// which the world observes only from outside. It misses an entry that is committed late and
 /// changes no file, such as the empty entry of a new leader.
-fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<bool, Stop> {
+fn reports_caught_up(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> Result<bool, Stop> {
     if !runner.world.capabilities().has(Capability::RealProcesses) {
         return Ok(false);
     }
     let until = runner.world.now().after(probe_timeout(runner));
     while runner.world.now() < until {
-        let statuses = compare_statuses(runner, cluster)?;
+        let statuses = compare_statuses(runner, hosts)?;
         if statuses != Statuses::Outdated {
             return Ok(statuses == Statuses::Equal);
         }
@@ -501,9 +504,9 @@ fn reports_caught_up(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result
 }
 
 /// Asks each member for its status once, and compares the entries that they have applied.
-fn compare_statuses(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<Statuses, Stop> {
+fn compare_statuses(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> Result<Statuses, Stop> {
     let mut positions = BTreeSet::new();
-    for index in running_members(runner, cluster) {
+    for index in running_members(runner, hosts) {
         let outcome = runner.query(index, Call::Status)?;
         // etcd 3.6 gives its status only to root, and nobody can log in at a learner.
         let is_refused = LEARNER_REFUSALS.iter().any(|error| outcome.failed_with(error));
@@ -526,9 +529,9 @@ fn compare_statuses(runner: &mut Runner<'_>, cluster: &[MemberIndex]) -> Result<
 }
 
 /// The members of a cluster that are awake and in the configuration, and so must apply its entries.
-fn running_members(runner: &Runner<'_>, cluster: &[MemberIndex]) -> Vec<MemberIndex> {
+fn running_members(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Vec<MemberIndex> {
     let runs = |&member: &MemberIndex| {
         runner.cluster.is_awake(member) && runner.cluster[member].is_in_configuration()
     };
-    cluster.iter().copied().filter(runs).collect()
+    hosts.iter().copied().filter(runs).collect()
 }

@@ -87,7 +87,9 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
             vec![Installed::Trust { path, authorities }]
         }
         (_, End::Clients) => unreachable!("the parser allows clients only certificates"),
-        (Configuration::Host(settings), End::Member(member)) => host(runner, member, settings)?,
+        (Configuration::Host(settings), End::Member(member)) => {
+            configure_host(runner, member, settings)?
+        }
         (Configuration::Endpoint(url), _) => vec![Installed::Endpoint(url.clone())],
         (Configuration::Supervisor(settings), End::Member(member)) => {
             supervisor::supervise(runner, member, settings)?;
@@ -133,7 +135,7 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
 
 /// Implements the statement `host`. The first of several addresses becomes the host's own. Fails if
 /// the member is running.
-fn host(
+fn configure_host(
     runner: &mut Runner<'_>,
     member: MemberIndex,
     settings: &Settings,
@@ -161,7 +163,7 @@ pub fn declare_authority(runner: &mut Runner<'_>, name: &str, expires: Option<Du
     let authority = Certificate {
         common_name: name.to_owned(),
         valid: validity(runner.world.now(), expires.unwrap_or(YEAR * 10)),
-        key: key(runner, name),
+        key: derive_key(runner, name),
         ..Certificate::default()
     };
     runner.cluster.certificates.authorities.insert(name.to_owned(), authority);
@@ -188,13 +190,13 @@ fn issue(runner: &Runner<'_>, end: End, settings: &Settings) -> Certificate {
         names: names.split(',').filter(|name| !name.is_empty()).map(str::to_owned).collect(),
         usages: settings.words("usages").to_vec(),
         valid: validity(world.now(), settings.duration("expires").unwrap_or(YEAR)),
-        key: key(runner, &format!("{holder}/{}", settings.text("key").unwrap_or_default())),
+        key: derive_key(runner, &format!("{holder}/{}", settings.text("key").unwrap_or_default())),
         issuer: Some(Box::new(runner.cluster.certificates.authorities[authority].clone())),
     }
 }
 
 /// A private key that is derived from the seed and a name.
-fn key(runner: &Runner<'_>, name: &str) -> [u8; 32] {
+fn derive_key(runner: &Runner<'_>, name: &str) -> [u8; 32] {
     let mut stream = runner.streams.stream(&format!("keys/{name}"));
     std::array::from_fn(|_| stream.below(256) as u8)
 }

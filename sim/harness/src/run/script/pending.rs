@@ -138,8 +138,8 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
     renewed.retain(|_, (at, ttl)| healed.max(*at).after(*ttl) <= now.after(EXPIRY_AWAITED));
     let longest = renewed.values().map(|(_, ttl)| *ttl).max().unwrap_or_default();
     let bounds = Bounds::of(history, None);
-    let settled = now.after(history.recovery_within(now).max(bounds.request_timeout()));
-    (renewed.into_keys().collect(), settled.after(bounds.lease_life(longest)))
+    let last_renewal = now.after(history.recovery_within(now).max(bounds.request_timeout()));
+    (renewed.into_keys().collect(), last_renewal.after(bounds.lease_life(longest)))
 }
 
 /// Whether a quorum has lost its data after the last successful linearizable request. No response

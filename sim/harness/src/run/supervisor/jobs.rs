@@ -160,26 +160,28 @@ fn advance(runner: &mut Runner<'_>, job: &mut Job) -> Result<Progress, Stop> {
     let is_late = now >= job.deadline;
     if job.old_process.is_some() {
         if is_late {
-            let restarts = matches!(host.process, Process::Stopping(Some(_)));
+            // systemd sends SIGKILL when a stop times out. A restart then goes on with its start.
+            let is_restart = matches!(host.process, Process::Stopping(Some(_)));
             act(runner, &Action::Kill(runner.cluster.named(&[job.member])), Source::Supervisor)?;
-            if restarts {
+            if is_restart {
                 begin(runner, job.member, Verb::Start, None)?;
             }
         }
         return Ok(Progress::Pending);
     }
     let state = state(runner, job.member);
+    // A stop is complete once the old process has ended.
     if job.new_process.is_none() {
         return Ok(Progress::Done);
     }
-    let is_awaited = job.new_process == process;
+    let runs_new_process = job.new_process == process;
     Ok(match state {
-        State::Active if is_awaited => Progress::Done,
-        State::Activating if is_awaited && is_late => {
+        State::Active if runs_new_process => Progress::Done,
+        State::Activating if runs_new_process && is_late => {
             begin(runner, job.member, Verb::Stop, None)?;
             Progress::Failed(TIMED_OUT)
         }
-        State::Activating if is_awaited => Progress::Pending,
+        State::Activating if runs_new_process => Progress::Pending,
         _ if is_late => Progress::Failed(TIMED_OUT),
         State::Failed => Progress::Failed(FAILED),
         _ => Progress::Failed(CANCELED),

@@ -69,19 +69,22 @@ impl Policy {
     /// `Time::NEVER` if it is not restarted.
     pub fn restart_at(&self, now: Time, has_failed: bool, earlier: &[Time]) -> Time {
         let within = |span| earlier.iter().filter(|at| now.since(**at) < span).count();
-        let is_restarted = self.restarts_after_success || has_failed && self.restarts_after_failure;
+        let is_restarted =
+            self.restarts_after_success || (has_failed && self.restarts_after_failure);
         if !is_restarted {
             return Time::NEVER;
         }
-        // Ten doublings exceed both limits with the default delays.
-        let factor: u32 = 1 << within(BACKOFF_MEMORY).min(10);
+        // The cap prevents an overflow. With the default delays, ten doublings exceed both limits.
+        let recent_restarts = within(BACKOFF_MEMORY).min(10);
+        let factor: u32 = 1 << recent_restarts;
         now.after(match self.kind {
             Kind::Systemd if within(START_LIMIT_INTERVAL) >= START_LIMIT_BURST => {
                 return Time::NEVER;
             }
             Kind::Systemd => self.delay,
             Kind::Docker => (self.delay * factor).min(DOCKER_BACKOFF_MAX),
-            Kind::Kubelet if factor == 1 => KUBELET_FIRST_DELAY,
+            Kind::Kubelet if recent_restarts == 0 => KUBELET_FIRST_DELAY,
+            // The kubelet's back-off begins only with the second restart, so it doubles once less.
             Kind::Kubelet => (KUBELET_BACKOFF * (factor / 2)).min(KUBELET_BACKOFF_MAX),
         })
     }

@@ -103,6 +103,8 @@ pub fn result(history: &History, op: OpId) -> Ended {
         // This is the error that etcd's Go client reports.
         _ => Some(Refusal::Compacted.text()),
     });
+    // The arms cover a watch that was canceled, was never confirmed, has ended, or is still open.
+    // An open watch is reported as if it were closed now, at the revision of its last message.
     let outcome = match (canceled, &history.operation(op).outcome, messages.next_back()) {
         (Some(reason), ..) => Outcome::Fail(reason.to_owned()),
         (_, None | Some(Outcome::Ok(_)), None) => {

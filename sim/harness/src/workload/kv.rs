@@ -78,6 +78,8 @@ impl Kv {
             keys: number("keys").max(1),
             key_bytes: number("key-size") as usize,
             value_bytes: number("size") as usize,
+            // All clients share one generator. The round takes the place of its slot number, so
+            // that the values differ from those of an earlier `kv` workload.
             values: ValueGenerator::new("kv", settings.number(ROUND).unwrap_or(0) as usize),
             sent: 0,
         }

@@ -67,8 +67,9 @@ pub fn is_denial(outcome: &Outcome) -> bool {
     matches!(outcome, Outcome::Fail(text) if text == DENIED || text == NO_USER)
 }
 
-/// Removes from `members` the hosts that were never added to the cluster, and that follow a leader
-/// outside it.
+/// Removes from `members` the hosts that have formed a cluster of their own, and so need not agree
+/// with the others. Such a host is outside the configuration, and follows a leader that is outside
+/// too and that no host inside follows.
 fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>) {
     let (outside, inside): (Vec<MemberIndex>, Vec<MemberIndex>) =
         members.iter().partition(|host| runner.cluster[**host].membership.role == Role::Outside);
@@ -202,6 +203,7 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
     }
     for &member in members {
         runner.ask(member, Call::AlarmList, timeout)?;
+        // With fewer than two leases, nothing was revoked, and the audit has already read the keys.
         if leases.len() > 1 {
             runner.ask(member, audit::all_keys(0), timeout)?;
         }
@@ -355,6 +357,7 @@ fn resolve_configuration(runner: &mut Runner<'_>, until: Time) -> Result<(), Sto
         let ended = attempt(runner, leader, Call::MemberList { linearizable: true }, until)?;
         if let Outcome::Ok(Reply { body: Body::Members { members, .. }, .. }) = &ended.outcome {
             runner.cluster.learn_members(runner.world, leader, members);
+            // The list may reveal a member whose addition took effect, and that has yet to start.
             for member in runner.cluster.members.indices() {
                 runner.control().restart_after_fault(member)?;
             }
@@ -379,6 +382,7 @@ fn attempt(
     call: Call,
     until: Time,
 ) -> Result<Ended, Stop> {
+    // A probe is sent even at the deadline, and its timeout must not be zero then.
     let left = until.since(runner.world.now()).max(Duration::from_millis(1));
     // With a distant deadline, wait for half of the remaining time: a slow cluster can then answer,
     // and a lost request can still be sent again.

@@ -49,6 +49,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
                 let within = within.unwrap_or(WITHIN);
                 let result = expect_exit(runner, member, *code, log.as_deref(), within);
                 if let Err(Stop::Failed) = result {
+                    // The expectation has failed for this host, so no condition is left to test.
                     blame_apps(runner, &[member], |_, _| false);
                 }
                 result?;

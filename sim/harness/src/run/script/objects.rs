@@ -65,6 +65,8 @@ pub fn collect_garbage(runner: &mut Runner<'_>) -> Result<Vec<Object>, Stop> {
 /// Fails unless the stored objects become the expected ones in time, and are still so at the next
 /// read. The statement is impossible while a fault is active or a controller is down.
 pub fn expect_objects(runner: &mut Runner<'_>, expected: &[String]) -> Result<(), Stop> {
+    // A controller is an application with `restart=`. One that is down counts as stopped, unless it
+    // is marked to be started again.
     let is_stopped = |host: &Member| {
         host.restart_delay().is_some() && !host.is_up() && host.restart != Restart::ByHeal
     };

@@ -60,8 +60,9 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
                     Change::Delete(key) => !watch.no_delete && span.holds(key),
                 }
         });
-        // A watch that asks only rarely may not even ask before the deadline. etcd sends no
-        // progress on a stream that has a watch on a future revision.
+        // An interval of 0 means that the watch never asks for progress. An interval of at most
+        // half the recovery period leaves the other half for the response. etcd sends no progress
+        // on a stream that has a watch on a future revision.
         let awaits_progress = (1..=history.settings.recovery_within_ms / 2)
             .contains(&watch.request_progress_ms)
             && received.iter().all(|watched| watched.at < since)
@@ -113,7 +114,8 @@ fn newest_changes(history: &History) -> BTreeMap<Change<'_>, i64> {
     newest
 }
 
-/// The IDs of the leases that are about to expire, and the time by which all of them must be gone.
+/// The IDs of the leases that may still exist and whose TTL has ended, or ends within
+/// `EXPIRY_AWAITED`. The time is the one after which the runner stops waiting for their removal.
 pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
     // The time and the TTL of the last renewal of each lease that may still exist.
     let mut renewed = BTreeMap::new();
@@ -123,6 +125,8 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
             (_, Some((id, ttl))) => {
                 renewed.insert(id, (operation.completed, ttl));
             }
+            // The arm above has taken every keep-alive that renewed its lease. Any other reply to a
+            // keep-alive has a TTL of 0, which is how etcd says that the lease is gone.
             (Call::LeaseRevoke { id } | Call::LeaseKeepAlive { id }, _)
                 if is_gone || operation.reply().is_some() =>
             {
@@ -138,6 +142,10 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
     renewed.retain(|_, (at, ttl)| healed.max(*at).after(*ttl) <= now.after(EXPIRY_AWAITED));
     let longest = renewed.values().map(|(_, ttl)| *ttl).max().unwrap_or_default();
     let bounds = Bounds::of(history, None);
+    // The wait follows the deadline of `Rule::ExpiredLate`, which counts from the last possible
+    // renewal. A leader that is elected during the recovery renews all leases, and a member keeps
+    // trying an unanswered keep-alive for one request timeout. After the later of the two, a lease
+    // may exist for its whole life again.
     let last_renewal = now.after(history.recovery_within(now).max(bounds.request_timeout()));
     (renewed.into_keys().collect(), last_renewal.after(bounds.lease_life(longest)))
 }

@@ -163,6 +163,7 @@ fn measure(
                 let text = format!("{text}; {} more had no answer yet", requests.count() - ended);
                 Measured::without_value(Rule::ExpectShortfall, text)
             } else {
+                // No share is below 0%, so that limit is taken to mean "no errors".
                 Measured::new(Rule::ExpectErrors, share < below || failed == 0, share, text)
             }
         }
@@ -206,6 +207,7 @@ pub fn expect_performance(
              needs a `workload`, a `run`, and a cluster that serves requests";
         Measured::without_value(Rule::ExpectUnmeasured, why.to_owned())
     });
+    // A workload without a rate distorts the deviation, and every percentile but the maximum.
     if matches!(
         expectation.limit,
         Limit::Latency { percentile: ..WHOLE, .. } | Limit::Deviation { .. }

@@ -113,6 +113,8 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     let due = runner.world.now().after(recovery_bound(runner));
     if policy.checks(Checker::Recovery.name()) {
         for quorum in &quorums {
+            // Raft draws each election timer from one to two election timeouts, so a follower that
+            // has lost its leader shows that within this period.
             let probing = await_service(runner, quorum, runner.election() * 2, due)?;
             if probing == Probing::Refused {
                 return Ok(());
@@ -186,7 +188,10 @@ fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str>
 }
 
 /// Whether a member's flags may prevent it from joining its cluster. A scenario can do that on
-/// purpose.
+/// purpose, in two ways. It can restart the member with other directories or URLs, so that the
+/// member misses its data or its peers miss the member. Or it can start an added member without
+/// `--initial-cluster-state=existing`, so that the member tries to found a cluster. The result is
+/// also true if the flags are unknown, because the history has no process of the member.
 fn may_be_misconfigured(runner: &Runner<'_>, member: MemberIndex) -> bool {
     let processes = || runner.history.processes.iter().filter(|process| process.member == member);
     let Some((first, last)) = processes().next().zip(processes().next_back()) else { return true };
@@ -222,6 +227,8 @@ fn read_after_loss(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop>
 /// clients stopped.
 fn undisturbed_since(runner: &Runner<'_>) -> Time {
     let history = &runner.history;
+    // The last disturbance is an event on a server, an administrative request, a `NOSPACE` error,
+    // or an error that the scenario expected. A request that is still open lasts until now.
     let is_server = |host: &MemberIndex| history.app_on(*host).is_none();
     let event = history.nemesis_events.iter().rfind(|event| event.members.iter().any(is_server));
     let requests = history.operations.iter().filter(|request| {
@@ -231,6 +238,8 @@ fn undisturbed_since(runner: &Runner<'_>) -> Time {
         .map(|request| request.completed.min(runner.world.now()))
         .chain(event.map(|event| event.at));
     let disturbed = times.fold(runner.traffic.last_expected_error, Time::max);
+    // The runner records a wait only after it has stopped the clients. Without a wait since the
+    // last disturbance, the period begins now.
     let clients_stopped = history.waits.last().map(|wait| wait.from).filter(|at| *at >= disturbed);
     history.healed.or(clients_stopped).unwrap_or(runner.world.now()).max(disturbed)
 }
@@ -294,6 +303,7 @@ pub fn await_service(
                     "no linearizable read succeeds through {name} within \
                      `option recovery=`{hint}: {state}"
                 );
+                // The `Stop` is dropped, so that the remaining waits and checks still happen.
                 runner.observe(Observed::NoRecovery(survivors), what);
             }
             return Ok(Probing::Conclusive);

@@ -62,6 +62,7 @@ fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
         || downtimes.iter().any(|downtime| downtime.host == member && now < downtime.to)
         || shutdowns.iter().any(|shutdown| shutdown.host == member && now < shutdown.to)
         || faults.any(|fault| {
+            // Only a clock drift has a rate. It changes the speed of the member's Raft timers.
             let slows = matches!(fault.kind, Pause | Processor | Stall | Hang | Disk)
                 || fault.rate_ppm.is_some();
             slows && fault.members.contains(&member)

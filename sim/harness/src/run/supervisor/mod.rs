@@ -163,6 +163,8 @@ fn poll_restart_timer(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
         runner.history.exits.iter().rfind(|exit| exit.member == member && exit.at > host.started);
     let has_ended = match (exit, &host.process) {
         (Some(exit), _) => !exit.requested,
+        // A process that was killed leaves no exit. `AtBoot` means that the supervisor itself has
+        // stopped it, and a member that has never started has not ended.
         (None, Process::Down) => host.starts > 0 && host.restart != Restart::AtBoot,
         (None, _) => false,
     };
@@ -171,6 +173,7 @@ fn poll_restart_timer(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
         *restart_at = None;
         return false;
     }
+    // Supervisors count a kill as a failure.
     let has_failed = exit.is_none_or(|exit| exit.code != 0);
     let due = restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts));
     if now < *due {

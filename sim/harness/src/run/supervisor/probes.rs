@@ -42,6 +42,7 @@ impl Probe {
         let time =
             |name, default_s| settings.duration(name).unwrap_or(Duration::from_secs(default_s));
         let path = settings.text("path").expect("the parser requires it").to_owned();
+        // By default, `/health` and `/readyz` make a linearizable read, whereas `/livez` does not.
         let is_of_health = path.starts_with("/health") || path.starts_with("/readyz");
         let needs_quorum = is_of_health && !path.contains("serializable=true");
         Probe {

@@ -93,7 +93,8 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
         format!("{}.service", if is_pod { "kubelet" } else { loaded_unit.unwrap_or("etcd") });
 
     let is_running = |unit: &&str| !runner.supervisors.is_stopped(member, unit);
-    // A pod is no unit, so systemd knows nothing of an etcd that the kubelet runs.
+    // A pod is no unit, so systemd knows nothing of an etcd that the kubelet runs. Other units
+    // count as running until a script stops them. As with `is-active`, one active unit is enough.
     let state = if is_of_etcd && !is_pod {
         jobs::state(runner, member)
     } else if !is_of_etcd && other_units.iter().any(is_running) {

@@ -37,6 +37,7 @@ impl Traffic {
                     by: ended.id,
                 });
             } else if let Some(login) = &mut self.login {
+                // The login has failed or is outdated, so the next rejection may trigger another.
                 login.is_renewing = false;
             }
             return;

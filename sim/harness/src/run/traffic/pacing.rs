@@ -54,6 +54,7 @@ impl Schedule {
             let due = std::iter::successors(Some(now.before(behind)), move |due| {
                 Some(due.after(interval))
             });
+            // The first time stands for the last request, which was sent.
             due.skip(1).take_while(move |due| *due < now).map(move |due| (due, last))
         })
     }
@@ -74,8 +75,9 @@ impl Turns {
     /// run could end before its first request.
     const LONG_PAUSE: Duration = Duration::from_secs(2);
 
-    /// Notes that the client pauses, and returns the length of the pause. `drawn` must be at least
-    /// half of `mean`.
+    /// Notes that the client pauses, and returns the length of the pause. Every pause but the first
+    /// follows a request, which this counts. `drawn` must be between half of `mean` and one and a
+    /// half times `mean`, so that a shortened first pause is between zero and `mean`.
     pub fn rest(&mut self, now: Time, mean: Duration, drawn: Duration) -> Duration {
         let is_first = self.pace.is_none();
         self.pace.get_or_insert((now, mean));

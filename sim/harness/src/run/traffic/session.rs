@@ -150,12 +150,14 @@ impl Clients for Session<'_, '_> {
         let own = &mut self.slots[slot];
         assert!(!own.is_busy, "a slot does one operation at a time");
         own.is_busy = true;
+        // Latency counts from the due time. A request without one, or that is early, is due now.
         own.due = own.schedule.due.take().unwrap_or(now).min(now);
         own.deadline = now.after(own.timeout);
         self.attempt(slot, member, call);
     }
 
     fn rest(&mut self, slot: usize, mean: Duration) {
+        // In an open loop, the next arrival wakes a slot, so the slot needs no timer of its own.
         if self.pacing == Pacing::Arrivals {
             return;
         }

@@ -312,6 +312,8 @@ impl Contender {
             (Step::Look | Step::Wait { .. }, Some((Body::Range(reply), revision))) => {
                 self.looked_up(reply.kvs.first(), revision, config, stream);
             }
+            // However the watch has ended, an earlier contender may remain, so the contender looks
+            // again.
             (Step::Wait { watches: true, .. }, _) => self.step = Step::Look,
             (Step::Confirm, Some((Body::Range(reply), _))) => {
                 self.confirmed(reply.kvs.first(), config, stream);
@@ -329,6 +331,8 @@ impl Contender {
             (Step::Leave, Some(_)) => {
                 self.token = None;
                 self.has_given_up = false;
+                // Half of the contenders queue again with the same lease. A careless one cannot,
+                // because nobody renews its lease.
                 let stays = stream.one_in(2) && !self.is_careless;
                 self.step = if stays { Step::Enter } else { Step::Revoke };
             }
@@ -392,8 +396,11 @@ impl Contender {
         self.step = match predecessor {
             Some(kv) => {
                 self.predecessor = Some(kv.key.clone());
+                // Two waits in three use a watch, as etcd's client does. The third one polls.
                 Step::Wait { revision, watches: stream.below(3) != 0 }
             }
+            // The session may have expired during the wait. etcd's `Mutex` therefore reads its own
+            // key again after a wait, whereas its `Election` does not.
             None if self.predecessor.is_some() && config.recipe == Recipe::Lock => Step::Confirm,
             None => draw_hold(config, stream),
         };

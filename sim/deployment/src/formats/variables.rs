@@ -74,8 +74,8 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
 pub enum Syntax {
     /// `${NAME}`. A default is read as for `Shell`, although systemd has none.
     Systemd,
-    /// `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME-default}`. Any other operator is ignored,
-    /// and a default is not expanded.
+    /// `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME-default}`. A default may contain
+    /// references.
     Shell,
     /// `$(NAME)`.
     Kubernetes,
@@ -89,29 +89,26 @@ pub fn expand(
     variables: &[Setting],
     unset: &mut Vec<String>,
 ) -> String {
-    let (open, close) = if syntax == Syntax::Kubernetes { ('(', ')') } else { ('{', '}') };
     let mut expanded = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
         expanded += before;
-        let braced = after.strip_prefix(open).and_then(|inner| inner.split_once(close));
-        let (reference, after) = match braced {
-            Some(parts) => parts,
-            None if syntax == Syntax::Shell && after.starts_with(is_name_char) => split_name(after),
-            None => {
-                expanded.push('$');
-                rest = after.strip_prefix('$').unwrap_or(after);
-                continue;
-            }
+        let Some((reference, after)) = split_reference(after, syntax) else {
+            expanded.push('$');
+            rest = after.strip_prefix('$').unwrap_or(after);
+            continue;
         };
         let (name, operator) =
             if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
         // `${NAME:-default}` treats an empty value as unset, and `${NAME-default}` does not.
         let value =
             lookup(variables, name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
-        let default = operator.trim_start_matches(':').strip_prefix('-');
-        if let Some(value) = value.as_deref().or(default) {
-            expanded += value;
+        let value = match (value, operator.trim_start_matches(':').split_at_checked(1)) {
+            (None, Some(("-", word))) => Some(expand(word, syntax, variables, unset)),
+            (value, _) => value,
+        };
+        if let Some(value) = value {
+            expanded += &value;
         } else {
             unset.push(name.to_owned());
             if syntax == Syntax::Kubernetes {
@@ -123,9 +120,35 @@ pub fn expand(
     expanded + rest
 }
 
+/// Splits the text after a `$` into the reference, without its brackets, and the rest. Returns
+/// `None` if no complete reference begins there.
+fn split_reference(text: &str, syntax: Syntax) -> Option<(&str, &str)> {
+    match syntax {
+        Syntax::Kubernetes => text.strip_prefix('(')?.split_once(')'),
+        Syntax::Shell if text.starts_with(is_name_char) => Some(split_name(text)),
+        _ => {
+            let text = text.strip_prefix('{')?;
+            // The reference ends at the first `}` before which all nested references are closed.
+            text.match_indices('}')
+                .map(|(at, _)| (&text[..at], &text[at + 1..]))
+                .find(|(inside, _)| inside.matches("${").count() == inside.matches('}').count())
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Place;
+
+    /// Expands a text as Compose does, with `A=x` and an empty `EMPTY`. Also returns the names that
+    /// have no value.
+    fn expanded(text: &str) -> (String, Vec<String>) {
+        let variables = [("A", "x"), ("EMPTY", "")]
+            .map(|(name, value)| Setting::variable(Place::default(), name, value));
+        let mut unset = Vec::new();
+        (expand(text, Syntax::Shell, &variables, &mut unset), unset)
+    }
 
     #[test]
     fn a_reference_to_a_longer_name_does_not_count() {
@@ -133,5 +156,13 @@ mod tests {
             assert!(is_referenced("NAME", text), "{text}");
         }
         assert!(!is_referenced("NAME", "NAME=$NAME_OF_HOST"));
+    }
+
+    #[test]
+    fn a_default_may_contain_references() {
+        for text in ["${A:-${B}}.", "${B:-${A}}.", "${B-${EMPTY:-$A}}.", "${A}${EMPTY}."] {
+            assert_eq!(expanded(text), ("x.".to_owned(), Vec::new()), "{text}");
+        }
+        assert_eq!(expanded("${B:-${C}}").1, ["C"]);
     }
 }

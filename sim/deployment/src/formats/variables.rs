@@ -72,10 +72,11 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
 /// The syntax of references to variables.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
-    /// `${NAME}`. A default is read as for `Shell`, although systemd has none.
+    /// `${NAME}`. Operators are read as for `Shell`, although systemd has none.
     Systemd,
-    /// `$NAME`, `${NAME}`, `${NAME:-default}` and `${NAME-default}`. A default may contain
-    /// references.
+    /// The syntax of Compose: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:+alternative}` and
+    /// `${NAME:?error}`, where the colon is optional. References may be nested. The operator `?`
+    /// does not fail: a name without a value is reported like any other.
     Shell,
     /// `$(NAME)`.
     Kubernetes,
@@ -104,7 +105,10 @@ pub fn expand(
         let value =
             lookup(variables, name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
         let value = match (value, operator.trim_start_matches(':').split_at_checked(1)) {
-            (None, Some(("-", word))) => Some(expand(word, syntax, variables, unset)),
+            (None, Some(("-", word))) | (Some(_), Some(("+", word))) => {
+                Some(expand(word, syntax, variables, unset))
+            }
+            (None, Some(("+", _))) => Some(String::new()),
             (value, _) => value,
         };
         if let Some(value) = value {
@@ -164,5 +168,14 @@ mod tests {
             assert_eq!(expanded(text), ("x.".to_owned(), Vec::new()), "{text}");
         }
         assert_eq!(expanded("${B:-${C}}").1, ["C"]);
+    }
+
+    #[test]
+    fn an_alternative_is_used_only_if_the_variable_is_set() {
+        for (text, expected) in
+            [("${A:+-$A}", "-x"), ("${B+y}", ""), ("${EMPTY+y}", "y"), ("${EMPTY:+y}", "")]
+        {
+            assert_eq!(expanded(text), (expected.to_owned(), Vec::new()), "{text}");
+        }
     }
 }

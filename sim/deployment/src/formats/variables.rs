@@ -35,6 +35,9 @@ pub fn split_name(text: &str) -> (&str, &str) {
 /// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
 /// shell, a value may have spaces and `#` without quotes, and `$` has no meaning. Fails if a
 /// value is still open at the end of the file.
+///
+/// In a value without quotes, `\\` is the only escape. systemd would drop any other backslash, but
+/// this function also reads the files of Compose, which keeps it.
 pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
     let mut variables = Vec::new();
     let mut lines = (1..).zip(text.text.lines());
@@ -47,14 +50,14 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
             continue;
         }
         let is_quoted = value.starts_with(['"', '\'']);
-        while value.ends_with('\\') || (is_quoted && shlex::split(&value).is_none()) {
+        while is_continued(&value) || (is_quoted && shlex::split(&value).is_none()) {
             let Some((_, next)) = lines.next() else {
                 return text.at(number).refuse(format!(
                     "the value of {name} does not end: close its quote, or remove the final `\\`"
                 ));
             };
             // A backslash joins two lines, and an open quote keeps the line break.
-            if value.ends_with('\\') {
+            if is_continued(&value) {
                 value.pop();
             } else {
                 value.push('\n');
@@ -63,10 +66,17 @@ pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
         }
         if is_quoted && let Some(words) = shlex::split(&value) {
             value = words.concat();
+        } else {
+            value = value.replace(r"\\", r"\");
         }
         variables.push(Setting::variable(text.at(number), name, &value));
     }
     Ok(variables)
+}
+
+/// Whether a line ends with a backslash that is not escaped by another one.
+fn is_continued(line: &str) -> bool {
+    line.trim_end_matches(r"\\").ends_with('\\')
 }
 
 /// The syntax of references to variables.
@@ -176,6 +186,17 @@ mod tests {
             [("${A:+-$A}", "-x"), ("${B+y}", ""), ("${EMPTY+y}", "y"), ("${EMPTY:+y}", "")]
         {
             assert_eq!(expanded(text), (expected.to_owned(), Vec::new()), "{text}");
+        }
+    }
+
+    #[test]
+    fn an_escaped_backslash_does_not_continue_a_line() {
+        for (first_line, expected) in
+            [(r"A=a\\", &[r"a\", "b"][..]), (r"A=a\", &["aB=b"][..]), (r"A=a\\\", &[r"a\B=b"][..])]
+        {
+            let text = Text { text: format!("{first_line}\nB=b\n"), ..Text::default() };
+            let values = of_file(&text).unwrap().into_iter().map(|variable| variable.value);
+            assert_eq!(Vec::from_iter(values), expected, "{first_line}");
         }
     }
 }

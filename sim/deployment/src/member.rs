@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use detcd_config::CompatVersion;
 use detcd_config::flags::{Shape, file_keys};
+use detcd_config::value::parse_bool;
 use detsim_language::flags;
 use detsim_settings::{Flags, keys_of, value_of};
 use serde_json::{Map, Value};
@@ -304,7 +305,9 @@ impl Member {
     /// Whether the member compares its data's hash with its peers when it starts (the initial
     /// corruption check).
     pub fn checks_at_start(&self) -> bool {
-        let is_gate = |gate: &String| gate.eq_ignore_ascii_case("InitialCorruptCheck=true");
+        let is_gate = |gate: &String| {
+            gate.strip_prefix("InitialCorruptCheck=").and_then(parse_bool) == Some(true)
+        };
         self.is_on("experimental-initial-corrupt-check")
             || self.list("feature-gates").iter().any(is_gate)
     }

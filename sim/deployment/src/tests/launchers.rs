@@ -333,3 +333,12 @@ fn the_condition_of_a_restart_policy_is_read() {
         assert_eq!(found, restart);
     }
 }
+
+#[test]
+fn a_feature_gate_may_have_any_boolean_value() {
+    for (value, is_on) in [("true", true), ("1", true), ("0", false)] {
+        let mut member = Member::default();
+        member.set("feature-gates", &format!("InitialCorruptCheck={value}"));
+        assert_eq!(member.checks_at_start(), is_on, "{value}");
+    }
+}

@@ -73,8 +73,14 @@ pub fn complete(
 /// `size`. Fails if other hosts cannot reach the pattern's peer URL.
 fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<(), Unreadable> {
     let named = deployment.members.len();
-    for number in named + 1..=size {
+    let mut number = named;
+    while deployment.members.len() < size {
+        number += 1;
         let name = format!("{}{number}", stem(&pattern.name()));
+        // The members of the files need not be numbered from 1.
+        if deployment.members.iter().any(|member| member.name() == name) {
+            continue;
+        }
         let own_url = pattern.peer_url();
         let own_host = url::host(&own_url);
         if !url::is_routable(own_host) {

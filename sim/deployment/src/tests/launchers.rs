@@ -342,3 +342,16 @@ fn a_feature_gate_may_have_any_boolean_value() {
         assert_eq!(member.checks_at_start(), is_on, "{value}");
     }
 }
+
+#[test]
+fn an_invented_member_gets_an_unused_name() {
+    let unit = "[Service]\nExecStart=/bin/etcd --name e2 --listen-peer-urls http://10.0.0.2:2380 \
+                --initial-advertise-peer-urls http://10.0.0.2:2380\n";
+    let names = with_files(1, &[("e.service", unit)], |request| {
+        let mut request = request.clone();
+        request.members = Some(3);
+        let members = Deployment::read(&request).unwrap().understood;
+        Vec::from_iter(members.iter().map(Member::name)).join(" ")
+    });
+    assert_eq!(names, "e2 e3 e4");
+}

@@ -212,12 +212,15 @@ impl Deployment {
     /// The basic allowance of ten election timeouts and 15 s is a chosen margin. A shorter one
     /// would fail slow but healthy starts, and a longer one only makes failing runs longer.
     pub fn patience(&self) -> Duration {
-        // With the initial corruption check, members that start together wait for each other's hash
-        // until the request times out, which takes 5 s and two election timeouts for each peer.
+        // A timeout below the default does not make the rest of a start any faster.
+        let election = self.election().max(Duration::from_secs(1));
+        let allowance = 10 * election + Duration::from_secs(15);
+        // With the initial corruption check, members that start together wait for each peer's hash
+        // until the request times out.
+        let request_timeout = Duration::from_secs(5) + 2 * election;
         let checks = self.members.iter().any(Member::checks_at_start);
         let waits = if checks { self.members.len() as u32 - 1 } else { 0 };
-        self.election().max(Duration::from_secs(1)) * (10 + 2 * waits)
-            + Duration::from_secs(5) * (3 + waits)
+        allowance + waits * request_timeout
     }
 
     /// The paths of all files that were read.

@@ -37,7 +37,7 @@ pub type Judge<'a> = dyn FnMut(&[Branch]) -> Option<Vec<bool>> + 'a;
 /// Finds when the failure observed at `at` became certain. The result is partial if `judge` runs
 /// out of time. `used` has the sources of randomness that the run uses.
 pub fn find(signature: &str, at: Time, used: &[RandomSource], judge: &mut Judge<'_>) -> Certainty {
-    let mut search = Search { judge, next: 1, moments: Vec::new() };
+    let mut search = Search { judge, next_number: 1, moments: Vec::new() };
     let initial: Vec<u64> = (0..=INTERVALS).map(|part| at.0 / INTERVALS * part).collect();
     search.sample(&initial, ROUNDS);
     let decided = search.bisect();
@@ -103,7 +103,7 @@ fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
 struct Search<'a, 'b> {
     judge: &'a mut Judge<'b>,
     /// The next unused branch number.
-    next: u64,
+    next_number: u64,
     /// The outcomes so far of the branches that reseed every source, sorted by time.
     moments: Vec<BranchOutcomes>,
 }
@@ -111,10 +111,10 @@ struct Search<'a, 'b> {
 impl Search<'_, '_> {
     /// New branches that reseed the sources `of`, or all sources if that is empty.
     fn branches(&mut self, at: u64, of: &[RandomSource], count: u32) -> Vec<Branch> {
-        let first = self.next;
-        self.next += u64::from(count);
+        let first = self.next_number;
+        self.next_number += u64::from(count);
         let branch = |number| Branch { at: Duration::from_nanos(at), number, of: of.to_vec() };
-        (first..self.next).map(branch).collect()
+        (first..self.next_number).map(branch).collect()
     }
 
     /// Samples the failure's probability at each of these times, for up to `rounds` rounds. Returns

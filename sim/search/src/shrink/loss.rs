@@ -39,8 +39,9 @@ impl Loss {
         let losses = losses(&record.history);
         let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
         let forced = record.history.facts().processes.forced().find(|up| up.from <= failed);
-        if let Some(forced) = forced.map(|process| process.host) {
-            let is_intact = losses.iter().all(|(at, member)| *member != forced || *at > failed);
+        if let Some(forced) = forced {
+            let is_intact =
+                losses.iter().all(|(at, member)| *member != forced.host || *at > failed);
             return if is_intact { Loss::Forced } else { Loss::Everything };
         }
         let times = losses.iter().map(|(at, _)| *at).filter(|at| *at <= failed);

@@ -31,10 +31,13 @@ impl Swarm {
         given.nemeses =
             given.nemeses.drain(..).filter_map(|nemesis| self.fit_stage(nemesis, stage)).collect();
         // Every member handles every write, so a larger cluster gets fewer requests.
-        let work = stage.members as u64 * stage.phase.as_millis() as u64;
-        limit_rates(&mut given.workloads, self.scale.member_requests_max * 1_000 / work.max(1));
+        let member_ms = stage.members as u64 * stage.phase.as_millis() as u64;
+        limit_rates(
+            &mut given.workloads,
+            self.scale.member_requests_max * 1_000 / member_ms.max(1),
+        );
         for statement in given.procedure.iter_mut().chain(&mut given.requests) {
-            complete(statement, stage.flags);
+            add_timeout_or_flags(statement, stage.flags);
         }
         await_logins(&mut given.procedure);
         if !given.procedure.is_empty() && given.has_fault_phase() {
@@ -74,7 +77,7 @@ fn await_logins(statements: &mut Vec<Statement>) {
 }
 
 /// Gives a procedure's request a long timeout, and gives a new member the cluster's flags.
-fn complete(statement: &mut Statement, cluster: &[Flag]) {
+fn add_timeout_or_flags(statement: &mut Statement, cluster: &[Flag]) {
     match statement {
         Statement::Operation(operation) if operation.expect != [Answer::Any] => {
             operation.timeout.get_or_insert(PATIENCE);

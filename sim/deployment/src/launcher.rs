@@ -103,6 +103,10 @@ pub struct Probe {
 
 impl Probe {
     /// The longest time for which a member can be unhealthy without being restarted.
+    ///
+    /// The member may fail just after a request, so a period passes until the next one, and the
+    /// last request takes a timeout to fail. Failing requests begin a period apart, or a timeout
+    /// apart if that is longer, because they do not overlap.
     pub fn tolerance(&self) -> Duration {
         self.period.max(self.timeout) * self.failures + self.period.min(self.timeout)
     }

@@ -29,6 +29,8 @@ pub fn complete(
     refuse_duplicates(&deployment.members)?;
     combine_lone_members(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
+    // A member that needs data lists only itself, so its file does not name the others. If members
+    // of the earlier configuration were derived, they are derived again from this file.
     let listed = if !pattern.needs_data() {
         pattern.listed()
     } else if before.iter().any(|member| member.is_derived) {
@@ -107,6 +109,8 @@ fn grow(deployment: &mut Deployment, pattern: &Member, size: usize) -> Result<()
 /// Returns a guess if the cluster may have more members, or members with different files.
 fn unseen_members(members: &[Member], size: Option<usize>) -> Option<Guess> {
     let first = &members[0];
+    // kubeadm writes `initial-cluster-state=existing` for every node but the first. If all members
+    // have it, then the first node was derived from the wrong kind of manifest.
     let has_joined = first.launcher.kind == LauncherKind::StaticPod
         && members.iter().all(|member| member.joins() && !member.needs_data())
         && members.iter().any(|member| member.is_derived);
@@ -137,6 +141,8 @@ fn combine_lone_members(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, guesses, .. } = deployment;
     let is_alone =
         |member: &Member| member.listed().len() == 1 && member.launcher.kind != LauncherKind::Pod;
+    // If one file defines all members, their omission of each other is a mistake, which `problems`
+    // reports.
     if members.iter().all(|member| member.place.file == members[0].place.file)
         || !members.iter().all(is_alone)
     {

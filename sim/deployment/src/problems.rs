@@ -144,6 +144,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
     };
     // etcd resolves names before it compares two URLs, and detsim cannot know what a name means.
+    // An entry on loopback is never reported, because that host has several names and addresses.
     let may_match = |entry: &str| {
         let has_name = !needs_no_lookup(entry) || !needs_no_lookup(&own);
         url::has_loopback_host(entry) || (has_name && url::is_alike(entry, &own))
@@ -226,6 +227,8 @@ fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
 fn listener(member: &Member, advertised: &str) -> String {
     let is_on_host =
         member.container.as_ref().is_none_or(|container| container.network == Network::Host);
+    // etcd can bind the advertised host only if it is an IP address of etcd's own network
+    // namespace.
     let is_own = is_on_host && url::host(advertised).parse::<IpAddr>().is_ok();
     if is_own { advertised.to_owned() } else { url::with_host(advertised, "0.0.0.0") }
 }
@@ -266,6 +269,8 @@ fn resolves(member: &Member, host: &str) -> bool {
 /// Whether clients on other hosts reach `member`, and no other member, at an HTTP or HTTPS URL.
 fn is_reachable_at(member: &Member, members: &[Member], address: &str) -> bool {
     let host = url::host(address);
+    // If the host is that of some member's peer URL, it must be that of this member. Any other
+    // host, such as a load balancer, may lead to the member.
     let is_on_host = |member: &Member| url::host(&member.peer_url()) == host;
     url::is_routable(host)
         && (is_on_host(member) || !members.iter().any(is_on_host))

@@ -121,6 +121,8 @@ impl Deployment {
     /// kubeadm does.
     fn founder_count(&self) -> usize {
         let founders: Vec<&Member> = self.members.iter().filter(|member| !member.joins()).collect();
+        // Without a founder, or if a founder also lists members that join, the files describe a
+        // cluster that already exists. All members then bootstrap it.
         let grows = !founders.is_empty()
             && founders.iter().all(|member| member.listed().len() == founders.len());
         if grows { founders.len() } else { self.members.len() }
@@ -222,6 +224,7 @@ impl Deployment {
     pub fn clients(&self) -> Vec<String> {
         let secured: Vec<&Member> =
             self.members.iter().filter(|member| member.has_tls(Side::Client)).collect();
+        // All clients share one certificate, so it is made for the first member that uses TLS.
         let Some(first) = secured.first() else { return Vec::new() };
         let mut lines = Vec::new();
         if let Some(trusted) = first.trusted_by(Side::Client) {

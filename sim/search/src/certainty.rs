@@ -63,6 +63,8 @@ pub fn find(signature: &str, at: Time, used: &[RandomSource], judge: &mut Judge<
 fn is_precise(outcomes: &BranchOutcomes) -> bool {
     /// The square of 1.96, the normal quantile for 95 % confidence.
     const Z_SQUARED: f64 = 3.84;
+    // This is the squared width of the interval, without a constant factor that both sides of the
+    // comparison share.
     let width_squared = |failed: u32, runs: u32| {
         let variance = f64::from(failed * (runs - failed)) / f64::from(runs);
         (variance + Z_SQUARED / 4.0) / (f64::from(runs) + Z_SQUARED).powi(2)
@@ -96,6 +98,8 @@ fn is_significant(before: &[BranchOutcomes], after: &[BranchOutcomes]) -> bool {
     let runs = runs_before + runs_after;
     let difference = failed_after * runs_before - failed_before * runs_after;
     let spread = runs_before * runs_after * failed * (runs - failed);
+    // The statistic is `difference² * runs / spread`. The comparison is multiplied by `spread`, so
+    // that it needs only integers.
     difference > 0 && difference * difference * runs >= CHI_SQUARED * spread
 }
 

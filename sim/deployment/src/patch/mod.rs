@@ -149,6 +149,7 @@ impl Deployment {
             let span = self.span(setting)?;
             return Some(if value.is_empty() { span.remove() } else { span.set(flag, &value) });
         }
+        // A name with a dot is a key within a section, where a top-level key must not go.
         let can_be_neighbour = |setting: &&Setting| {
             let is_removed = edits.contains(&member.edit(&setting.flag(), ""))
                 || edits.contains(&Edit::Remove((*setting).clone()));

@@ -113,6 +113,7 @@ impl<'a> Span<'a> {
     fn continuation(&self) -> &'static str {
         let above = self.text[..self.whole.start - self.lead().len()].trim_end();
         match above.chars().next_back() {
+            // A `\` or a comma at the end of a comment is not a separator.
             _ if above.lines().next_back().is_some_and(|line| line.trim().starts_with('#')) => "",
             Some('\\') => " \\",
             Some(',' | '[') => ",",
@@ -125,6 +126,7 @@ impl<'a> Span<'a> {
     fn spell(&self, flag: &str, value: &str) -> String {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
+            // The value is printed as JSON, which is valid YAML.
             Source::Key => typed(flag, value).to_string(),
             // In YAML, a value without quotes could turn into a number or a Boolean.
             _ if is_quoted || self.gap().contains(':') || self.gap().ends_with("- ") => {
@@ -177,6 +179,7 @@ impl<'a> Span<'a> {
                 self.text[..line_begin].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
             }
             "" | "\\" | "," if begins_line => line_begin..line_end,
+            // The setting shares its line, so only the separator after it is removed with it.
             _ => self.whole.start..line_end - rest.trim_start_matches([',', ' ']).len(),
         };
         self.splice(removed, String::new())

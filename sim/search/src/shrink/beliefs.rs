@@ -72,6 +72,8 @@ impl Beliefs {
         for PassedRun { suspects, chance_to_fail } in passed {
             let harmless: f64 = suspects.iter().map(|edit| 1.0 - risks[*edit]).product();
             for edit in suspects {
+                // By Bayes' rule, the risk is divided by the probability that the run passes,
+                // because the run certainly passes if this edit removes the failure.
                 risks[*edit] = (risks[*edit] / (1.0 - chance_to_fail * harmless)).min(1.0);
             }
         }
@@ -93,7 +95,9 @@ impl Beliefs {
         let mut group = BTreeSet::new();
         let mut gain = 0.0;
         for edit in open {
-            // Stop when one more edit would lower the expected gain of the group.
+            // Stop when one more edit would lower the expected gain of the group. That gain is the
+            // sum of the edits' gains, times the probability that all of them are harmless. The
+            // probability for the earlier edits is on both sides of the comparison, and cancels.
             let more = gain + self.priors[edit].gain;
             if more * (1.0 - risks[edit]) < gain {
                 break;

@@ -315,6 +315,7 @@ fn is_bare(line: &Line) -> bool {
 fn remove_invalid_lines(lines: &mut Lines) {
     while let Err(errors) = parse("", &lines.text(), lines.vocabulary) {
         let before = lines.all.len();
+        // The parser counts lines from 1.
         remove_lines(lines, &errors.iter().map(|error| error.line.max(1) as usize - 1).collect());
         if lines.all.len() == before {
             break;

@@ -169,6 +169,8 @@ impl<'a> Evidence<'a> {
             Statement::Do(_) => {
                 let faults = facts.faults.lasting.iter().map(|fault| (fault.from, fault.to));
                 let downtimes = facts.processes.downtimes.iter().map(|down| (down.from, down.to));
+                // A step does not refer to the faults that it caused, so they are matched by time.
+                // Steps at the same instant all last as long as the longest of their faults.
                 let own = faults.chain(downtimes).filter(|(began, _)| *began == step.at);
                 own.map(|(_, ended)| ended).fold(step.until, Time::max)
             }
@@ -204,6 +206,7 @@ impl<'a> Evidence<'a> {
                     fault.ended_in_crash && fault.from <= step.at && step.at <= fault.to
                 });
                 let at = crashed.map(|fault| fault.to).filter(|at| *at <= self.end)?;
+                // A point of `None` only disarms an earlier one, so the guess omits that step.
                 let crash = if (*point)?.power { Action::PowerLoss } else { Action::Kill };
                 step = Step::scheduled(at, Statement::Do(crash(targets.clone())));
             }
@@ -226,6 +229,7 @@ impl<'a> Evidence<'a> {
             let transfer = Request::MoveLeader { to: Target::Name(name.0.clone()) };
             let transfer =
                 ast::Operation { expect: vec![Answer::Any], ..ast::Operation::new(transfer) };
+            // The transfer needs a moment, but must not disturb the previous leader's term.
             let at = at.before(MOMENT).max(led.from);
             steps.push((Step::scheduled(at, Statement::Operation(transfer)), Role::Cited));
         }
@@ -265,6 +269,7 @@ impl<'a> Evidence<'a> {
             } else {
                 continue;
             };
+            // The operations between two boundaries are counted together, by the later one.
             let next_boundary = boundaries.range(Time(operation.invoked.0 + 1)..).next();
             let outcome = operation.outcome.as_ref().map(discriminant);
             // A discriminant has no order, so a hash stands for the operation's kind.
@@ -409,6 +414,7 @@ fn time_of_effect(operation: &Operation) -> Time {
 /// The keys of an operation, as ranges with an exclusive end.
 fn key_ranges(operation: &Operation) -> Vec<Range<Blob>> {
     let range = |key: &Blob, end: &Blob| match &end.0[..] {
+        // A single key is the range up to the next possible key, which has a zero byte appended.
         [] => key.clone()..Blob([&key.0[..], &[0]].concat().into()),
         // This range has no end. Scripts have only UTF-8 keys, which all sort below this byte.
         [0] => key.clone()..Blob::short(&[u8::MAX]),

@@ -15,7 +15,8 @@ use detsim_language::{Script, Vocabulary, parse, refuse_idle};
 pub enum Role {
     /// Nothing is known about the line.
     Ordinary,
-    /// A finding cites the line's request, so the failure probably needs it.
+    /// The failure probably needs the line, because a finding cites its request, or because it
+    /// elects the leader that a fault must hit.
     Cited,
     /// The failed expectation may depend on the line, so it is not changed.
     Needed,
@@ -141,7 +142,7 @@ impl Lines {
         own.eq(other.all.iter().filter(|line| line.is_fixed()))
     }
 
-    /// How many lines are cited by a finding.
+    /// How many lines have the role `Cited`.
     pub fn cited_count(&self) -> usize {
         self.all.iter().filter(|line| line.role == Role::Cited).count()
     }

@@ -71,6 +71,8 @@ impl Loss {
             copies.contains(&member) && !losses.iter().any(is_lost)
         };
         let survivors = record.history.facts().processes.running(Time::NEVER);
+        // A quorum has more than `size / 2` members. If at most that many lack the write, every
+        // quorum includes a member that has it.
         let lacking = size.saturating_sub(copies.len());
         let has_rejoined =
             signs_of_quorum(record).any(|(when, member)| at < when && is_intact(member, when));

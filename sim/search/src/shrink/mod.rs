@@ -269,6 +269,8 @@ impl Shrinker<'_> {
         let Some(evidence) = Evidence::of(&record, whole.lines.vocabulary) else {
             return self.reduce(whole);
         };
+        // Guesses replace a workload with explicit requests, or skip the beginning of the run.
+        // Neither is possible for an application, which makes its own calls.
         let has_guesses = whole.lines.has("workload") && !whole.lines.has("app");
         let mut guesses = Vec::new();
         if has_guesses {
@@ -283,6 +285,7 @@ impl Shrinker<'_> {
         let guesses = small.other_forms(&evidence);
         let Some(other) = self.best_guess(guesses, small.record.seed) else { return small };
         let other = self.reduce(other);
+        // A frequent failure is preferred to a rare one, and then a short script to a long one.
         // If time has run out, other seeds were not tried, so the failure rates mean nothing.
         let has_time = self.judge.has_time();
         std::cmp::min_by_key(other, small, |version| {
@@ -348,6 +351,7 @@ impl Shrinker<'_> {
     /// last, unless that makes a frequent failure rare.
     fn narrow_stalls(&mut self, version: Version) -> Version {
         let places = evidence::latest_places(&version.record);
+        // A script that has `places=` already names its source lines.
         if places.is_empty() || version.lines.text().contains("places=") {
             return version;
         }

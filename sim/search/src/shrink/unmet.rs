@@ -61,6 +61,8 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
         Some(Request::Put { .. } | Request::Delete { .. } | Request::Txn { .. })
     );
     let is_load = is_write || matches!(earlier, Statement::Workload(_));
+    // Any request but a write, such as a lease grant or a membership change, may prepare the state
+    // that an expectation assumes. So may a restore.
     let sets_up =
         request(earlier).is_some() && !is_write || matches!(earlier, Statement::Restore(_));
     match unmet {
@@ -111,6 +113,7 @@ fn may_see(operation: &Operation, write: &Statement) -> bool {
         return true;
     }
     let (key, extent) = match &operation.request {
+        // A read at a given revision depends on all the writes that lead up to that revision.
         Request::Get { revision, .. } if *revision != 0.into() => return true,
         Request::Get { .. } | Request::Put { .. } | Request::Delete { .. }
             if operation.expect.iter().all(|answer| *answer == Answer::Ok) =>
@@ -199,6 +202,8 @@ impl Unmet {
     pub fn is_kept_by(&self, smaller: &Unmet) -> bool {
         let is_as_easy = match (&self.strain, &smaller.strain) {
             (Some(strain), Some(smaller)) => smaller.is_at_most(strain),
+            // A failure that no fault excuses is valid under any conditions. If the original is
+            // such a failure, the smaller run must be one too.
             (_, smaller) => smaller.is_none(),
         };
         is_as_easy && (&self.statement, &self.answer) == (&smaller.statement, &smaller.answer)

@@ -20,6 +20,9 @@ const LOGIN_WAIT: Duration = Duration::from_millis(100);
 impl Swarm {
     /// Fits combined parts to the cluster's size and timing, and limits their request rates.
     pub(super) fn adapt(&self, given: &mut ProfileLines, stage: &Stage, election_ms: u64) {
+        // This is the factor in halves, rounded up, so that faults last about as many election
+        // timeouts as their authors intended. The upper limit keeps a long timeout from filling the
+        // fault phase with a single fault.
         let halves = (election_ms * 2).div_ceil(ELECTION_MS).min(4) as u32;
         for nemesis in &mut given.nemeses {
             for (_, value) in nemesis.settings.0.iter_mut().filter(|(name, _)| name == "for") {
@@ -30,7 +33,8 @@ impl Swarm {
         }
         given.nemeses =
             given.nemeses.drain(..).filter_map(|nemesis| self.fit_stage(nemesis, stage)).collect();
-        // Every member handles every write, so a larger cluster gets fewer requests.
+        // Every member handles every write, so a larger cluster gets fewer requests. The budget of
+        // requests is divided by the members and by the phase in seconds, which gives a rate.
         let member_ms = stage.members as u64 * stage.phase.as_millis() as u64;
         limit_rates(
             &mut given.workloads,
@@ -76,7 +80,8 @@ fn await_logins(statements: &mut Vec<Statement>) {
     }
 }
 
-/// Gives a procedure's request a long timeout, and gives a new member the cluster's flags.
+/// Gives a request a long timeout, and gives a new member the cluster's flags. A request that
+/// accepts any response keeps its timeout, because it may fail without failing the run.
 fn add_timeout_or_flags(statement: &mut Statement, cluster: &[Flag]) {
     match statement {
         Statement::Operation(operation) if operation.expect != [Answer::Any] => {

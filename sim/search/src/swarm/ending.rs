@@ -15,9 +15,12 @@ const QUIET_CLIENTS_ONE_IN: u64 = 12;
 
 impl Swarm {
     /// Heals all faults, and requires the cluster to recover, before and after a restart.
+    /// `without` names the nemeses that the restart must not use.
     pub(super) fn ending(&self, streams: &Streams, without: &[&str]) -> Vec<Statement> {
         let mut statements = vec![Statement::Do(Action::Heal(None))];
         if self.scale.saves_requests {
+            // The clients run on briefly, to overlap with the start of the recovery. They then
+            // stop, because their requests cost real servers much CPU time.
             statements.extend([Statement::Wait(Duration::from_millis(500)), Statement::Settle]);
             if streams.stream("swarm/quiet-clients").one_in(QUIET_CLIENTS_ONE_IN) {
                 let settings = Settings(vec![("rate".to_owned(), Value::Rate(4))]);

@@ -110,6 +110,7 @@ impl Reader<'_> {
         member.launcher = Launcher { environment_files, tool_variables, ..launcher(&all, start) };
         // A container engine or a script may fork, so `Type=forking` is only wrong if the unit runs
         // etcd itself.
+        // If a script starts etcd, the place of the member is in that script.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
         if is_direct {
             self.found.problems.extend(fatal_directives(&all));

@@ -186,6 +186,8 @@ fn implies(one: &Habit, other: &Habit) -> bool {
 ///
 /// The prefixes end before the first segment that contains another application's name, or a number
 /// such as an address, a lease ID or a counter. A segment such as `v1` does not count as a number.
+/// They also end before a character that is not visible ASCII, and before a `$`, which could be
+/// mistaken for the placeholder.
 fn stems(key: &[u8], own_name: &str, names: &[&str]) -> Vec<Option<String>> {
     let is_separator = |character: char| !character.is_ascii_alphanumeric();
     let mut stems = vec![None];
@@ -193,6 +195,8 @@ fn stems(key: &[u8], own_name: &str, names: &[&str]) -> Vec<Option<String>> {
     for segment in String::from_utf8_lossy(key).split_inclusive('/') {
         for piece in segment.split_inclusive(is_separator) {
             let word = piece.trim_end_matches(is_separator);
+            // A hexadecimal ID may begin with a letter, so three digits anywhere count too. Names
+            // such as `v1beta1` have fewer.
             let is_number = word.starts_with(|character: char| character.is_ascii_digit())
                 || word.matches(char::is_numeric).count() > 2;
             if word == own_name {

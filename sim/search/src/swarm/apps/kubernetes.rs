@@ -70,6 +70,8 @@ impl AppSwarm<'_> {
     pub(super) fn learn_controller(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
         let mut controller = Controller { steps: vec![Step::default()], lease: None };
         let mut records = Vec::new();
+        // The first run only starts the controller, because the later steps are derived from its
+        // objects. The other two take all steps, and are compared to find what is random.
         for seed in 0..3 {
             let script = self.controller_script(&controller, seed, &[]);
             let record = run(&script, seed);
@@ -92,7 +94,8 @@ impl AppSwarm<'_> {
             }
         }
         let reads = records[0].history.registry_reads().zip(records[1].history.registry_reads());
-        // Each step has two reads, of which the later counts.
+        // Each `collect-garbage` reads the objects, and each step has two of them. The later read
+        // counts, because the controller has had time to finish by then.
         for (step, (one, other)) in controller.steps.iter_mut().zip(reads.skip(1).step_by(2)) {
             step.objects = common_objects(&Object::all(one), &Object::all(other));
         }
@@ -166,6 +169,7 @@ impl AppSwarm<'_> {
         ]);
         if let Some(lease) = controller.lease {
             // Each copy is paused in turn, because any of them may be the leader.
+            // A pause of twice the Lease lets it expire, and leaves another copy time to take it.
             let wait = Statement::Wait(2 * lease);
             let turn = |copy| format!("pause {copy}\n{wait}\nresume {copy}\n");
             let turns = String::from_iter(copies(given).into_iter().map(turn));
@@ -184,7 +188,8 @@ impl AppSwarm<'_> {
         all
     }
 
-    /// The scenario with a fault for each step. Without any, it only reads the objects.
+    /// The scenario with one of the `faults` for each step. If `faults` is empty, the scenario is
+    /// one for learning: it reads the objects after each step, and expects nothing of them.
     fn controller_script(&self, controller: &Controller, seed: u64, faults: &[Fault]) -> Script {
         let mut given = self.profile_lines(seed);
         let api = api_server(&given).expect("a controller's profile has an API server").to_owned();

@@ -182,6 +182,8 @@ impl AppSwarm<'_> {
         let mut lines = self.beginning(setup, baseline, seed, &story);
 
         let ttl = baseline.ttl.unwrap_or_default();
+        // A short program gets a fault within its lifetime, which is rounded up to a whole
+        // millisecond so that the pace is never zero.
         let pace =
             short_life.map_or(PACE, |life| Duration::from_millis(life.as_millis() as u64 + 1));
         let phase = given.faults.unwrap_or(match short_life {
@@ -203,7 +205,10 @@ impl AppSwarm<'_> {
             lines.push(restore(&given.members, stream.duration(pace / 4, pace / 2)));
             lines.extend(login(baseline));
         }
+        // The waits vary widely, so that some faults hit the recovery from the previous one, and
+        // others hit an application that has recovered.
         let every = Value::Span(pace / 50, pace);
+        // The range extends beyond the longest TTL, so that some outages outlast every lease.
         let outage = Value::Span(PACE / 2, ttl + 2 * PACE);
         lines.extend(nemeses.iter().map(|nemesis| {
             format!("nemesis {} every={every}", nemesis.replace("OUTAGE", &outage.to_string()))
@@ -233,6 +238,8 @@ impl AppSwarm<'_> {
     ) -> Vec<&'static str> {
         let is_allowed = |nemesis: &&str| match nemesis_kind(nemesis) {
             RESTORE => self.profile.restores,
+            // These nemeses cut off one member while the others keep a quorum, which takes three
+            // members.
             "stale-member" | "leaderless-member" if given.members.len() < 3 => false,
             kind => !given.without.contains(&kind),
         };
@@ -242,6 +249,7 @@ impl AppSwarm<'_> {
                 .filter(|(applies, nemeses)| applies(baseline) && nemeses.iter().all(is_allowed))
                 .map(|(_, nemeses)| *nemeses),
         );
+        // No theme is left if the profile excludes all of them.
         let Some(turn) = seed.checked_rem(themes.len() as u64) else { return Vec::new() };
         let mut nemeses = themes[turn as usize].to_vec();
         for _ in 0..extra_themes {
@@ -262,6 +270,7 @@ impl AppSwarm<'_> {
         seed: u64,
         story: &str,
     ) -> Vec<String> {
+        // An application is taken to be a service, unless it is a test or is known to exit.
         for app in &mut given.apps {
             if let Statement::App { name, settings } = app
                 && !baseline.lifetimes.contains_key(name)

@@ -336,12 +336,9 @@ fn cancel_opposite(lines: &mut Lines, index: usize) {
         removed.words[removed.keyword_index() + 1..].iter().filter(|word| !word.is_empty())
     {
         let is_opposite =
-            |line: &Line| opposites.contains(&line.keyword()) && line.words.contains(member);
-        let Some(next) = (index..lines.all.len()).find(|at| is_opposite(&lines.all[*at])) else {
-            continue;
-        };
-        let words = lines.all[next].words.iter_mut().filter(|word| *word == member);
-        words.for_each(String::clear);
+            |line: &&mut Line| opposites.contains(&line.keyword()) && line.words.contains(member);
+        let Some(next) = lines.all[index..].iter_mut().find(is_opposite) else { continue };
+        next.words.iter_mut().filter(|word| *word == member).for_each(String::clear);
     }
 }
 

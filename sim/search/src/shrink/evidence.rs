@@ -295,15 +295,12 @@ impl<'a> Evidence<'a> {
         while let Some(id) = pending.pop_first() {
             let operation = self.record.history.operation(id);
             if operation.invoked <= self.end && !converted.contains_key(&id) {
-                converted.insert(id, (operation, converter.convert(operation)));
+                let requests = converter.convert(operation).into_iter();
+                converted.insert(id, requests.map(move |request| (operation, request)));
                 pending.append(&mut converter.referred);
             }
         }
-        let mut all = Vec::new();
-        for (operation, requests) in converted.into_values() {
-            all.extend(requests.into_iter().map(|request| (operation, request)));
-        }
-        all
+        converted.into_values().flatten().collect()
     }
 
     /// A script that performs the steps at their original times, from `from` on. Earlier steps are

@@ -295,8 +295,8 @@ impl Shrinker<'_> {
 
     /// The version with these lines, if they fail with this seed.
     fn reproduce(&mut self, lines: Lines, seed: u64) -> Option<Version> {
-        let attempt = self.attempt(lines, seed)?;
-        self.first_failing(vec![attempt]).map(|(_, version)| version)
+        let attempt = self.attempt(&lines, seed)?;
+        self.first_failing(vec![(attempt, lines)]).map(|(_, version)| version)
     }
 
     /// The cheapest guess that fails with several seeds, or else the one that fails most often.
@@ -446,7 +446,7 @@ impl Shrinker<'_> {
                 // less informative finding could replace the original.
                 let has_lost_proof = lines.cited_count() < current.lines.cited_count();
                 let signature = has_lost_proof.then(|| current.record.signature.clone());
-                if let Some((attempt, lines)) = self.attempt(lines, seed) {
+                if let Some(attempt) = self.attempt(&lines, seed) {
                     attempts.push((Attempt { operations_max, signature, ..attempt }, lines));
                     if_failing.push((beliefs.clone(), group.clone()));
                 }
@@ -477,13 +477,13 @@ impl Shrinker<'_> {
 
     /// Prepares an attempt. Returns `None` if the lines are invalid, or have already passed with
     /// this seed.
-    fn attempt(&self, lines: Lines, seed: u64) -> Option<(Attempt, Lines)> {
+    fn attempt(&self, lines: &Lines, seed: u64) -> Option<Attempt> {
         let is_new = !self.passed.contains(&(digest(&lines.text()), seed));
         if !is_new || !lines.keeps_fixed_lines_of(&self.original) {
             return None;
         }
         let script = lines.script(seed)?;
-        Some((Attempt { script, seed, operations_max: u64::MAX, signature: None }, lines))
+        Some(Attempt { script, seed, operations_max: u64::MAX, signature: None })
     }
 
     /// The first attempt that reproduces the failure, with its index.
@@ -513,8 +513,7 @@ impl Shrinker<'_> {
 
     /// Whether the lines fail with each of these seeds, and the record of the first that does.
     fn run_with(&mut self, lines: &Lines, seeds: &[u64]) -> (Vec<bool>, Option<RunRecord>) {
-        let attempts = seeds.iter().filter_map(|seed| self.attempt(lines.clone(), *seed));
-        let attempts = Vec::from_iter(attempts.map(|(attempt, _)| attempt));
+        let attempts = Vec::from_iter(seeds.iter().filter_map(|seed| self.attempt(lines, *seed)));
         let failing = self.judge.failing(&attempts, Wanted::All);
         let fails =
             seeds.iter().map(|seed| failing.iter().any(|(at, _)| attempts[*at].seed == *seed));

@@ -60,15 +60,15 @@ pub fn complete(
             .place
             .refuse(format!("the files name {named} members, but --members is {size}"));
     }
-    if size > named && is_stateful_set {
+    if size == named {
+        return Ok(());
+    }
+    if is_stateful_set {
         return pattern
             .place
             .refuse("--members does not apply to a StatefulSet: change its replicas");
     }
-    if size > named {
-        grow(deployment, &pattern, size)?;
-    }
-    Ok(())
+    grow(deployment, &pattern, size)
 }
 
 /// Derives further members from `pattern`, with invented names and addresses, until there are
@@ -221,13 +221,13 @@ fn stem(name: &str) -> &str {
 /// The next IPv4 address after `host` that no member has, or `None` if `host` is not an IPv4
 /// address.
 fn unused_address(deployment: &Deployment, host: &str) -> Option<String> {
-    let taken: Vec<String> = deployment.members.iter().flat_map(Member::hosts).collect();
-    let listed: Vec<Listed> = deployment.members.iter().flat_map(Member::listed).collect();
+    let mut taken = Vec::new();
+    for member in &deployment.members {
+        taken.extend(member.hosts());
+        taken.extend(member.listed().iter().map(|entry| url::host(&entry.url).to_owned()));
+    }
     let after = (host.parse().ok()?..=Ipv4Addr::BROADCAST).skip(1);
-    let is_free = |address: &String| {
-        !taken.contains(address) && listed.iter().all(|entry| url::host(&entry.url) != address)
-    };
-    after.map(|address| address.to_string()).find(is_free)
+    after.map(|address| address.to_string()).find(|address| !taken.contains(address))
 }
 
 /// Adds a member with this name and peer URL, as a copy of `pattern` with the name and addresses

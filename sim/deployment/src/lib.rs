@@ -214,13 +214,16 @@ impl Deployment {
     pub fn patience(&self) -> Duration {
         // A timeout below the default does not make the rest of a start any faster.
         let election = self.election().max(Duration::from_secs(1));
-        let allowance = 10 * election + Duration::from_secs(15);
+        let allowance = election * 10 + Duration::from_secs(15);
         // With the initial corruption check, members that start together wait for each peer's hash
         // until the request times out.
-        let request_timeout = Duration::from_secs(5) + 2 * election;
-        let checks = self.members.iter().any(Member::checks_at_start);
-        let waits = if checks { self.members.len() as u32 - 1 } else { 0 };
-        allowance + waits * request_timeout
+        let request_timeout = Duration::from_secs(5) + election * 2;
+        let peers = self.members.len() as u32 - 1;
+        if self.members.iter().any(Member::checks_at_start) {
+            allowance + request_timeout * peers
+        } else {
+            allowance
+        }
     }
 
     /// The paths of all files that were read.

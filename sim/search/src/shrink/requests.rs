@@ -98,11 +98,10 @@ impl<'a> Converter<'a> {
         let mut leases: BTreeMap<i64, Vec<OpId>> = BTreeMap::new();
         for operation in &history.operations {
             let Some(reply) = operation.reply() else { continue };
-            match (&operation.call, &reply.body) {
-                (_, Body::LeaseGrant { id, .. }) | (Call::LeaseRevoke { id }, _) => {
-                    leases.entry(*id).or_default().push(operation.id);
-                }
-                _ => {}
+            if let (_, Body::LeaseGrant { id, .. }) | (Call::LeaseRevoke { id }, _) =
+                (&operation.call, &reply.body)
+            {
+                leases.entry(*id).or_default().push(operation.id);
             }
             if has_written(operation) {
                 // Of several writes with the same revision, the later ones have changed nothing.

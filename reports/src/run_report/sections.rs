@@ -125,6 +125,8 @@ pub fn event(event: &Event) -> Markup {
 /// Renders the failure in one sentence, and a box for each violated rule. Only the first box
 /// is expanded: that of the primary finding, or else of the first expected one.
 pub fn findings(run: &RunRecord, story: &Story) -> Markup {
+    let rules = rules(run);
+    let first_consequence = rules.iter().position(|rule| rule.is_consequence);
     html! {
         section.findings {
             @if run.findings.is_empty() && run.labels.is_empty() && run.expected.is_empty() {
@@ -140,8 +142,8 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                     (story.names.replace_ids(&label.finding.explanation))
                 }
             }
-            @for (number, rule) in rules(run).iter().enumerate() {
-                @if number == 1 && !rule.is_expected { p.rest { "Its consequences:" } }
+            @for (number, rule) in rules.iter().enumerate() {
+                @if Some(number) == first_consequence { p.rest { "Its consequences:" } }
                 @let (index, _) = rule.found[0];
                 @let class = if rule.is_expected { "finding expected" } else { "finding found" };
                 details class=(class) id={ "finding-" (index) } open[number == 0] {

@@ -26,6 +26,22 @@ fn band_texts(run: &RunRecord) -> Vec<(String, Option<u64>, String)> {
 }
 
 #[test]
+fn a_violated_assertion_is_not_listed_as_a_consequence() {
+    let mut run = stale_read();
+    let primary = run.findings[0].clone();
+    let finding = |checker: &str, rule: &str| Finding {
+        checker: checker.to_owned(),
+        rule: rule.to_owned(),
+        ..primary.clone()
+    };
+    run.findings = vec![primary.clone(), finding("other", "rule"), finding("app", "always")];
+    let text = html(&run);
+    let (independent, consequences) = text.split_once("Its consequences:").unwrap();
+    assert!(independent.contains("id=\"finding-2\""));
+    assert!(consequences.contains("id=\"finding-1\""));
+}
+
+#[test]
 fn a_report_is_self_contained() {
     let text = html(&stale_read());
     assert!(text.starts_with("<!DOCTYPE html>"));

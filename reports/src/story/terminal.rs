@@ -93,10 +93,10 @@ fn describe_rule(run: &RunRecord, rule: &Rule<'_>, names: &Names) -> String {
     let (_, first) = rule.found[0];
     let label = if rule.is_expected {
         "expected"
-    } else if first.is_assertion() {
-        "also"
-    } else {
+    } else if rule.is_consequence {
         "consequence"
+    } else {
+        "also"
     };
     let explanation = names.replace_ids(&first.explanation);
     format!("{label} {}{}\n  {explanation}\n", first.signature(), when(run, first))

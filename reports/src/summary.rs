@@ -246,8 +246,9 @@ pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
     let mut groups: Vec<Group<'_>> = groups.into_values().collect();
     for group in &mut groups {
         group.runs.sort_by_key(|run| {
-            let is_known = run.defects.iter().any(|defect| !defect.is_accepted);
-            (is_known, run.operations, &run.scenario, run.seed)
+            // An accepted bug does not fail a run, so it cannot explain this failure.
+            let fails_by_known_bug = run.defects.iter().any(|defect| !defect.is_accepted);
+            (fails_by_known_bug, run.operations, &run.scenario, run.seed)
         });
     }
     groups.sort_by_key(|group| std::cmp::Reverse((group.verdict, group.runs.len())));

@@ -47,15 +47,18 @@ fn decision_item(decision: &Decision) -> Markup {
     } }
 }
 
-/// Draws a step's outage as a bar.
+/// Draws a step's outage as a bar and its length, in two table cells. `limit` sets the scale, even
+/// for a step that has no limit of its own.
 fn bar(row: &Row, limit: Duration) -> Markup {
     let Some(outage) = row.outage else { return html! { td {} td {} } };
     let share = outage.share(limit);
     let is_over = row.limit.is_some() && share > 1.0;
-    let class = match row.limit {
-        _ if is_over => "over",
-        Some(_) if row.outcome <= Outcome::Warning => "within",
-        _ => "unjudged",
+    let class = if is_over {
+        "over"
+    } else if row.has_comparable_outage() {
+        "within"
+    } else {
+        "unjudged"
     };
     let width = format!("width: {:.1}%", share.min(BAR_MAX) / BAR_MAX * 100.0);
     html! {
@@ -108,6 +111,7 @@ impl Report {
     /// Draws the longest outage of each step against the limit. The section is empty if no step has
     /// a limit.
     fn outages(&self) -> Markup {
+        // All steps that have a limit have the same one.
         let Some(limit) = self.rows.iter().find_map(|row| row.limit) else { return html! {} };
         let mut pairs = self.pairs();
         pairs.retain(|pair| pair.rows().any(|row| row.outage.is_some()));
@@ -193,8 +197,8 @@ impl Report {
             header {
                 h1 { (title) }
                 p.verdict.(class(self.worst())) { (prose(&self.answer())) }
-                p { (self.verdict()) }
-                @if let Some(after) = self.verdict_after() { p { (after) } }
+                p { (self.outcome_counts()) }
+                @if let Some(after) = self.outcome_counts_after() { p { (after) } }
                 p.rest { (self.cluster.summary) }
                 (measurements(&self.facts))
             }

@@ -339,6 +339,12 @@ pub struct Replay {
 }
 
 impl Row {
+    /// Whether the step's outage shows how the cluster behaves when it works as intended. It does
+    /// not if the step takes the cluster down on purpose, is undecided, or counts as failed.
+    fn has_comparable_outage(&self) -> bool {
+        self.limit.is_some() && self.outcome <= Outcome::Warning
+    }
+
     /// Describes what clients saw. If any outage was notable, it lists the outage of each class of
     /// request.
     fn sentences(&self) -> Vec<String> {
@@ -360,7 +366,7 @@ impl Row {
 
 impl Report {
     /// The number of steps with each outcome: `steps: 1 failed, 9 passed`.
-    pub fn verdict(&self) -> String {
+    pub fn outcome_counts(&self) -> String {
         format!("steps: {}", count_outcomes(&self.rows))
     }
 
@@ -401,7 +407,7 @@ impl Report {
 
     /// The number of steps with each outcome after the recommended changes, if those were
     /// rehearsed.
-    fn verdict_after(&self) -> Option<String> {
+    fn outcome_counts_after(&self) -> Option<String> {
         (!self.after.is_empty())
             .then(|| format!("with the changes: {}", count_outcomes(&self.after)))
     }

@@ -69,16 +69,15 @@ impl Report {
                 lines.push((Rank::Detail, format!("    {}", run.command)));
             }
         }
-        let limited =
-            self.rows.iter().filter(|row| row.limit.is_some() && row.outcome <= Outcome::Warning);
-        let outages = limited.filter_map(|row| Some((row.outage?, row.name)));
-        let mut verdict = self.verdict();
+        let comparable = self.rows.iter().filter(|row| row.has_comparable_outage());
+        let outages = comparable.filter_map(|row| Some((row.outage?, row.name)));
+        let mut verdict = self.outcome_counts();
         if let Some((outage, name)) = outages.max_by_key(|(outage, _)| outage.lasts) {
             verdict += &format!("; longest outage {} in {name}", outage.describe());
         }
         verdict.extend(self.facts.iter().map(|(_, fact)| format!("; {fact}")));
         lines.push((Rank::Answer, verdict));
-        lines.extend(self.verdict_after().map(|line| (Rank::Answer, line)));
+        lines.extend(self.outcome_counts_after().map(|line| (Rank::Answer, line)));
         lines
     }
 }

@@ -22,7 +22,7 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
             @for line in certainty::verdict(found) { p { (line) } }
             (plot(found))
             div.why {
-                (kinds(found))
+                (sources(found))
                 @if !around.is_empty() {
                     div.story {
                         h3 { "What happened around that moment" }
@@ -37,15 +37,16 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
 /// Plots the percentage of failing branches against the time of branching. A branch repeats the run
 /// up to that time, and then continues with new random choices.
 fn plot(found: &Certainty) -> Markup {
-    let ended = found.moments.last().map_or(1, |odds| odds.at).max(1);
+    // The axis ends at the last time of branching. That time is a divisor, so it must not be 0.
+    let ended = found.moments.last().map_or(1, |outcomes| outcomes.at).max(1);
     let position = |at: u64| at as f64 / ended as f64;
-    let points = found.moments.iter().map(|odds| Point {
-        x: position(odds.at),
-        y: f64::from(odds.per_mille()) / 1_000.0,
+    let points = found.moments.iter().map(|outcomes| Point {
+        x: position(outcomes.at),
+        y: f64::from(outcomes.per_mille()) / 1_000.0,
         tooltip: format!(
             "branching at {} s, {} fail",
-            seconds(odds.at, 3),
-            certainty::share(*odds)
+            seconds(outcomes.at, 3),
+            certainty::share(*outcomes)
         ),
     });
     let quarters = (0..=4).map(|quarter| ended / 4 * quarter);
@@ -60,11 +61,13 @@ fn plot(found: &Certainty) -> Markup {
     .svg()
 }
 
-fn kinds(found: &Certainty) -> Markup {
+/// Tabulates how often the failure recurs when only one source of randomness is reseeded.
+fn sources(found: &Certainty) -> Markup {
+    // The branches of all sources begin at the same time, so the first one gives the heading.
     let Some((_, first)) = found.kinds.first() else { return Markup::default() };
     let mut table = Table::new(["source"]).numbers(["same failure"]).texts([""]);
-    for (kind, odds) in &found.kinds {
-        table.row(cells![kind, certainty::share(*odds), certainty::meaning(kind)]);
+    for (source, outcomes) in &found.kinds {
+        table.row(cells![source, certainty::share(*outcomes), certainty::meaning(source)]);
     }
     html! { div { h3 { "Branches that reseed only one source of randomness, \
     at " (seconds(first.at, 3)) " s" } (table) } }

@@ -69,14 +69,17 @@ type Changes = Vec<(Blob, Option<Blob>)>;
 /// Builds the history of every key that the run touched. `cited_ids` holds the operations that
 /// findings cite as evidence.
 pub fn keys(run: &RunRecord, cited_ids: &BTreeSet<OpId>) -> Keys {
-    let entries = entries(run);
+    let entries = log_entries(run);
     let mut rows = Rows::new();
     for operation in &run.history.operations {
         add_acknowledged(&mut rows, operation);
     }
     for seen in observed::observations(&run.history) {
-        let row =
-            row(&mut rows, seen.key.clone(), (seen.cluster, seen.revision, seen.value.cloned()));
+        let row = find_or_add(
+            &mut rows,
+            seen.key.clone(),
+            (seen.cluster, seen.revision, seen.value.cloned()),
+        );
         row.seen += 1;
         if row.readers.len() < READERS_MAX || cited_ids.contains(&seen.by) {
             row.readers.push(seen.by);
@@ -117,12 +120,12 @@ fn complete(rows: Rows, entries: &Entries, mut unknown: UnknownPuts) -> Keys {
 }
 
 /// Returns the row of a write, and creates it if no source has shown that write yet.
-fn row(rows: &mut Rows, key: Blob, version: Version) -> &mut Write {
+fn find_or_add(rows: &mut Rows, key: Blob, version: Version) -> &mut Write {
     rows.entry(key).or_default().entry(version).or_default()
 }
 
 /// Maps each cluster ID and revision to the log entry that created that revision.
-fn entries(run: &RunRecord) -> Entries {
+fn log_entries(run: &RunRecord) -> Entries {
     let mut revisions: BTreeMap<(u64, u64), i64> = BTreeMap::new();
     for applied in &run.internals.applied {
         revisions.entry((applied.cluster, applied.index)).or_insert(applied.revision);
@@ -194,7 +197,7 @@ fn add_acknowledged(rows: &mut Rows, operation: &Operation) {
         _ => {}
     }
     for (key, value) in writes {
-        let row = row(rows, key, (reply.header.cluster_id, reply.header.revision, value));
+        let row = find_or_add(rows, key, (reply.header.cluster_id, reply.header.revision, value));
         row.op = Some(operation.id);
         row.is_acknowledged = true;
     }
@@ -211,7 +214,7 @@ fn add_logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             _ => continue,
         };
         // The row only has to exist. `complete` takes its writer from the log entry.
-        row(rows, key, (*cluster, *revision, value));
+        find_or_add(rows, key, (*cluster, *revision, value));
     }
 }
 

@@ -79,17 +79,18 @@ impl Lanes {
         self.count += free_from.len();
     }
 
-    /// Puts the lanes of these operations above the others.
+    /// Renumbers the lanes, so that those of these operations come first. Both groups keep their
+    /// order.
     fn raise(&mut self, operations: &BTreeSet<OpId>) {
         let lane = |op: &OpId| self.by_operation.get(op.0 as usize).copied();
-        let first: BTreeSet<usize> = operations.iter().filter_map(lane).collect();
-        let others = (0..self.count).filter(|lane| !first.contains(lane));
-        let mut indices = vec![0; self.count];
-        for (index, lane) in first.iter().copied().chain(others).enumerate() {
-            indices[lane] = index;
+        let raised: BTreeSet<usize> = operations.iter().filter_map(lane).collect();
+        let others = (0..self.count).filter(|lane| !raised.contains(lane));
+        let mut new_numbers = vec![0; self.count];
+        for (index, lane) in raised.iter().copied().chain(others).enumerate() {
+            new_numbers[lane] = index;
         }
         for lane in &mut self.by_operation {
-            *lane = indices[*lane];
+            *lane = new_numbers[*lane];
         }
     }
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use super::events::names;
+use super::events::member_names;
 use super::timelines::MemberTimelines;
 use detsim_record::{
     Effect, Fault, FaultEvent, FaultKind, LinkEnd, MemberIndex, NemesisEvent, RunRecord,
@@ -84,7 +84,7 @@ impl BandsBuilder<'_> {
     }
 
     /// Like `band`, for the members that a fault affects directly or through their links.
-    fn band_of(&self, position: usize, fault: &Fault) -> Band {
+    fn fault_band(&self, position: usize, fault: &Fault) -> Band {
         let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
         let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
         members.sort_unstable();
@@ -98,7 +98,7 @@ impl BandsBuilder<'_> {
         match fault_event {
             FaultEvent::Begins(fault) => {
                 self.active.insert(fault.id, (self.bands.len(), &event.what));
-                self.bands.push(self.band_of(position, fault));
+                self.bands.push(self.fault_band(position, fault));
             }
             FaultEvent::Narrows(rest) => self.narrow(position, rest),
             FaultEvent::Ends { fault, effect, .. } => {
@@ -115,7 +115,7 @@ impl BandsBuilder<'_> {
                         // to draw.
                         band.make_instant();
                     } else {
-                        band.what += &format!(": {} shuts down", names(self.run, &[member]));
+                        band.what += &format!(": {} shuts down", member_names(self.run, &[member]));
                     }
                     self.bands.push(band);
                 }
@@ -124,7 +124,7 @@ impl BandsBuilder<'_> {
                 self.bands.push(Band {
                     to: Some(event.at.0),
                     effect: effect.clone(),
-                    ..self.band_of(position, fault)
+                    ..self.fault_band(position, fault)
                 });
             }
             _ => {}
@@ -149,7 +149,7 @@ impl BandsBuilder<'_> {
         self.bands[*index].end(&events[0]);
         *index = self.bands.len();
         let what = format!("{} remains of {label}", targets(self.run, rest));
-        self.bands.push(Band { what, ..self.band_of(position, rest) });
+        self.bands.push(Band { what, ..self.fault_band(position, rest) });
     }
 
     /// Handles the processes that exited in a nemesis event. It ends their shutdown bands, and adds
@@ -228,7 +228,8 @@ fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
 
 /// A fault's members and links, as the scenario language writes them: `n1 | n3, n2 -> n3`.
 fn targets(run: &RunRecord, fault: &Fault) -> String {
-    let name = |end: LinkEnd| end.map_or("clients".to_owned(), |member| names(run, &[member]));
+    let name =
+        |end: LinkEnd| end.map_or("clients".to_owned(), |member| member_names(run, &[member]));
     let links = fault.links.iter().filter_map(|&(from, to)| {
         if fault.links.contains(&(to, from)) {
             // A link that is affected in both directions is listed once.

@@ -105,7 +105,7 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
     );
     let decided = certainty
         .decided
-        .and_then(|(from, to)| outcomes_at(certainty, from).zip(outcomes_at(certainty, to)));
+        .and_then(|(start, end)| outcomes_at(certainty, start).zip(outcomes_at(certainty, end)));
     let Some((before, after)) = decided else {
         return vec![certain, "The risk of failure rose gradually, at no decisive moment.".into()];
     };

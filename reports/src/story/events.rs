@@ -91,13 +91,13 @@ impl Event {
 const RESOLUTION_NS: u64 = 1_000_000_000;
 
 /// The names of the members with these indices.
-pub fn names(run: &RunRecord, members: &[MemberIndex]) -> String {
+pub fn member_names(run: &RunRecord, members: &[MemberIndex]) -> String {
     Vec::from_iter(members.iter().map(|member| member_name(run, *member))).join(" ")
 }
 
 /// The names of some members, followed by the form of a verb that agrees with their number.
 fn with_verb(run: &RunRecord, members: &[MemberIndex], singular: &str, plural: &str) -> String {
-    format!("{} {}", names(run, members), if members.len() == 1 { singular } else { plural })
+    format!("{} {}", member_names(run, members), if members.len() == 1 { singular } else { plural })
 }
 
 /// Events for faults and for the downtime of processes. A fault that killed processes appears only
@@ -131,7 +131,7 @@ fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) 
         return band.what.clone();
     }
     let completion = if band.to.is_some() { "restarted last" } else { "down" };
-    format!("{}; {} {completion}", band.what, names(run, &last))
+    format!("{}; {} {completion}", band.what, member_names(run, &last))
 }
 
 /// Events for first starts, and for wiped, restored or copied disks.
@@ -159,7 +159,7 @@ pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
             }
         }
         for (change, members) in [("wiped", wiped), ("restored from a snapshot", restored)] {
-            let who = names(run, &members);
+            let who = member_names(run, &members);
             let text = match members.len() {
                 0 => continue,
                 1 => format!("the disk of {who} is {change}"),

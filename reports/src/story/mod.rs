@@ -18,6 +18,7 @@ mod tests;
 mod timelines;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
@@ -135,7 +136,8 @@ impl Event {
     }
 }
 
-/// The line for the finding itself.
+/// The line for the finding itself. It needs no [`Event::shorten`], because it has only the names
+/// of a checker and a rule.
 fn finding_event(run: &RunRecord, finding: &Finding) -> Event {
     Event {
         from: finding.at.0.min(run.history.ended.0),
@@ -192,8 +194,10 @@ impl<'a> Focus<'a> {
             // The event overlaps the evidence.
             30
         } else {
-            // One point less for each second between the event's end and the evidence, up to 40.
-            20 - ((from - end) / 1_000_000_000).min(40) as i64
+            // The event loses a point for each second between its end and the evidence. The limit
+            // lets an old event of an important topic, such as a wiped disk, still be chosen.
+            let seconds_before = Duration::from_nanos(from - end).as_secs();
+            20 - seconds_before.min(40) as i64
         };
         topic + nearness + if involves_members { 25 } else { 0 }
     }

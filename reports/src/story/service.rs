@@ -70,26 +70,25 @@ fn append_intervals(
     push(services, Service { from, to: covered, is_served: false });
     let answered = requests.iter().filter(|request| request.reply().is_some());
     let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
-    // Nothing shows that the member serves before this time.
+    // Nothing shows that the member serves before this time, so no served interval begins earlier.
+    // A process that never became ready and never answered gets no served interval at all.
     let serves_from = ready.or(first_answer).unwrap_or(to);
     let sent = requests.iter().copied().take_while(|request| request.invoked.0 < to);
     for outage in outages(sent.clone(), &(Time(from)..Time(to))) {
         if outage.lasts < HANG_MIN {
             continue;
         }
+        // An outage is cut off when the process exits, because a member that is down has a gap.
         let until = if outage.has_ended { outage.until().min(Time(to)) } else { Time(to) };
         // A member that rejects a request promptly counts as serving, so look for a request that
-        // hangs.
+        // hangs. It must have been sent in this outage, and after the intervals so far.
         let hangs = |request: &&Operation| {
             covered.max(outage.from.0) <= request.invoked.0
                 && request.completed.min(until).since(request.invoked) >= HANG_MIN
         };
         let Some(first_hanging) = sent.clone().find(hangs) else { continue };
         let invoked = first_hanging.invoked.0;
-        push(
-            services,
-            Service { from: covered.max(serves_from.min(invoked)), to: invoked, is_served: true },
-        );
+        push(services, Service { from: covered.max(serves_from), to: invoked, is_served: true });
         push(services, Service { from: invoked, to: until.0, is_served: false });
         covered = until.0;
     }

@@ -49,7 +49,7 @@ impl Reached {
     }
 
     /// The seed and scenario of the last run, in seed order, that reached something new.
-    pub(super) fn newest(&self) -> Option<(u64, &str)> {
+    pub(super) fn last_discovery(&self) -> Option<(u64, &str)> {
         self.0.values().map(|runs| (runs.seed, runs.scenario.as_str())).max()
     }
 

@@ -125,7 +125,7 @@ impl Results {
     /// The 1-based position, in seed order, of the last run that reached a new coverage goal or
     /// request outcome. It is 0 if no run reached any.
     pub(super) fn last_new_coverage(&self) -> usize {
-        let last = self.goals.newest().max(self.requests.newest());
+        let last = self.goals.last_discovery().max(self.requests.last_discovery());
         self.runs.iter().filter(|run| Some(run.key()) <= last).count()
     }
 }

@@ -97,7 +97,8 @@ impl Campaign {
     /// of the budget that earlier commands have used.
     ///
     /// Only the time is saved here. The caller must log its results, and skip the logged runs when
-    /// it resumes.
+    /// it resumes. It must also do all runs in one call of [`Campaign::run`] or
+    /// [`Campaign::run_each`], because each call starts counting from `spent`.
     #[must_use]
     pub fn resumable(self, key: String, spent: Duration) -> Campaign {
         let unfinished = Some(Unfinished { key, spent_seconds: spent.as_secs() });
@@ -114,11 +115,11 @@ impl Campaign {
         (saved.key == key).then_some(Duration::from_secs(saved.spent_seconds))
     }
 
-    /// Saves the time that is spent, if the campaign is resumable. `seconds` is the part of the
-    /// current `run_each`, so a resumable campaign must call that only once.
-    fn save_time(&self, seconds: u64) {
+    /// Saves the time that earlier commands have spent plus `elapsed_seconds`, if the campaign is
+    /// resumable.
+    fn save_time(&self, elapsed_seconds: u64) {
         if let Some(mut state) = self.unfinished.clone() {
-            state.spent_seconds += seconds;
+            state.spent_seconds += elapsed_seconds;
             let text = serde_json::to_string(&state).expect("it is plain data");
             self.directory.save(Campaign::UNFINISHED, text);
         }
@@ -151,13 +152,15 @@ impl Campaign {
         work: impl Fn(C) -> T + Sync,
         mut read: impl FnMut(T) -> Verdict,
     ) {
+        // From here on, a signal only stops further runs, so that the reports are still written.
         interrupt::defer();
         let spent = self.unfinished.as_ref().map_or(0, |state| state.spent_seconds);
         let time = goal.time.map(|budget| budget.saturating_sub(Duration::from_secs(spent)));
         let mut saved_seconds = 0;
         self.workers.begin(Goal { time, ..goal }).run(cases, work, |result, progress| {
-            let verdict = read(result);
-            progress.count(verdict > Verdict::Accepted);
+            let has_failed = read(result) > Verdict::Accepted;
+            progress.count(has_failed);
+            // The time is saved at most once a second, because many runs can end in that time.
             if progress.elapsed.as_secs() > saved_seconds {
                 saved_seconds = progress.elapsed.as_secs();
                 self.save_time(saved_seconds);

@@ -60,6 +60,7 @@ impl Totals {
         totals
     }
 
+    /// The worst verdict, or `Skipped` if there are no runs.
     pub fn worst(&self) -> Verdict {
         self.by_verdict.last_key_value().map_or(Verdict::Skipped, |(verdict, _)| *verdict)
     }
@@ -228,8 +229,8 @@ pub struct Group<'a> {
     /// The worst verdict among them.
     pub verdict: Verdict,
     /// The runs, sorted by their number of operations, so that the easiest to debug comes first.
-    /// Runs that hit a known bug of etcd come last, so that they cannot hide a new bug. There
-    /// is at least one run.
+    /// Runs that fail because of a known bug of etcd come last, so that they cannot hide a new bug.
+    /// There is at least one run.
     pub runs: Vec<&'a RunSummary>,
 }
 

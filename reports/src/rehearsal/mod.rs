@@ -130,6 +130,7 @@ impl Decision {
         let result = if self.is_fixed {
             " Rehearsed: that fixes it."
         } else if self.patched.is_empty() {
+            // Only the edits in the patch are rehearsed, so nothing is known about this action.
             ""
         } else {
             " Rehearsed: that alone does not fix it."
@@ -209,12 +210,13 @@ impl Patch {
 pub struct Downtime {
     /// The length of the outage.
     pub lasts: Duration,
-    /// Whether service resumed before the run ended.
+    /// Whether service resumed from every outage before the run ended.
     pub has_ended: bool,
 }
 
 impl Downtime {
-    /// The longest outage in a summary of outages.
+    /// The longest outage in a summary of outages. If any outage never ended, the result counts as
+    /// never ended too, because that is worse than any length.
     pub fn of(outages: OutageSummary) -> Downtime {
         Downtime { lasts: outages.longest.lasts, has_ended: !outages.has_open }
     }
@@ -290,7 +292,8 @@ pub struct Row {
     /// The longest acceptable outage. It is `None` for a step that takes the cluster down on
     /// purpose.
     pub limit: Option<Duration>,
-    /// The longest outage of each class of request, with the name of the class.
+    /// The longest outage of each class of request that is sent often enough to measure one, with
+    /// the name of the class.
     pub outages: Vec<(&'static str, Downtime)>,
     /// The writes that were lost, or `None` if that is not known.
     pub lost: Option<Lost>,
@@ -317,6 +320,7 @@ impl Lost {
     fn describe(self) -> String {
         match self {
             Lost::Nothing => "nothing".to_owned(),
+            // The run had no write in that time, but a real cluster would lose any that it had.
             Lost::SinceBackup(0) => "all writes since the backup".to_owned(),
             Lost::SinceBackup(count) => {
                 format!("the {} since the backup", counted(count, "writes"))
@@ -393,7 +397,8 @@ impl Report {
         }
     }
 
-    /// A warning that some advice was not rehearsed, or `None` if there is no such advice.
+    /// A warning that some advice was not rehearsed, or `None` if there is no such advice. The
+    /// advice of an undecided step is left out: it says how to get a result, and fixes no failure.
     fn caution(&self) -> Option<&'static str> {
         let is_untested = |decision: &Decision| {
             !decision.is_fixed

@@ -5,17 +5,24 @@ use detsim_record::Located;
 
 use super::{Decision, LineKind, Outcome, Report};
 
-/// The command adds a line about the cluster and one with the report's path, for a total of 25.
+/// The maximum number of lines in the summary. The command adds a line about the cluster and one
+/// with the report's path, which fills a screen of 25 lines.
 const LINES_MAX: usize = 23;
 
 /// The importance of a line, from highest to lowest.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Rank {
+    /// The overall result, and whether and how to apply the patch.
     Answer,
+    /// A recommended action, or a step of a rollout.
     Action,
+    /// The main explanations of an action, and the names of the steps that need attention.
     Reason,
+    /// A risk that was not checked, a known bug of etcd, or a remark.
     Unseen,
+    /// An edit, a hint for the operator, or a replay command.
     Detail,
+    /// A further reason for an action that already has one.
     Aside,
 }
 

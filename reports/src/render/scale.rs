@@ -7,7 +7,8 @@ pub struct Scale {
 }
 
 impl Scale {
-    /// A scale that covers both values, and has a tick mark at or above `most`.
+    /// A scale that covers the values from `least` to `most`, and has a tick mark at or above
+    /// `most`. The value 0 has no logarithm, so it is treated as 1.
     pub fn up_to_mark(least: u64, most: u64) -> Scale {
         let from = (least.max(1) as f64).log10();
         let to = (most as f64).log10();
@@ -35,9 +36,10 @@ impl Scale {
 
     /// Candidates for tick marks, in ascending order. The narrower the scale, the denser they are.
     fn round_values(&self) -> impl Iterator<Item = u64> {
-        // With one more decade, the products below would overflow.
+        // With one more decade, `step * decade` would overflow a `u64`.
         let decades = (0..18).map(|power| 10_u64.pow(power));
-        // The steps are tenths of a decade's first value, and the patterns are spans in decades.
+        // A step is ten times a factor, so 15 gives marks at 15, 150, 1500 and so on. The more
+        // decades the axis spans, the fewer steps each decade gets, which keeps the labels apart.
         let steps: &[u64] = match self.to - self.from {
             ..0.4 => {
                 &[10, 11, 12, 13, 14, 16, 18, 20, 22, 25, 28, 32, 36, 40, 45, 50, 60, 70, 80, 90]

@@ -22,6 +22,7 @@ impl TallyLines {
         let mut rest = tally.clone();
         rest.accepts.clear();
         rest.avoided.clear();
+        // Remarks on generated scenarios need no action, because the user did not write those.
         let generated = rest.remarks.extract_if(.., |remark| remark.scenario == GENERATED);
         limits.extend(generated.map(|remark| format!("remark: {remark}")));
         TallyLines { tested: rest.lines(), limits }
@@ -31,6 +32,7 @@ impl TallyLines {
 /// Renders a tally as a section of an HTML report. The notes that require no action are collapsed.
 pub fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
     let TallyLines { mut tested, limits } = TallyLines::of(tally, limits);
+    // The first line is always there, and has the counts of verdicts.
     tested[0].insert_str(0, "runs: ");
     maud::html! { section {
         h2 { (HEADING) }

@@ -14,7 +14,8 @@ use detsim_record::{
     Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
-/// Maximum number of readers listed per write, besides those cited by a finding.
+/// Once a write has this many readers, only those that a finding cites are added. A key can be read
+/// thousands of times, and each reader enlarges the report.
 const READERS_MAX: usize = 12;
 
 /// A put or deletion of one key.
@@ -104,6 +105,7 @@ fn complete(rows: Rows, entries: &Entries, mut unknown: UnknownPuts) -> Keys {
         let mut writes = Vec::new();
         for ((cluster, revision, value), row) in versions {
             let mut write = Write { cluster, revision, value, ..row };
+            // An operation can observe a write twice, such as a transaction with two reads.
             write.readers.dedup();
             if let Some(entry) = entries.get(&(cluster, revision)) {
                 write.entry = Some((entry.index, entry.term));
@@ -224,6 +226,7 @@ fn add_logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
 fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     let replied = run.history.operations.iter().filter_map(|operation| {
         let reply = operation.reply()?;
+        // A delete that removed nothing replies with the revision of some other write.
         let deleted_nothing = matches!(reply.body, Body::DeleteRange { deleted: 0, .. });
         (!deleted_nothing).then_some((reply.header.cluster_id, reply.header.revision, operation))
     });
@@ -240,6 +243,8 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             *key >= delete.key && (delete.range_end.0.as_ref() == [0] || *key < delete.range_end)
         };
         for (_, versions) in rows.iter_mut().filter(|(key, _)| is_inside(key)) {
+            // The key existed if its last known write in this cluster was a put. `None` sorts
+            // before any value, so the range has exactly the writes of earlier revisions.
             let before = versions.range((cluster, 0, None)..(cluster, revision, None)).next_back();
             if before.is_some_and(|((_, _, value), _)| value.is_some()) {
                 let row = versions.entry((cluster, revision, None)).or_default();
@@ -289,7 +294,8 @@ fn attribute(write: &mut Write, key: &Blob, unknown: &mut UnknownPuts) {
     }
 }
 
-/// Appends the writes of unknown outcome that were never observed.
+/// Appends the writes of unknown outcome that were never observed. An operation that is known to
+/// have written any key is skipped: its remaining puts may be in a branch that did not run.
 fn add_never_seen(keys: &mut Keys, unknown: UnknownPuts) {
     let known: BTreeSet<OpId> = keys.values().flatten().filter_map(|write| write.op).collect();
     for ((key, value), ops) in unknown {

@@ -18,7 +18,8 @@ pub struct Lanes {
     pub by_operation: Vec<usize>,
 }
 
-/// The time at which an operation's bar ends. `ended` is the end of the run.
+/// The time at which an operation's bar ends. An operation without an outcome lasts until `ended`,
+/// the end of the run. No bar extends beyond that time, unless it also begins after it.
 fn until(operation: &Operation, ended: Time) -> Time {
     match operation.outcome {
         Some(_) => operation.completed.min(ended.max(operation.invoked)),

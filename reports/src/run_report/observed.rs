@@ -32,6 +32,7 @@ pub fn observations(history: &History) -> Vec<Seen<'_>> {
         let Some(reply) = operation.reply() else { continue };
         let cluster = reply.header.cluster_id;
         let generation_at = |at| generation(history, operation.member, at);
+        // If a restore happened during the request, either cluster may have answered it.
         if cluster != 0 && generation_at(operation.invoked) == generation_at(operation.completed) {
             clusters.insert((operation.member, generation_at(operation.invoked)), cluster);
         }
@@ -65,7 +66,8 @@ fn seen(cluster: u64, by: OpId, kv: &KeyValue) -> Seen<'_> {
     Seen { cluster, key: &kv.key, revision: kv.mod_revision, value: Some(&kv.value), by }
 }
 
-/// The key-value pairs in an operation's response. A keys-only read yields none.
+/// The key-value pairs in an operation's response. A keys-only read yields none, because its
+/// empty values would look like writes that never happened.
 fn response_kvs(operation: &Operation) -> Vec<&KeyValue> {
     let Some(reply) = operation.reply() else { return Vec::new() };
     let mut found = Vec::new();

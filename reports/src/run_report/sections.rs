@@ -216,6 +216,7 @@ fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
     };
     let members = BTreeSet::from_iter(&finding.members);
     let mut names = Vec::from_iter(members.into_iter().map(|member| member_name(run, *member)));
+    // The placeholder member of an imported history has no name.
     names.retain(|name| !name.is_empty());
     html! {
         span.severity { (severity) " · " } (moment_link(run, finding, index))

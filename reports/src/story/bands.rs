@@ -134,7 +134,9 @@ impl BandsBuilder<'_> {
     /// Ends a fault's band, and begins one for the members and links that are still affected.
     fn narrow(&mut self, position: usize, rest: &Fault) {
         let events = &self.run.history.nemesis_events[position..];
-        // `heal` ends a fault one member at a time. Only the last change of an instant is drawn.
+        // `heal` ends a fault one member at a time, so a fault can narrow several times in one
+        // instant. Drawing each step would give bands without a length, so skip this change unless
+        // it is the fault's last one in that instant.
         let simultaneous = events.iter().take_while(|event| event.at == events[0].at);
         let changes =
             simultaneous.flat_map(|event| &event.fault_events).filter(|change| match change {
@@ -165,10 +167,11 @@ impl BandsBuilder<'_> {
         if members.is_empty() {
             return;
         }
-        // The processes that exited without having been asked to stop.
+        // These are the processes that exited without having been asked to stop.
         let mut unasked = members.clone();
         for band in &mut self.bands {
-            // `follow` gives each member that is asked to stop a band of its own.
+            // `follow` gives each member that is asked to stop a band of its own, so a shutdown
+            // band has exactly one member.
             let is_shutting_down = band.kind == FaultKind::Stop.group() && band.to.is_none();
             if is_shutting_down && members.contains(&band.members[0]) {
                 band.end(event);

@@ -38,7 +38,8 @@ pub enum Topic {
 }
 
 impl Topic {
-    /// The sort order among simultaneous events.
+    /// The sort order among simultaneous events, which puts causes before their effects. A disk is
+    /// wiped after its process was killed, and the finding comes last.
     pub const fn rank(self) -> u8 {
         match self {
             Topic::Process | Topic::Fault => 0,
@@ -90,7 +91,7 @@ impl Event {
 /// serving within it count as simultaneous, and a shorter outage is omitted.
 const RESOLUTION_NS: u64 = 1_000_000_000;
 
-/// The names of the members with these indices.
+/// The names of the members with these indices, separated by spaces.
 pub fn member_names(run: &RunRecord, members: &[MemberIndex]) -> String {
     Vec::from_iter(members.iter().map(|member| member_name(run, *member))).join(" ")
 }
@@ -125,6 +126,7 @@ fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) 
     let mut last = band.members.clone();
     last.retain(|member| match (timelines.up_after(*member, band.from), band.to) {
         (Some(up), Some(to)) => to < up + RESOLUTION_NS,
+        // If the band never ends, these are the members that never run again.
         (up, _) => up.is_none(),
     });
     if last.is_empty() || last == band.members {
@@ -193,7 +195,8 @@ pub fn versions(run: &RunRecord) -> Vec<(Option<&ServerProcess>, &ServerProcess)
     changes
 }
 
-/// Events for upgrades and downgrades.
+/// Events for upgrades and downgrades. A member's first process has no predecessor, and so gets no
+/// event.
 pub fn version_changes(run: &RunRecord) -> impl Iterator<Item = Event> {
     versions(run).into_iter().filter_map(move |(old, new)| {
         let who = member_name(run, new.member);
@@ -233,6 +236,7 @@ fn stale_leaders(
     leader: MemberIndex,
     segment: &Segment,
 ) -> Vec<MemberIndex> {
+    // Terms of different clusters cannot be compared, such as those before and after a restore.
     let cluster = |host| {
         let mut states = run.raft_states().iter();
         states
@@ -339,6 +343,7 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
         Event::instant(at.0, topic, format!("{} {what}", member_name(run, member)), vec![member])
     };
     let saves = BTreeSet::from_iter(history.restored.iter().map(|restored| restored.saved));
+    // An imported backup was not saved during the run.
     let saves =
         saves.iter().filter(|op| !history.imports.contains(op)).map(|op| history.operation(*op));
     let mut events = Vec::from_iter(

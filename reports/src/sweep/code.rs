@@ -56,7 +56,8 @@ fn patch_coverage(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<
 pub fn summary(code: &CodeCoverage) -> String {
     let lines = code.lines();
     let core = share(&lines, is_core);
-    // Raft is a Go module of its own, and each of its files has this component in its path.
+    // Raft's import path is `go.etcd.io/raft` since etcd 3.6, and `go.etcd.io/etcd/raft` before.
+    // The slashes exclude etcd's own `rafthttp` and `raft.go`.
     let raft = share(&lines, |file| file.contains("/raft/"));
     let mut text = format!(
         "line coverage: {} of etcdserver, storage and lease ({} of {}), {} of raft; see {PROFILE}\n",

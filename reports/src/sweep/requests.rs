@@ -31,7 +31,7 @@ struct Runs {
 }
 
 impl Reached {
-    /// Adds what a run reached.
+    /// Adds what a run reached. `cells` has the names of those goals or outcomes, each once.
     pub fn add(&mut self, run: &RunSummary, cells: &[impl ToString]) {
         for cell in cells {
             let runs = self.0.entry(cell.to_string()).or_default();
@@ -54,7 +54,8 @@ impl Reached {
     }
 
     /// Says in one terminal line how many cells of the table were reached. The result is empty if
-    /// the table has no cells.
+    /// the table has no cells. `self` must hold outcomes of requests and not coverage goals,
+    /// because each of its entries counts as a cell.
     pub fn summary(&self, table: &Table<'_>) -> String {
         match table.requests.len() * table.endings.len() {
             0 => String::new(),

@@ -28,6 +28,8 @@ pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
     for (run, met) in runs.iter().filter_map(|run| Some((run, run.situations.as_ref()?))) {
         for situation in Situation::ALL {
             let counts = all.entry(*situation).or_default();
+            // A run whose faults reached no application says nothing about how those handle faults,
+            // so it does not count even for `AnyFault`.
             if met.contains(situation) && has_reached_an_app(met) {
                 counts.runs += 1;
                 let passed =
@@ -39,7 +41,8 @@ pub(super) fn counts(runs: &[RunSummary]) -> BTreeMap<Situation, Counts> {
     all
 }
 
-/// Whether some fault has reached an application, and not only the cluster.
+/// Whether some fault has reached an application, and not only the cluster. `AnyFault` says only
+/// that a fault was injected while an application ran.
 fn has_reached_an_app(met: &[Situation]) -> bool {
     met.iter().any(|situation| *situation != Situation::AnyFault)
 }
@@ -84,6 +87,8 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
         ));
     }
     for scenario in disturbed {
+        // Keep the applications that every run left unreached. `own` has at least the run that made
+        // the scenario count as disturbed.
         let own = Vec::from_iter(runs.iter().filter(|run| run.scenario == *scenario));
         let mut names = own[0].unreached_apps.clone();
         names.retain(|name| own.iter().all(|run| run.unreached_apps.contains(name)));

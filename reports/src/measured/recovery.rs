@@ -24,9 +24,9 @@ pub struct Recovery {
     pub outage: Option<u64>,
     /// Whether the fault hit the leader. This is false if the leader is not known.
     pub hits_leader: bool,
-    /// The time from the first start of a process after the fault, which is taken to be the failed
-    /// member's restart, until that member first serves a write or a linearizable read. It is
-    /// `None` if no process started, or if the member served no such request.
+    /// The time from the first restart of a member that the fault hit, until that member first
+    /// serves a write or a linearizable read. It is `None` if no such member restarted, or if the
+    /// member served no such request.
     pub catch_up: Option<u64>,
 }
 
@@ -61,7 +61,9 @@ fn write_outage(run: &RunRecord, fault: &Fault) -> Option<u64> {
 
 /// Measures [`Recovery::catch_up`].
 fn catch_up_time(run: &RunRecord, fault: &Fault) -> Option<u64> {
-    let restart = run.history.facts().processes.uptimes.iter().find(|up| fault.at < up.from)?;
+    let uptimes = &run.history.facts().processes.uptimes;
+    let restart =
+        uptimes.iter().find(|up| fault.at < up.from && fault.members.contains(&up.host))?;
     let requests = run.history.operations.iter();
     let at_restarted =
         requests.filter(|request| request.member == restart.host && request.call.is_linearizable());
@@ -218,6 +220,17 @@ mod tests {
         assert_eq!(measured(2, 5, 4), (Some(0), false));
         assert_eq!(measured(2, 60, 60), (Some(0), false), "the quorum is farther away");
         assert_eq!(measured(1, 970, 4), (Some(999_000_000), true));
+    }
+
+    #[test]
+    fn the_restart_of_another_member_is_no_catch_up() {
+        let mut history = RecordBuilder::new(2);
+        history.stops(1_000, &[1], "kill n2");
+        history.stops(2_000, &[0], "kill n1");
+        history.starts(3_000, &[0], "start n1");
+        let write = history.put(0, 3_100, "k", "v");
+        history.wrote(write, 3_110, 2);
+        assert_eq!(Recovery::of(&history.run).unwrap().catch_up, None);
     }
 
     #[test]

@@ -30,8 +30,10 @@ impl Format {
     /// Escapes a sentence for this format. The parts between backticks are code, and stay as they
     /// are.
     fn prose(self, text: &str) -> String {
+        // No backtick closes the last part, so it is never code.
+        let last = text.matches('`').count();
         let parts = text.split('`').enumerate().map(|(index, part)| match self {
-            Format::Markdown if index % 2 == 0 => markdown_text(part),
+            Format::Markdown if index % 2 == 0 || index == last => markdown_text(part),
             _ => part.to_owned(),
         });
         Vec::from_iter(parts).join("`")
@@ -169,4 +171,14 @@ fn sparkline(values: &[Option<f64>]) -> String {
     // `most` maps to the last bar, at index 7. So does an infinite value, through `min`.
     let bar = |value: f64| BARS[(7.0 * value / most).ceil().min(7.0) as usize];
     values.iter().map(|value| value.map_or(' ', bar)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_after_an_unmatched_backtick_is_escaped() {
+        assert_eq!(Format::Markdown.prose("`<a>` and ` <b>"), r"`<a>` and ` \<b>");
+    }
 }

@@ -39,7 +39,7 @@ impl Pool {
     }
 
     /// The number of keys.
-    pub fn keys(&self) -> u64 {
+    pub fn size(&self) -> u64 {
         self.keys
     }
 

@@ -17,7 +17,7 @@ use detsim_spec::errors::ELECTION_NOT_LEADER;
 
 use super::recipe::{self, Recipe, Token};
 use crate::workload::generator::ValueGenerator;
-use crate::workload::lease::{Held, granted, is_missing};
+use crate::workload::lease::{Held, granted, is_lease_not_found};
 use crate::workload::{Clients, choose_member, draw_ttl_s, wake_within};
 
 /// Retries of a step before the contender abandons its session.
@@ -281,7 +281,7 @@ impl Contender {
         config: &ContenderConfig,
         stream: &mut Stream,
     ) -> bool {
-        if is_missing(outcome) || (self.is_lease_gone && !self.is_careless) {
+        if is_lease_not_found(outcome) || (self.is_lease_gone && !self.is_careless) {
             self.begin_again();
             return true;
         }

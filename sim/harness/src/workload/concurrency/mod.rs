@@ -21,7 +21,7 @@ use detsim_record::{Call, Operation, Outcome, WatchMessage};
 use self::contender::{Contender, ContenderConfig};
 use self::observer::Observer;
 use self::recipe::Recipe;
-use super::lease::is_gone;
+use super::lease::is_renewal_too_late;
 use super::{Clients, Workload, parameter, send, wake_within};
 
 /// The spacing of `first_author` between workloads. Their values stay distinct as long as none of
@@ -198,7 +198,7 @@ impl Workload for ConcurrencyWorkload {
             }
             Role::SessionRenewer(at) => {
                 if let Call::LeaseKeepAlive { id } = operation.call
-                    && is_gone(outcome)
+                    && is_renewal_too_late(outcome)
                 {
                     self.contenders[at].note_lease_gone(id);
                 }

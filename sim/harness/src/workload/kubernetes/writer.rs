@@ -11,7 +11,7 @@ use super::KubernetesConfig;
 use super::requests::{self, WriteOutcome};
 use crate::workload::draw_ttl_s;
 use crate::workload::generator::ValueGenerator;
-use crate::workload::lease::{Held, granted, is_missing};
+use crate::workload::lease::{Held, granted, is_lease_not_found};
 
 /// A lease is reused for new events during this percentage of its TTL, unless it fills up.
 const REUSE_PERCENT: u32 = 20;
@@ -103,7 +103,7 @@ impl Writer {
             self.lease = Some(EventLease { id, until: now.after(reused), events: 0 });
             return;
         }
-        if is_missing(outcome) {
+        if is_lease_not_found(outcome) {
             self.lease = None;
         }
         let Some(object) = self.object.take() else { return };

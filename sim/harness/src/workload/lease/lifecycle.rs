@@ -14,7 +14,7 @@ pub enum Pause {
     /// The usual pause between operations.
     Short,
     /// About a third of the TTL.
-    Third,
+    ThirdOfTtl,
     /// About the TTL, so that the step races with the expiry.
     NearExpiry,
     /// Until the lease should have expired, or a little longer.
@@ -46,9 +46,9 @@ pub enum Act {
     Retain(Blob),
     Delete(Blob),
     Renew,
-    /// Reads the lease's TTL, and with `keys` also its keys.
-    Look {
-        keys: bool,
+    /// Reads the lease's TTL, and optionally its keys.
+    TimeToLive {
+        with_keys: bool,
     },
     /// Lists all leases.
     List,
@@ -106,7 +106,7 @@ impl Builder<'_> {
 
     /// A random TTL. The lower of two is used, so that a run has more lifecycles. Sometimes it is
     /// below etcd's minimum.
-    fn ttl_s(&mut self) -> i64 {
+    fn next_ttl_s(&mut self) -> i64 {
         let shorter = draw_ttl_s(self.ttl_s, self.stream).min(draw_ttl_s(self.ttl_s, self.stream));
         let is_too_short = self.stream.one_in(12);
         if is_too_short { self.stream.below(2) as i64 } else { shorter }
@@ -114,7 +114,7 @@ impl Builder<'_> {
 
     /// Grants the lease and attaches keys. Returns whether there is a second lease.
     fn begin(&mut self) -> bool {
-        let ttl_s = self.ttl_s();
+        let ttl_s = self.next_ttl_s();
         let is_automatic = self.stream.one_in(5);
         self.then(Act::Grant { ttl_s, is_automatic });
         if self.stream.one_in(16) {
@@ -122,10 +122,10 @@ impl Builder<'_> {
         }
         let has_second = self.stream.one_in(3);
         if has_second {
-            let ttl_s = self.ttl_s();
+            let ttl_s = self.next_ttl_s();
             self.then(Act::GrantSecond { ttl_s });
         }
-        let keys = self.keys.distinct_keys(1 + self.stream.below(self.keys.keys()), self.stream);
+        let keys = self.keys.distinct_keys(1 + self.stream.below(self.keys.size()), self.stream);
         if self.stream.one_in(3) {
             self.then(Act::AttachAll(keys));
         } else {
@@ -138,11 +138,11 @@ impl Builder<'_> {
 
     /// Renews once, optionally followed by reads and a write.
     fn renew(&mut self) {
-        let pause = if self.stream.one_in(10) { Pause::NearExpiry } else { Pause::Third };
+        let pause = if self.stream.one_in(10) { Pause::NearExpiry } else { Pause::ThirdOfTtl };
         self.later(pause, Act::Renew);
         if self.stream.one_in(3) {
-            let keys = !self.stream.one_in(4);
-            self.then(Act::Look { keys });
+            let with_keys = !self.stream.one_in(4);
+            self.then(Act::TimeToLive { with_keys });
         }
         if self.stream.one_in(6) {
             self.then(Act::List);
@@ -179,7 +179,7 @@ impl Builder<'_> {
     /// Reads the keys and the lease after the lease should be gone, or was abandoned.
     fn inspect_remains(&mut self, pause: Pause, has_second: bool) {
         self.later(pause, Act::Read);
-        self.then(Act::Look { keys: true });
+        self.then(Act::TimeToLive { with_keys: true });
         if has_second && self.stream.one_in(2) {
             self.then(Act::RevokeSecond);
             self.then(Act::Read);

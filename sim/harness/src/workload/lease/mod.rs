@@ -121,7 +121,7 @@ impl LeaseWorkload {
         let bounds = match step.pause {
             Pause::Short => self.pause,
             // A third of the TTL, give or take a fifth of that.
-            Pause::Third => (ttl * 4 / 15, ttl * 6 / 15),
+            Pause::ThirdOfTtl => (ttl * 4 / 15, ttl * 6 / 15),
             Pause::NearExpiry => (ttl.saturating_sub(NEAR_EXPIRY), ttl + NEAR_EXPIRY),
             Pause::PastExpiry => (ttl, ttl + LATE),
         };
@@ -163,7 +163,7 @@ impl LeaseWorkload {
             Act::Retain(key) => Call::Put(Put { ignore_lease: true, ..put(key, 0) }),
             Act::Delete(key) => Call::DeleteRange(DeleteRange::key(key.clone())),
             Act::Renew => Call::LeaseKeepAlive { id: own_id },
-            Act::Look { keys } => Call::LeaseTimeToLive { id: own_id, keys: *keys },
+            Act::TimeToLive { with_keys } => Call::LeaseTimeToLive { id: own_id, keys: *with_keys },
             Act::List => Call::LeaseLeases,
             Act::Read => Call::Range(state.keys.read_all()),
             Act::Revoke => Call::LeaseRevoke { id: own_id },
@@ -193,8 +193,8 @@ impl Slot {
             }
             Act::GrantSecond { .. } => self.second = granted(call, outcome),
             // The lease has expired early, so only the inspection remains.
-            Act::Renew if is_gone(outcome) => self.lifecycle.steps.clear(),
-            Act::Attach(_) | Act::AttachAll(_) if is_missing(outcome) => {
+            Act::Renew if is_renewal_too_late(outcome) => self.lifecycle.steps.clear(),
+            Act::Attach(_) | Act::AttachAll(_) if is_lease_not_found(outcome) => {
                 self.lifecycle.steps.clear()
             }
             _ => {}
@@ -218,13 +218,13 @@ pub fn granted(call: &Call, outcome: &Outcome) -> Option<Held> {
 }
 
 /// Whether a renewal came too late. etcd reports that with a TTL of 0, and not with an error.
-pub fn is_gone(outcome: &Outcome) -> bool {
+pub fn is_renewal_too_late(outcome: &Outcome) -> bool {
     let Outcome::Ok(reply) = outcome else { return false };
     matches!(reply.body, Body::LeaseKeepAlive { ttl_s: 0, .. })
 }
 
 /// Whether a request was refused because its lease does not exist.
-pub fn is_missing(outcome: &Outcome) -> bool {
+pub fn is_lease_not_found(outcome: &Outcome) -> bool {
     refusal(outcome) == Some(Refusal::LeaseNotFound)
 }
 

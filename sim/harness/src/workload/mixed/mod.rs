@@ -25,7 +25,7 @@ use self::avoid::Avoid;
 use self::draft::{Draft, Next, Shares};
 use self::observed::Observed;
 use super::generator::{PADDING, ValueGenerator};
-use super::lease::{is_gone, is_missing};
+use super::lease::{is_lease_not_found, is_renewal_too_late};
 use super::pool::{Pool, ZIPF};
 use super::{Clients, Pace, Workload, choose_member, parameter, should_retry};
 
@@ -266,9 +266,9 @@ impl Mixed {
                 self.leases.push(*id);
                 return;
             }
-            Call::LeaseRevoke { id } if may_be_applied || is_missing(outcome) => id,
-            Call::LeaseKeepAlive { id } if is_gone(outcome) => id,
-            Call::Put(put) if is_missing(outcome) => &put.lease,
+            Call::LeaseRevoke { id } if may_be_applied || is_lease_not_found(outcome) => id,
+            Call::LeaseKeepAlive { id } if is_renewal_too_late(outcome) => id,
+            Call::Put(put) if is_lease_not_found(outcome) => &put.lease,
             _ => return,
         };
         self.leases.retain(|held| held != lost);
@@ -300,11 +300,11 @@ impl Workload for Mixed {
     /// Lets a free slot send a conflicting request for each request in flight on this member.
     fn stalled(&mut self, member: MemberIndex, clients: &mut dyn Clients) {
         let is_free = |slot: &Slot| !slot.is_busy && !slot.must_read_all && slot.retry.is_none();
-        for slow in 0..self.slots.len() {
+        for stalled_slot in 0..self.slots.len() {
             let Some(free) = self.slots.iter().position(is_free) else { return };
-            let on_member = self.slots[slow].unopposed.take_if(|(via, _)| *via == member);
-            let Some((_, stalled)) = on_member else { continue };
-            let conflicting = self.draft(free, clients).conflicting(&stalled);
+            let on_member = self.slots[stalled_slot].unopposed.take_if(|(via, _)| *via == member);
+            let Some((_, stalled_call)) = on_member else { continue };
+            let conflicting = self.draft(free, clients).conflicting(&stalled_call);
             let call = self.avoid.sanitize(conflicting);
             if self.may_send(&call) {
                 let may_compact = self.shares.compactions > 0 && call.is_write();

@@ -48,7 +48,7 @@ impl Draft<'_> {
         if self.stream.one_in(3) {
             range.limit = match self.stream.below(12) {
                 0 => -1,
-                _ => 1 + self.stream.below(self.pool.keys() + 1) as i64,
+                _ => 1 + self.stream.below(self.pool.size() + 1) as i64,
             };
         }
         if self.stream.one_in(3) {

@@ -99,6 +99,12 @@ const BETWEEN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_
 /// The delay after a failed watch.
 const AFTER_FAILURE: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
+/// One watch in this many stays open longer than `open=` says. The help of `open=` quotes this
+/// number and the next.
+const LONG_WATCH_ONE_IN: u64 = 8;
+/// How many times as long such a watch stays open.
+const LONG_WATCH_FACTOR: u32 = 4;
+
 /// The state of the `watch` workload.
 pub struct WatchWorkload {
     pool: Pool,
@@ -200,8 +206,8 @@ impl Workload for WatchWorkload {
             }
             Role::Watcher(watcher) => {
                 let call = watcher.call(&self.pool, &self.config, clients.stream(slot));
-                // The help of `open=` describes this.
-                let factor = if clients.stream(slot).one_in(8) { 4 } else { 1 };
+                let is_long = clients.stream(slot).one_in(LONG_WATCH_ONE_IN);
+                let factor = if is_long { LONG_WATCH_FACTOR } else { 1 };
                 let (low, high) = self.config.open;
                 wake_within(slot, (low * factor, high * factor), clients);
                 call

@@ -60,25 +60,32 @@ pub enum FaultKind {
 }
 
 impl Fault {
-    /// The names of the figures that this fault can yield. The first is for runs in which the fault
-    /// hit the leader, and the last is for the others. Only a zone has two different ones.
-    fn names(&self) -> Vec<String> {
+    /// The name of the figure that a run with this fault yields. Only the name for a zone depends
+    /// on whether the fault hit the leader.
+    fn figure_name(&self, hits_leader: bool) -> String {
         let description = &self.description;
         match self.kind {
-            FaultKind::Member => vec![format!("write outage after {description}")],
-            FaultKind::Zone => ["with", "without"]
-                .map(|word| format!("write outage after {description}, {word} the leader"))
-                .to_vec(),
-            FaultKind::Absence => vec![format!("catch-up of {description}")],
+            FaultKind::Member => format!("write outage after {description}"),
+            FaultKind::Zone => {
+                let word = if hits_leader { "with" } else { "without" };
+                format!("write outage after {description}, {word} the leader")
+            }
+            FaultKind::Absence => format!("catch-up of {description}"),
         }
+    }
+
+    /// The names of all figures that this fault can yield.
+    fn figure_names(&self) -> Vec<String> {
+        let mut names = Vec::from([true, false].map(|hits_leader| self.figure_name(hits_leader)));
+        names.dedup();
+        names
     }
 
     /// Measures a run with this fault. The map has at most one entry, in nanoseconds. Its value is
     /// `None` if service never resumed.
     pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
         let Some(recovery) = Recovery::of(run) else { return BTreeMap::new() };
-        let mut names = self.names();
-        let name = names.remove(if recovery.hits_leader { 0 } else { names.len() - 1 });
+        let name = self.figure_name(recovery.hits_leader);
         let time =
             if self.kind == FaultKind::Absence { recovery.catch_up } else { recovery.outage };
         [(name, time.map(|nanos| nanos as f64))].into()
@@ -165,10 +172,12 @@ fn describe_elections(subject: &Subject) -> String {
 }
 
 impl Report {
-    /// The write outage by which the setting with this index is ranked. It is `None` if there is no
-    /// fault, or if no run measured the first one.
+    /// The write outage by which the setting with this index is ranked: that after the first fault,
+    /// and for a zone, in the runs in which it held the leader. It is `None` if there is no fault,
+    /// or if no run measured that outage.
     fn outage(&self, setting: usize) -> Option<Estimate> {
-        self.subjects[setting].estimate(&self.faults.first()?.names()[0])
+        let hits_leader = true;
+        self.subjects[setting].estimate(&self.faults.first()?.figure_name(hits_leader))
     }
 
     /// The indices of the settings that sustain the load and recover from the first fault, sorted
@@ -231,7 +240,8 @@ impl Report {
     /// A table of the outages and the costs per request of one setting.
     fn table(&self, subject: &Subject) -> Table {
         let mut table = Table::new([""]).numbers(["runs", "median", "95% interval", "max"]);
-        for name in self.faults.iter().flat_map(Fault::names).chain(COSTS.map(str::to_owned)) {
+        for name in self.faults.iter().flat_map(Fault::figure_names).chain(COSTS.map(str::to_owned))
+        {
             let is_cost = COSTS.contains(&name.as_str());
             let show =
                 |value| if is_cost { rounded(value).to_string() } else { show_outage(value) };
@@ -288,7 +298,8 @@ impl Report {
                 self.subjects.iter().map(|subject| subject.variant.clone()).zip(&all),
             ))
         };
-        let outages = self.faults.iter().flat_map(Fault::names).map(|name| (curves(&name), name));
+        let outages =
+            self.faults.iter().flat_map(Fault::figure_names).map(|name| (curves(&name), name));
         let plots = html! {
             (plots::of_requests(&self.subjects, |subject| subject.variant.clone()))
             @for (curves, name) in outages.filter(|(plot, _)| !plot.0.is_empty()) {
@@ -326,7 +337,7 @@ mod tests {
                 ..Run::default()
             };
             let mut runs = Vec::from_iter(
-                (1..=10).map(|seed| run(seed, &[(&faults[0].names()[0], outage(seed))])),
+                (1..=10).map(|seed| run(seed, &[(&faults[0].figure_name(true), outage(seed))])),
             );
             runs.push(run(
                 11,

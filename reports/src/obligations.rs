@@ -52,8 +52,8 @@ impl Totals {
 
     /// Returns these sums with an entry for each of `rules`, including rules that no run counted.
     pub fn with_rules(&self, rules: &[String]) -> Totals {
-        let idle = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
-        Totals(idle.chain(self.0.clone()).collect())
+        let untested = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
+        Totals(untested.chain(self.0.clone()).collect())
     }
 
     /// The sums by `checker/rule`.
@@ -62,7 +62,7 @@ impl Totals {
     }
 
     /// The rules that checked nothing.
-    pub fn idle(&self) -> Vec<&str> {
+    pub fn untested(&self) -> Vec<&str> {
         self.0
             .iter()
             .filter(|(_, counts)| counts.checked == 0)
@@ -75,7 +75,9 @@ impl Totals {
     pub fn summary(&self) -> String {
         match self.0.len() {
             0 => String::new(),
-            rules => format!("{} of {rules} rules checked something\n", rules - self.idle().len()),
+            rules => {
+                format!("{} of {rules} rules checked something\n", rules - self.untested().len())
+            }
         }
     }
 
@@ -94,7 +96,7 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
     rules.sort_by_key(|(_, counts)| (counts.checked > 0, counts.exempted.is_empty()));
     let checked = rules.iter().map(|(_, counts)| counts.checked).sum();
     let exempted = rules.iter().flat_map(|(_, counts)| counts.exempted.values()).sum();
-    let idle = rules.iter().filter(|(_, counts)| counts.checked == 0).count();
+    let untested = rules.iter().filter(|(_, counts)| counts.checked == 0).count();
     let mut table = Table::new(["rule"]).numbers(["checked"]).texts(["exempted"]);
     for (rule, counts) in &rules {
         let row = cells![Cell::from(*rule).class("name"), counts.checked, counts.exemptions()];
@@ -107,7 +109,7 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
                 summary {
                     (grouped(checked)) " checked and " (grouped(exempted)) " exempted by "
                     (rules.len()) @if rules.len() == 1 { " rule" } @else { " rules" }
-                    @if idle > 0 { ", of which " (idle) " checked nothing" }
+                    @if untested > 0 { ", of which " (untested) " checked nothing" }
                 }
                 p { code { "detsim list exemptions" } " explains the exemptions." }
                 (table)
@@ -147,6 +149,6 @@ mod tests {
         assert_eq!(totals.summary(), "1 of 3 rules checked something\n");
         assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
-        assert_eq!(sum(&[run(0, 9)]).idle(), ["responsiveness/hangs"]);
+        assert_eq!(sum(&[run(0, 9)]).untested(), ["responsiveness/hangs"]);
     }
 }

@@ -39,9 +39,9 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
         return sentences;
     }
     sentences.extend(causes::saturation(subject));
-    // A ramp overloads the cluster on purpose, so only a constant load gets a verdict.
+    // A ramp overloads the cluster on purpose, so only a constant load is said to hold or not.
     if subject.runs.iter().all(|run| run.ramp.is_empty()) {
-        sentences.push(verdict(subject));
+        sentences.push(describe_load(subject));
         sentences.extend(error);
         sentences.extend(KINDS.into_iter().filter_map(|kind| latency(subject, kind)));
         sentences.extend(causes::bottleneck(subject));
@@ -78,13 +78,14 @@ fn disk_writes(subject: &Subject) -> Option<String> {
 }
 
 /// Says whether the cluster served the load and met the scenario's performance expectations.
-fn verdict(subject: &Subject) -> String {
+fn describe_load(subject: &Subject) -> String {
     // A run has no rate if no workload offered one, and no error share if no request completed.
     let achieved = subject.median("all.achieved_per_s").unwrap_or(0.0);
     let errors = subject.median("all.errors_percent").unwrap_or(0.0);
     let rate = show(Unit::Rate, achieved);
     if let Some(offered) = subject.unsustained_rate() {
-        let how = if has_only_timeouts(subject) { "did not keep up" } else { "failed requests" };
+        let how =
+            if fails_mostly_by_timeout(subject) { "did not keep up" } else { "failed requests" };
         let offered = show(Unit::Rate, offered);
         return format!(
             "The load does not hold: the cluster {how}, and served {rate} of {offered}."
@@ -109,9 +110,10 @@ fn verdict(subject: &Subject) -> String {
     }
 }
 
-/// Whether the most frequent error is a timeout in every run that had errors. A history keeps only
-/// the text of an error. The result selects a wording, and affects no verdict.
-fn has_only_timeouts(subject: &Subject) -> bool {
+/// Whether the most frequent error is a timeout in every run that had errors. This also holds if no
+/// run had errors, because the cluster was then merely slow. A history keeps only the text of an
+/// error. The result selects a wording, and affects no verdict.
+fn fails_mostly_by_timeout(subject: &Subject) -> bool {
     let mut errors = subject.runs.iter().filter_map(|run| run.usual_error.as_ref());
     errors.all(|error| error.contains("deadline") || error.contains("timed out"))
 }

@@ -98,8 +98,9 @@ pub(super) fn requests(subject: &Subject) -> Table {
             outages.push((kind, samples));
         }
     }
-    if outages.iter().flat_map(|(_, runs)| runs).any(|nanos| *nanos > 0.0) {
-        let shown = outages.iter().map(|(kind, runs)| format!("{kind} {}", longest_outage(runs)));
+    if outages.iter().flat_map(|(_, samples)| samples).any(|nanos| *nanos > 0.0) {
+        let shown =
+            outages.iter().map(|(kind, samples)| format!("{kind} {}", longest_outage(samples)));
         table.note(format!("Longest outages: {}.", Vec::from_iter(shown).join(", ")));
     }
     table
@@ -107,11 +108,11 @@ pub(super) fn requests(subject: &Subject) -> Table {
 
 /// Formats the longest outage of all runs. Each sample is in nanoseconds, and is infinite if the
 /// outage never ended.
-fn longest_outage(runs: &[f64]) -> String {
-    let open = runs.iter().filter(|nanos| nanos.is_infinite()).count();
-    match largest(runs) {
+fn longest_outage(samples: &[f64]) -> String {
+    let open = samples.iter().filter(|nanos| nanos.is_infinite()).count();
+    match largest(samples) {
         0.0 => "none".to_owned(),
-        f64::INFINITY => format!("never ended in {open} of {}", counted(runs.len(), "runs")),
+        f64::INFINITY => format!("never ended in {open} of {}", counted(samples.len(), "runs")),
         nanos => show(Unit::Time, nanos),
     }
 }

@@ -51,9 +51,9 @@ impl Report<'_> {
                 if history.is_red { Failed { message, details } } else { Skipped(details) };
             cases.push(Case { class: "failures", name: title(history), result });
         }
-        for fault in night.own_problems() {
-            let result = Failed { message: fault.to_owned(), details: String::new() };
-            cases.push(Case { class: "failures", name: fault.to_owned(), result });
+        for problem in night.own_problems() {
+            let result = Failed { message: problem.to_owned(), details: String::new() };
+            cases.push(Case { class: "failures", name: problem.to_owned(), result });
         }
         for (test, runs) in &night.tests {
             let result = match failures
@@ -83,8 +83,8 @@ impl Report<'_> {
                 escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
             text += &format!("::{kind} title={title}::{message}\n");
         }
-        for fault in self.tonight().own_problems() {
-            text += &format!("::error::{}\n", escaped(fault));
+        for problem in self.tonight().own_problems() {
+            text += &format!("::error::{}\n", escaped(problem));
         }
         for warning in &self.warnings {
             text += &format!("::warning::{}\n", escaped(warning));

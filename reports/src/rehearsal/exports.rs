@@ -6,8 +6,10 @@ use super::{Downtime, Lost, Outcome, Report, Row};
 use crate::junit::{self, Case, CaseResult};
 
 impl Report {
-    /// The recommendations that a step led to, followed by what clients saw in it.
-    fn findings(&self, row: &Row) -> Vec<String> {
+    /// The recommendations that a step led to, followed by what clients saw in it. It omits
+    /// problems that appeared only after recommended changes were applied, because the row
+    /// describes the cluster as the user configured it.
+    fn explanations(&self, row: &Row) -> Vec<String> {
         let decisions = self
             .decisions
             .iter()
@@ -58,7 +60,7 @@ impl Report {
     /// `fails_on_warnings`.
     pub fn junit(&self, fails_on_warnings: bool) -> String {
         let case = |row: &Row| {
-            let mut lines = self.findings(row);
+            let mut lines = self.explanations(row);
             lines.extend(row.run.iter().map(|run| run.command.clone()));
             let message = lines.first().cloned().unwrap_or_default();
             let result = match row.outcome {
@@ -66,7 +68,9 @@ impl Report {
                 Outcome::Warning if !fails_on_warnings => CaseResult::Passed,
                 Outcome::Skipped => CaseResult::Skipped(message),
                 Outcome::Allowed => CaseResult::Skipped(format!("allowed: {message}")),
-                _ => CaseResult::Failed { message, details: lines.join("\n") },
+                Outcome::Warning | Outcome::Undecided | Outcome::Failed => {
+                    CaseResult::Failed { message, details: lines.join("\n") }
+                }
             };
             Case { class: "rehearsal", name: row.name.to_owned(), result }
         };

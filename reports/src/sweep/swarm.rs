@@ -147,7 +147,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "overlaps": BTreeMap::from_iter(overlaps::counts(&results.goals, &coverage.states)),
         "requests": results.requests.counts(),
         "obligations": obligations.by_rule(),
-        "rules_that_checked_nothing": obligations.idle(),
+        "rules_that_checked_nothing": obligations.untested(),
         "subjects": results.subjects,
         "not_drawn": coverage.left_out,
         "line_coverage": results.code.as_ref().map(code::json),

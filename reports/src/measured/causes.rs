@@ -64,6 +64,7 @@ fn shares(subject: &Subject) -> Option<[f64; 4]> {
         let [network, disk, computing, waiting] = parts.map(Option::flatten);
         Some([network?, disk?, computing?, waiting?])
     };
+    // The marks of a run are its faults.
     let steady = subject.runs.iter().filter(|run| run.ramp.is_empty() && run.marks.is_empty());
     let mut runs = Vec::from_iter(steady.filter_map(of_run));
     runs.sort_by_key(|parts| parts.iter().sum::<f64>() as u64);
@@ -90,6 +91,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
     }
     let saturated = utilizations.into_iter().find_map(describe_saturated);
     let Some(shares @ [network, disk, computing, waiting]) = shares(subject) else {
+        // Reads sync nothing, so if the CPU is mostly idle, their time goes into round trips.
         let only_reads = subject.requests_of("write").is_none();
         if saturated.is_none() && only_reads && subject.busy(Resource::Cpu) < IDLE {
             return Some(format!("The bottleneck is the network. {NETWORK}"));
@@ -97,6 +99,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
         return saturated;
     };
     // Check the network first: a disk at its IOPS limit may still add little to a long round trip.
+    // The waiting belongs to the disk or the CPU, so the network must outweigh either one with it.
     if network >= disk.max(computing) + waiting {
         return Some(format!(
             "The bottleneck is the network: round trips take {network}% of the median write. \
@@ -112,6 +115,7 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
 fn disk_or_cpu(subject: &Subject, [_, disk, computing, waiting]: [f64; 4]) -> Option<String> {
     let [_, syncs_per_second] = WRITTEN;
     // The share of the time that the disk spends in syncs, which includes transferring the data.
+    // The disk time of the median write serves as an estimate of how long one sync takes.
     let syncing = subject.median("write.disk_ns")? * subject.median(syncs_per_second)? / 1e9;
     let is_mostly_transfer = subject.busy(Resource::DiskBandwidth) > syncing / 2.0;
     let disk_change =

@@ -56,6 +56,7 @@ impl Comparison {
         }
     }
 
+    /// The names of the figures whose overall change is selected.
     fn names(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
         self.changes
             .iter()
@@ -64,6 +65,7 @@ impl Comparison {
             .collect()
     }
 
+    /// Like [`Self::names`], but for the changes in single zones. Each name includes its zone.
     fn names_in_zones(&self, is_selected: impl Fn(&Change) -> bool) -> Vec<String> {
         self.in_zones
             .iter()
@@ -190,7 +192,8 @@ impl Comparison {
 }
 
 /// Compares the runs that had the leader in the same zone, and names each change. The result is
-/// empty if `current` has only one zone, because the overall comparison covers that case.
+/// empty if `current` has only one zone, because the overall comparison covers that case. A zone
+/// that only one of the subjects has is not compared.
 fn changes_in_zones(baseline: &Subject, current: &Subject) -> Vec<(String, Change)> {
     let current_zones = current.by_zone();
     let mut changes = Vec::new();

@@ -150,6 +150,7 @@ impl Load {
     fn figure(&self, server: usize, metric: &Metric) -> String {
         let Estimate { median, interval: (low, high), .. } = self.estimate(server, metric);
         let digits = metric.digits;
+        // The percentage is undefined if the median is zero, and is then shown as 0.
         let reach = 100.0 * (median - low).max(high - median) / median;
         format!("{median:.digits$} ±{:.0}%", if reach.is_finite() { reach } else { 0.0 })
     }

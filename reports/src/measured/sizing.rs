@@ -185,6 +185,7 @@ impl Report {
     pub fn candidates(&self) -> Vec<usize> {
         let serving = (0..self.settings.len())
             .filter(|setting| self.subjects[*setting].unsustained_rate().is_none());
+        // The median is infinite if service never resumed, and the cast saturates it to `NEVER`.
         let ranked =
             serving.filter_map(|setting| Some((self.outage(setting)?.median as u64, setting)));
         let mut ranked = Vec::from_iter(ranked.filter(|(outage, _)| *outage != NEVER));
@@ -289,6 +290,7 @@ impl Report {
 
     /// Renders the HTML report, which also plots the distribution of each figure.
     pub fn html(&self, command: &str) -> String {
+        // An outage that never ended is infinite, and the cast saturates it to `NEVER`.
         let curves = |name: &str| {
             let samples = |subject: &Subject| {
                 Latencies::from_iter(subject.samples(name).into_iter().map(|sample| sample as u64))

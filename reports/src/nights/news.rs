@@ -23,6 +23,8 @@ pub(super) struct Remedy {
 /// The title of a failure: its signature and the scenario in which it occurred.
 pub(super) fn title(history: &FailureHistory<'_>) -> String {
     let test = &history.failure.test;
+    // The name ends with the test, unless the scenario was generated. The title replaces that
+    // ending with the test's readable name.
     let signature = history.name.strip_suffix(&format!(" in {test}")).unwrap_or(history.name);
     format!("{signature} in {}", test_title(test))
 }

@@ -58,6 +58,7 @@ impl Format {
     fn code(self, lines: &[String]) -> String {
         match self {
             Format::Plain => self.items(lines),
+            // With a fence of four backticks, the lines may themselves contain a fence of three.
             Format::Markdown => format!("\n````\n{}\n````\n", lines.join("\n")),
         }
     }
@@ -111,11 +112,11 @@ impl Report<'_> {
             tested.push(format!("the report has {notes} under \"{LIMITS}\""));
         }
         let mut text = format.list(HEADING, &tested);
-        // A user who passes a patch wants to know which of its lines ran, so both formats show
-        // that.
         let mut coverage = vec![self.coverage()];
         if let Some(line_coverage) = self.code {
             let summary = code::summary(line_coverage);
+            // A user who passes a patch wants to know which of its lines ran, so both formats show
+            // that.
             if line_coverage.changed.is_some() {
                 text += &format.code(&Vec::from_iter(summary.lines().map(str::to_owned)));
             } else {

@@ -26,7 +26,8 @@ pub struct Cluster {
 pub struct MemberSettings {
     /// The member's name.
     pub name: String,
-    /// Where its configuration comes from: `read from etcd.service`.
+    /// Where its configuration comes from, as in `read from etcd.service`. The first word is `read`
+    /// or `derived`, as in [`KnownSetting::origin`].
     pub source: String,
     /// The settings that etcd gets.
     pub settings: Vec<KnownSetting>,
@@ -51,8 +52,8 @@ impl MemberSettings {
         let part = |(flag, heading): &(&str, &str)| {
             let KnownSetting { value, origin, .. } =
                 self.settings.iter().find(|setting| setting.flag == *flag)?;
-            // The source begins with the origin of most settings, so only the exceptions are
-            // marked.
+            // The line already names the origin of the member's configuration, as the first word of
+            // `source`. Only a setting with a different origin is marked.
             let mark = if self.source.starts_with(origin) {
                 String::new()
             } else {

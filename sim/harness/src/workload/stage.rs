@@ -93,10 +93,13 @@ struct Stage {
     due: BTreeMap<(Time, u64), Due>,
     /// How many events were ever scheduled, which orders those of the same time.
     scheduled: u64,
+    /// The random stream of each slot.
     streams: Vec<Stream>,
+    /// The current client ID of each slot.
     clients: Vec<ClientId>,
     /// The slot of each operation in flight.
     owners: BTreeMap<OpId, usize>,
+    /// The watches that the cluster is serving.
     open: BTreeMap<OpId, Open>,
     model: Model,
     /// When each lease expires.
@@ -105,6 +108,7 @@ struct Stage {
     last_lease_id: i64,
     /// The source of latencies and failures.
     network: Stream,
+    /// The share of calls that fail or time out.
     trouble_per_10k: u32,
     /// Whether the workload has been stopped, so that its requests and timers are ignored.
     is_settling: bool,
@@ -162,6 +166,8 @@ fn build(kind: &str, given: &[(&str, &str)]) -> Box<dyn Workload> {
 }
 
 impl Stage {
+    /// Runs the workload until it has invoked `operations` operations. Then stops it, closes its
+    /// watches, and lets the operations in flight complete.
     fn run(&mut self, workload: &mut dyn Workload, operations: usize) {
         workload.begin(self);
         while self.history.operations.len() < operations {
@@ -253,6 +259,7 @@ impl Stage {
         }
         let outcome = match trouble {
             Trouble::Refused => Outcome::Fail("etcdserver: no leader".to_owned()),
+            // A read has no effect, so its timeout is a definite failure.
             _ if call.is_read() => Outcome::Fail("timed out".to_owned()),
             _ => Outcome::Unknown("timed out".to_owned()),
         };
@@ -295,6 +302,8 @@ impl Stage {
         }
     }
 
+    /// Confirms a watch, and begins to serve it. The watch ends at once if it is invalid, if its
+    /// start revision is compacted, or if the workload was stopped while the request was in flight.
     fn open_watch(&mut self, op: OpId, watch: &Watch) {
         let revision = self.model.revision();
         let mut created = WatchMessage { revision, created: true, ..WatchMessage::default() };
@@ -326,6 +335,8 @@ impl Stage {
         self.schedule(WATCH_DELAY, Due::Complete(op, outcome));
     }
 
+    /// Sends a progress notification if the watch is at the current revision, and schedules the
+    /// next request. A watch that starts in the future gets no notification yet.
     fn progress(&mut self, op: OpId) {
         let Some(open) = self.open.get(&op) else { return };
         let again = Duration::from_millis(open.watch.request_progress_ms);

@@ -13,7 +13,7 @@ use crate::workload::pool::Pool;
 pub enum Pause {
     /// The usual pause between operations.
     Short,
-    /// About a third of the TTL.
+    /// About a third of the TTL, which is how often etcd's client renews a lease.
     ThirdOfTtl,
     /// About the TTL, so that the step races with the expiry.
     NearExpiry,
@@ -163,13 +163,15 @@ impl Builder<'_> {
         }
     }
 
-    /// Revokes the lease, awaits its expiry, or abandons it. Returns the following pause.
+    /// Revokes the lease, awaits its expiry, or abandons it. Returns the pause before the
+    /// inspection.
     fn end(&mut self) -> Pause {
         match self.stream.below(10) {
             0..4 => {
                 self.then(Act::Revoke);
                 Pause::Short
             }
+            // The lease expires during the pause, because nothing renews it any more.
             4..9 => Pause::PastExpiry,
             // The lease is abandoned, and expires during a later lifecycle.
             _ => Pause::Short,

@@ -156,7 +156,8 @@ impl LeaseWorkload {
             }
             Act::Detach(key) => Call::Put(put(key, 0)),
             Act::Move(key) => {
-                // The draw is made even if the key moves to the second lease.
+                // The draw is made even if the key moves to the second lease, so that later draws
+                // do not depend on whether that lease was granted.
                 let other = super::pick_any(&ids_of_all_slots, stream).unwrap_or(own_id);
                 Call::Put(put(key, state.second.map_or(other, |second| second.id)))
             }
@@ -168,6 +169,7 @@ impl LeaseWorkload {
             Act::Read => Call::Range(state.keys.read_all()),
             Act::Revoke => Call::LeaseRevoke { id: own_id },
             Act::RevokeSecond => {
+                // If the second grant failed, the first lease is revoked instead.
                 Call::LeaseRevoke { id: state.second.map_or(own_id, |second| second.id) }
             }
         }
@@ -175,10 +177,11 @@ impl LeaseWorkload {
 }
 
 impl Slot {
-    /// Processes a step's outcome.
+    /// Schedules a retry of a failed step, or notes what its outcome says about the leases.
     fn learn(&mut self, step: Step, call: &Call, outcome: &Outcome) {
         if should_retry(call, outcome) && self.retries < RETRIES_MAX {
             self.retries += 1;
+            // `steps` is drained before `inspection`, so this also repeats a step of the latter.
             self.lifecycle.steps.push_front(Step { pause: Pause::Short, ..step });
             return;
         }

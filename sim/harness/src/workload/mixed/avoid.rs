@@ -53,7 +53,8 @@ impl Avoid {
 
     /// Strips the avoided options from a call.
     pub fn sanitize(mut self, mut call: Call) -> Call {
-        // Reads at given revisions are avoided only in transactions that write.
+        // Reads at given revisions are avoided only in transactions that write. `self` is a copy,
+        // so this narrows the setting for this call alone.
         self.past_in_txn &= matches!(&call, Call::Txn(txn) if !txn.has_only_ranges());
         match &mut call {
             Call::Range(range) => self.range(range),
@@ -78,6 +79,7 @@ impl Avoid {
 
     fn delete(self, delete: &mut DeleteRange) {
         if self.empty_store && delete.key == Blob::UNBOUNDED {
+            // The range starts at the lowest key. It is moved to the first key after the anchor.
             delete.key = Blob::text(&format!("{ANCHOR}\0"));
         }
     }

@@ -31,6 +31,8 @@ impl Draft<'_> {
                     _ => Call::LeaseTimeToLive { id, keys: true },
                 }
             }
+            // The read is at the oldest revision that the compaction keeps, or at the newest that
+            // it discards.
             Call::Compact { revision, .. } => {
                 let revision = (revision - self.stream.below(2) as i64).max(0);
                 Call::Range(Range { revision, serializable: true, ..self.pool.read_all() })
@@ -42,6 +44,8 @@ impl Draft<'_> {
 
     /// Puts or deletes one of the workload's keys, within a range if possible.
     fn change(&mut self, start: &Blob, end: &Blob) -> Call {
+        // A single key is changed directly if the slot has seen it, because the slot remembers only
+        // keys that the workload may change.
         let key = if end.is_empty() && self.observed.get(start).is_some() {
             Some(start.clone())
         } else {

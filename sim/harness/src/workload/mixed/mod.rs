@@ -212,12 +212,14 @@ impl Mixed {
                 delete.key = (&delete.key).max(&self.own_prefix).clone();
                 delete.range_end = self.own_prefix.prefix_end();
             }
+            // With `streams=0%`, no random number is taken.
             Call::Range(range) if self.streamed_per_10k > 0 && may_be_streamed(range) => {
                 let is_drawn = clients.stream(slot).chance_per_10k(self.streamed_per_10k);
                 range.streamed = is_drawn && self.avoid.may_stream(range);
             }
             _ => {}
         }
+        // A plain put has a unique value, so it is always within the limit.
         if self.may_send(&call) { call } else { Call::Put(self.draft(slot, clients).plain_put()) }
     }
 
@@ -258,7 +260,8 @@ impl Mixed {
         Some((clients.member(done.member.0 + 1), call))
     }
 
-    /// Keeps track of the leases that can be used.
+    /// Adds a lease that may have been granted to `leases`, or removes one that may have been
+    /// revoked or that the server did not find.
     fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
         let may_be_applied = !matches!(outcome, Outcome::Fail(_));
         let lost = match call {
@@ -348,7 +351,8 @@ impl Workload for Mixed {
     }
 }
 
-/// Whether a write has no unique value, so that its effect cannot be attributed to it.
+/// Whether a write has no unique value, so that its effect cannot be attributed to it. Transactions
+/// never count, whatever they contain.
 fn is_anonymous(call: &Call) -> bool {
     match call {
         Call::DeleteRange(_) | Call::LeaseRevoke { .. } => true,
@@ -357,7 +361,8 @@ fn is_anonymous(call: &Call) -> bool {
     }
 }
 
-/// Whether a range can be streamed; sorted or filtered ones cannot.
+/// Whether the workload may stream a read. Sorted or filtered ranges cannot be streamed, and the
+/// workload does not stream reads of a single key.
 fn may_be_streamed(range: &Range) -> bool {
     let bounds = [
         range.min_mod_revision,

@@ -108,6 +108,7 @@ impl Observed {
 
     /// Caches the result even if it is stale: that only makes a later comparison fail.
     fn learn_range(&mut self, range: &Range, reply: &RangeReply) {
+        // These replies lack the values, or the keys altogether.
         if range.keys_only || range.count_only {
             return;
         }

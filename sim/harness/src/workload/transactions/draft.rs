@@ -15,10 +15,13 @@ pub enum Step {
     Read(Call),
 }
 
-/// A slot's request builder.
+/// Builds the requests of one client session.
 pub struct Draft<'a> {
+    /// Whether the keys hold lists or registers.
     pub written: Written,
+    /// The workload's `prefix=`, with which the values of registers begin.
     pub prefix: &'a str,
+    /// The keys as the session last saw them. Guards and appended lists are based on them.
     pub seen: &'a Seen,
 }
 

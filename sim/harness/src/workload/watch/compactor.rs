@@ -16,7 +16,9 @@ pub struct Compactor {
     pub every: (Duration, Duration),
     /// The range that the compactor reads to learn the newest revision.
     keys: Range,
+    /// The revision that the last read returned. It is set only until the compaction is sent.
     newest: Option<i64>,
+    /// The revision of the last successful compaction, or 0.
     compacted: i64,
 }
 
@@ -26,15 +28,19 @@ impl Compactor {
         Compactor { every, keys, newest: None, compacted: 0 }
     }
 
-    /// The next request.
+    /// The next request. A read of the newest revision precedes each compaction.
     pub fn call(&mut self, stream: &mut Stream) -> Call {
         let Some(newest) = self.newest.take() else {
             return Call::Range(Range { count_only: true, ..self.keys.clone() });
         };
         let revision = match stream.below(4) {
+            // The revision lies between the last compaction and four revisions into the future, so
+            // the server refuses it at either end.
             0 => self.compacted + stream.below((newest + 5 - self.compacted).max(1) as u64) as i64,
             // In a short run, only a compaction this recent can overtake a watcher.
             1 => newest - stream.below(4) as i64,
+            // The usual compaction keeps the last 20 to 199 revisions, so that only some of the
+            // watches that start in the past are cancelled.
             _ => newest - 20 - stream.below(180) as i64,
         };
         // A compaction at revision 0 triggers a known bug of etcd. It is left to `mixed`, which can

@@ -98,6 +98,8 @@ impl Watcher {
     pub fn call(&mut self, pool: &Pool, config: &WatcherConfig, stream: &mut Stream) -> Call {
         let watch = self.choose(pool, config, stream);
         self.is_open = true;
+        // Nothing before the start revision is due. Without one, the server's first message says
+        // where the watch begins.
         self.delivered = (watch.start_revision > 0).then(|| watch.start_revision - 1);
         self.last = watch.clone();
         Call::Watch(watch)
@@ -106,6 +108,7 @@ impl Watcher {
     /// Notes that the watch has ended.
     pub fn ended(&mut self, outcome: &Outcome) {
         self.is_open = false;
+        // An invalid watch is not resumed, because it would fail again.
         self.is_broken = !outcome.is_ok() && !self.is_invalid;
     }
 
@@ -116,6 +119,8 @@ impl Watcher {
             self.compacted = (message.compact_revision > 0).then_some(message.compact_revision);
             return;
         }
+        // A progress notification says that all events up to its revision were delivered. A watch
+        // without a start revision begins after the revision at which it was created.
         if message.progress || (message.created && self.last.start_revision == 0) {
             self.delivered = self.delivered.max(Some(message.revision));
         }

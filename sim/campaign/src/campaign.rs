@@ -121,7 +121,7 @@ impl Campaign {
         if let Some(mut state) = self.unfinished.clone() {
             state.spent_seconds += elapsed_seconds;
             let text = serde_json::to_string(&state).expect("it is plain data");
-            self.directory.save(Campaign::UNFINISHED, text);
+            self.directory.put_or_defer(Campaign::UNFINISHED, text);
         }
     }
 
@@ -174,7 +174,7 @@ impl Campaign {
     pub fn finish(&self, code: u8) -> Conclusion {
         if self.unfinished.is_some() && !interrupt::is_requested() {
             let marker = self.directory.path().join(Campaign::UNFINISHED);
-            self.directory.note(std::fs::remove_file(&marker).in_file(&marker));
+            self.directory.defer_error(std::fs::remove_file(&marker).in_file(&marker));
         }
         let write_error = self.directory.write_error().map(str::to_owned);
         let exit_code = match code {

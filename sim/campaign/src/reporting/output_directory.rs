@@ -138,8 +138,9 @@ impl OutputDirectory {
         })
     }
 
-    /// Remembers the first write error, so that the command can go on and report it at the end.
-    pub fn note<T>(&self, written: Result<T, Usage>) -> Option<T> {
+    /// Returns the value of `written`, or `None` if it is an error. The first error is remembered,
+    /// so that the command can go on and report it at the end.
+    pub fn defer_error<T>(&self, written: Result<T, Usage>) -> Option<T> {
         match written {
             Ok(value) => Some(value),
             Err(Usage(why)) => {
@@ -149,12 +150,12 @@ impl OutputDirectory {
         }
     }
 
-    /// Writes a file that the command can do without. An error is [noted](Self::note).
-    pub fn save(&self, name: &str, contents: impl AsRef<[u8]>) {
-        self.note(self.put(name, contents));
+    /// Writes a file that the command can do without. An error is [deferred](Self::defer_error).
+    pub fn put_or_defer(&self, name: &str, contents: impl AsRef<[u8]>) {
+        self.defer_error(self.put(name, contents));
     }
 
-    /// The first write error that [`OutputDirectory::note`] has recorded.
+    /// The first write error that [`OutputDirectory::defer_error`] has recorded.
     pub fn write_error(&self) -> Option<&str> {
         self.write_error.get().map(String::as_str)
     }

@@ -65,8 +65,8 @@ fn conclude<R>(
     rendered: Rendered,
     cases: Vec<RunSummary>,
 ) -> Measured<R> {
-    campaign.directory.save("index.html", html_report);
-    campaign.directory.save("figures.json", &rendered.json);
+    campaign.directory.put_or_defer("index.html", html_report);
+    campaign.directory.put_or_defer("figures.json", &rendered.json);
     let worst = cases.iter().map(|case| case.verdict).max();
     let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));
     Measured { report, rendered, cases, conclusion }

@@ -270,11 +270,11 @@ fn save_run(
     }
     let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
-        directory.note(directory.keep(&name, record, summary))?;
+        directory.defer_error(directory.keep(&name, record, summary))?;
         return summary.html_report.clone();
     }
     let html_report = format!("{name}.html");
-    directory.note(directory.put_run(&html_report, record, &summary.command))?;
+    directory.defer_error(directory.put_run(&html_report, record, &summary.command))?;
     Some(html_report)
 }
 

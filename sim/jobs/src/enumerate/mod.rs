@@ -281,7 +281,7 @@ fn save(
         let plan = directory.path().join(format!("{name}.plan"));
         summary.command = context.command(&["replay", &shown(&plan)], &[]);
     }
-    directory.note(directory.keep(&name, record, summary));
+    directory.defer_error(directory.keep(&name, record, summary));
 }
 
 /// The crash point that the enumeration has added. It comes before any of the scenario's own.

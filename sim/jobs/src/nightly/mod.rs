@@ -157,7 +157,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
         let part = Shard { night: night.clone(), directory: shown(recorder.directory.path()) };
         recorder
             .directory
-            .save(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
+            .put_or_defer(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
     }
     let end = FinalPhase {
         context,
@@ -387,7 +387,7 @@ impl FinalPhase<'_> {
             let oldest =
                 self.options.keep_runs.and_then(|count| nights.iter().nth_back(count.get() - 1));
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
-            recorder.directory.note(archive.keep(&nights[nights.len() - 1], runs, oldest));
+            recorder.directory.defer_error(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
         let done = Nights {
             // A shard has seen too few runs to know which muted failures are obsolete.
@@ -400,10 +400,10 @@ impl FinalPhase<'_> {
         };
         let report = done.report();
         recorder.write_reports(&report.heading(), RUNS);
-        recorder.directory.save("night.json", report.json());
-        recorder.directory.save("night.xml", report.junit());
-        recorder.directory.save("night.md", report.text(Format::Markdown));
-        recorder.directory.save("index.html", report.html(RUNS));
+        recorder.directory.put_or_defer("night.json", report.json());
+        recorder.directory.put_or_defer("night.xml", report.junit());
+        recorder.directory.put_or_defer("night.md", report.text(Format::Markdown));
+        recorder.directory.put_or_defer("index.html", report.html(RUNS));
         Nights { conclusion: self.campaign.finish(exit_code), ..done }
     }
 

@@ -144,7 +144,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             let mut failure =
                 regression(&test, &samples, &Sample { night, measured: &now }, &worse);
             let file = format!("baseline-{}.json", night.failures.len() + 1);
-            recorder.directory.save(&file, baseline_json(samples[0].measured, &now));
+            recorder.directory.put_or_defer(&file, baseline_json(samples[0].measured, &now));
             let path = shown(&recorder.directory.path().join(file));
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);

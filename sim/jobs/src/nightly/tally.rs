@@ -125,7 +125,7 @@ pub fn save_failed_run(
     let plan = shown(&directory.path().join(format!("{name}.plan")));
     let mut summary = sweep::summary(scenario, record);
     summary.command = context.command(&["replay", &plan], &record.world_arguments());
-    directory.note(directory.keep(&name, record, &mut summary));
+    directory.defer_error(directory.keep(&name, record, &mut summary));
     let mut failures = failures_of(&[summary], recorder);
     // The failure rate is that of the sweep, so this run does not count towards it.
     for failure in failures.values_mut() {

@@ -456,7 +456,7 @@ fn write_patch(
     rollout: Option<Rollout>,
 ) -> Patch {
     let command = before.diff(after).and_then(|(directory, diff)| {
-        let file = shown(&campaign.directory.note(campaign.directory.put(PATCH, diff))?);
+        let file = shown(&campaign.directory.defer_error(campaign.directory.put(PATCH, diff))?);
         let mut directory = shown(&directory);
         if directory.is_empty() {
             directory.push('.');
@@ -574,7 +574,7 @@ fn conclude(
         options.files.iter().chain(&options.to).chain(&options.backup).map(|path| shown(path)),
     );
     report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
-    campaign.directory.save("index.html", report.html());
+    campaign.directory.put_or_defer("index.html", report.html());
     let fails_on_warnings = fails_on_warnings(context);
     Rehearsed { report, fails_on_warnings, conclusion: campaign.finish(exit_code) }
 }

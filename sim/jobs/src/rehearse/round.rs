@@ -249,7 +249,7 @@ impl<'a> Round<'a> {
         };
         let directory = &self.stage.campaign.directory;
         if !interrupt::is_requested() {
-            directory.note(directory.put_run(&replay.html_report, &record, &replay.command));
+            directory.defer_error(directory.put_run(&replay.html_report, &record, &replay.command));
         }
         Run { summary: RunSummary::of(&record), observed: Observed::of(&record), replay }
     }

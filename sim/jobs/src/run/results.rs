@@ -97,7 +97,8 @@ impl<'a> Collector<'a> {
         let command = self.context.replay_command(scenario, record, self.choice);
         let mut summary = RunSummary { command: command.clone(), ..RunSummary::of(record) };
         if summary.has_failed() {
-            directory.note(directory.keep(&directory.reserve_for(record), record, &mut summary));
+            let stem = directory.reserve_for(record);
+            directory.defer_error(directory.keep(&stem, record, &mut summary));
             if self.noted.insert((summary.scenario.clone(), summary.failure().to_owned())) {
                 self.context.monitor.note(&failure_line(&summary));
             }
@@ -110,7 +111,7 @@ impl<'a> Collector<'a> {
         if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
             let file = format!("{}.html", directory.reserve_for(record));
             summary.html_report =
-                directory.note(directory.put_run(&file, record, &command)).map(|_| file);
+                directory.defer_error(directory.put_run(&file, record, &command)).map(|_| file);
         }
         self.campaign.show_run(record, self.choice, &command);
         if let Some((Diagnosis { signature, sentence, .. }, html_report)) =
@@ -146,16 +147,16 @@ impl<'a> Collector<'a> {
             sentence: shown.sentence.clone(),
             html_report: shown.html_report.clone(),
         }));
-        directory.save(catalog::FILE, catalog.html());
+        directory.put_or_defer(catalog::FILE, catalog.html());
         let requests = done.requested.section(&done.requests());
-        directory.save("index.html", index("detsim run", &done.runs, &catalog, &requests));
+        directory.put_or_defer("index.html", index("detsim run", &done.runs, &catalog, &requests));
         let is_interrupted = interrupt::is_requested();
         let json = serde_json::json!({
             "verdict": if is_interrupted { verdict.max(Verdict::Undecided) } else { verdict },
             "interrupted": is_interrupted,
             "tally": Tally::of(&done.runs),
         });
-        directory.save(SUMMARY, format!("{json:#}\n"));
+        directory.put_or_defer(SUMMARY, format!("{json:#}\n"));
         Runs { conclusion: campaign.finish(verdict.exit_code()), ..done }
     }
 }

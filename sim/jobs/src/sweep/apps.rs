@@ -46,8 +46,9 @@ impl Apps {
     /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
     /// `None` if there is no program, or if there was an error, which the directory then notes.
     pub(super) fn save(&self, directory: &OutputDirectory, registry: Registry) -> Option<String> {
-        let profile = directory.note(self.profile(registry))??;
-        let path = directory.note(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
+        let profile = directory.defer_error(self.profile(registry))??;
+        let path =
+            directory.defer_error(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
         Some(shown(&path))
     }
 

@@ -170,7 +170,7 @@ fn save_warnings(
             let task = Task::Given(Job { scenario: &strict, seed: run.seed });
             let (mut swept, record) = sweep_one(context, &task, suite, None, 0);
             let written = recorder.save(context, &mut swept, &record);
-            recorder.directory.note(written);
+            recorder.directory.defer_error(written);
             saved.push(swept.summary);
         }
     }

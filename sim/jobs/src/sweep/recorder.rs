@@ -123,9 +123,9 @@ impl SweepRecorder {
             && let Some(record) = record
         {
             let saved = self.save(context, &mut swept, record);
-            self.directory.note(saved);
+            self.directory.defer_error(saved);
         }
-        self.directory.note(self.state.add(&swept));
+        self.directory.defer_error(self.state.add(&swept));
         self.results.add(swept);
         &self.results.runs.last().expect("it was just added").command
     }
@@ -182,13 +182,13 @@ impl SweepRecorder {
                 again.push(SeedResult { summary: shrunk.swap_remove(index).clone(), ..run });
             }
         });
-        self.directory.note(read);
-        self.directory.note(again.iter().try_for_each(|run| self.state.add(run)));
+        self.directory.defer_error(read);
+        self.directory.defer_error(again.iter().try_for_each(|run| self.state.add(run)));
     }
 
     /// Marks the sweep as complete.
     pub(super) fn finish(&mut self) {
-        self.directory.note(self.state.finish());
+        self.directory.defer_error(self.state.finish());
     }
 
     /// Writes `sweep.json`, and the HTML report of all runs to the file `html_report`. Returns the
@@ -200,12 +200,12 @@ impl SweepRecorder {
         json["interrupted"] = interrupt::is_requested().into();
         json["gaps"] = self.gaps.clone().into();
         let json = json.to_string();
-        self.directory.save(html_report, report::html(title, &self.results, &coverage));
-        self.directory.save(JSON_FILE, &json);
+        self.directory.put_or_defer(html_report, report::html(title, &self.results, &coverage));
+        self.directory.put_or_defer(JSON_FILE, &json);
         if let Some(lines) = &self.results.code {
             let saved = serde_json::to_string(lines).expect("coverage is plain data");
-            self.directory.save(PROFILE, profile(lines));
-            self.directory.save(code::NAME, saved);
+            self.directory.put_or_defer(PROFILE, profile(lines));
+            self.directory.put_or_defer(code::NAME, saved);
         }
         json
     }

@@ -44,7 +44,7 @@ pub fn shrink_run(
     // The attempts must accept the same known bugs as the original run. Otherwise a new failure
     // could shrink to an accepted bug that violates the same rule.
     let mut choice = choice.of(&loaded.name).with_checkpoints();
-    choice.criteria.accepted.extend(record.policy.accepted.iter().cloned());
+    choice.criteria.accepted_in_runs.extend(record.policy.accepted.iter().cloned());
     let mut runs = Runs {
         scenario: loaded,
         failure: Failure::of(&record),
@@ -90,8 +90,9 @@ pub fn scenario_text(loaded: &Loaded, shrunk: &Shrunk) -> String {
 /// The properties of a failed run that shrinking must preserve.
 struct Failure {
     verdict: Verdict,
-    /// The name of the primary finding, which may have a detail after the rule.
-    signature: String,
+    /// The `checker/rule` of the primary finding, and for some rules a detail, such as the message
+    /// of a crash. [`Finding::signature`] is the same without the detail.
+    detailed_name: String,
     primary: Option<Finding>,
     /// The rule of each finding, as `checker/rule`, and its severity.
     rules: BTreeSet<(String, Severity)>,
@@ -106,7 +107,7 @@ impl Failure {
         let labels = record.labels.iter().filter(|label| !label.is_accepted);
         Failure {
             verdict: record.verdict,
-            signature: run_summary::signature(record),
+            detailed_name: run_summary::signature(record),
             primary: record.primary().cloned(),
             rules: record
                 .findings
@@ -129,7 +130,7 @@ impl Failure {
                 .rules
                 .difference(&self.rules)
                 .all(|(_, severity)| *severity == Severity::Safety)
-            && (other.signature == self.signature || self.has_same_cause(&other))
+            && (other.detailed_name == self.detailed_name || self.has_same_cause(&other))
     }
 
     /// Whether another run's violation of a different safety rule probably has the same cause. The
@@ -206,7 +207,8 @@ impl Judge for Runs<'_> {
         let mut failed = Vec::new();
         self.pool.run(attempts.iter().enumerate(), work, |tried, progress| {
             let Some(Tried { index, failure }) = tried else { return };
-            // The display shows the status of `now_has`, and no number of findings.
+            // No attempt counts as a finding, because `now_has` replaces the number of findings on
+            // the display with the size of the script.
             progress.count(false);
             failed.extend(failure.map(|record| (index, record)));
         });

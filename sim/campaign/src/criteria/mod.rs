@@ -50,9 +50,9 @@ pub const FINDINGS: &str = "findings";
 pub struct Criteria {
     /// The accepted known bugs of etcd, and the accepted causes of responses that the checkers
     /// cannot interpret. It also holds the word `none`, if that was given.
-    pub(crate) accepted: BTreeSet<String>,
+    pub(crate) accepted_in_runs: BTreeSet<String>,
     /// The accepted words of the form `KIND=NAME`, from the command line and from the file.
-    named: Vec<String>,
+    accepted_in_job: Vec<String>,
     /// All words of `--accept` on the command line.
     on_command_line: Vec<String>,
     /// The words of `--fail-on`.
@@ -97,7 +97,7 @@ impl Criteria {
     /// Adds one word of `--accept`, or fails if it is unknown.
     fn add_accepted(&mut self, word: String) -> Result<(), Usage> {
         match word.split_once('=') {
-            Some((UNTESTED | STEP | FIELD, _)) => self.named.push(word),
+            Some((UNTESTED | STEP | FIELD, _)) => self.accepted_in_job.push(word),
             Some(_) => {
                 let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
                 return Err(Usage(format!("expected {forms}, found `{word}`")));
@@ -106,7 +106,7 @@ impl Criteria {
                 if word != NONE {
                     require_known(&word)?;
                 }
-                self.accepted.insert(word);
+                self.accepted_in_runs.insert(word);
             }
         }
         Ok(())
@@ -119,7 +119,7 @@ impl Criteria {
 
     /// The accepted names of one kind, such as [`STEP`].
     pub fn accepted<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
-        self.named.iter().filter_map(move |word| name_in(word, kind))
+        self.accepted_in_job.iter().filter_map(move |word| name_in(word, kind))
     }
 
     /// The accepted names of one kind that were given on the command line. Only these must exist in
@@ -129,15 +129,16 @@ impl Criteria {
     }
 
     /// Removes the accepted bugs of etcd, for a world in which no known bug is recognized. The
-    /// accepted causes of unknown responses stay.
+    /// word `none` concerns only those bugs, and goes too. The accepted causes of unknown responses
+    /// stay.
     pub(crate) fn without_defects(mut self) -> Criteria {
-        self.accepted.retain(|word| Unknown::ALL.iter().any(|cause| cause.name() == word));
+        self.accepted_in_runs.retain(|word| Unknown::ALL.iter().any(|cause| cause.name() == word));
         self
     }
 
     /// The accepted bugs of etcd and causes of unknown responses, without the word `none`.
     fn bugs_and_causes(&self) -> impl Iterator<Item = &str> {
-        self.accepted.iter().map(String::as_str).filter(|word| *word != NONE)
+        self.accepted_in_runs.iter().map(String::as_str).filter(|word| *word != NONE)
     }
 
     fn fails_on_warning(&self, rule: &str) -> bool {
@@ -146,13 +147,13 @@ impl Criteria {
 
     /// The values of `--accept` that apply to single runs, separated by commas, or `None` if there
     /// are none. Each is `none`, a known bug, or a reason why a response could not be checked.
-    pub fn accepted_defects(&self) -> Option<String> {
-        joined(self.accepted.iter().map(String::as_str))
+    pub fn accepted_words(&self) -> Option<String> {
+        joined(self.accepted_in_runs.iter().map(String::as_str))
     }
 
     /// The words that change how a single run is checked, as pairs of an option and a word.
     pub(crate) fn of_one_run(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let accepted = self.accepted.iter().map(|word| ("--accept", word.as_str()));
+        let accepted = self.accepted_in_runs.iter().map(|word| ("--accept", word.as_str()));
         let failing = self.failing.iter().map(|word| ("--fail-on", word.as_str()));
         accepted.chain(failing.filter(|(_, word)| ![CAVEATS, REMARKS].contains(word)))
     }
@@ -169,7 +170,7 @@ impl Criteria {
 
     /// The value of `option accept=` in generated scenarios.
     pub(crate) fn accepted_in_generated(&self) -> Option<String> {
-        let by_default = (!self.accepted.contains(NONE)).then_some(Options::UNFIXED);
+        let by_default = (!self.accepted_in_runs.contains(NONE)).then_some(Options::UNFIXED);
         joined(self.bugs_and_causes().chain(by_default))
     }
 

@@ -34,7 +34,8 @@ impl Choice {
             capabilities.grant(Capability::Backups);
         }
         let has_etcd = self.servers.iter().any(|server| server.release.is_some());
-        let can_lower = |name: &&str| {
+        // A generated scenario lowers a limit of etcd by setting a Go variable in the binary.
+        let can_set = |name: &&str| {
             capabilities.has(Capability::GoVariables)
                 && self.servers.iter().any(|server| has_variable(&server.program, name))
         };
@@ -42,18 +43,18 @@ impl Choice {
         let for_flags = self.servers.clone();
         let for_code = self.servers.clone();
         Ok(Swarm {
-            takes: Arc::new(move |flag| accept_flag(&for_flags, flag)),
-            has_code: Arc::new(move |name| can_stall && have_code(&for_code, name)),
+            takes: Arc::new(move |flag| all_accept(&for_flags, flag)),
+            has_code: Arc::new(move |name| can_stall && all_have_code(&for_code, name)),
             accept: self.criteria.accepted_in_generated().filter(|_| has_etcd),
             defects: world.known_defects(),
-            limits: LIMITS.iter().map(|limit| limit.0).filter(can_lower).collect(),
+            limits: LIMITS.iter().map(|(variable, _)| *variable).filter(can_set).collect(),
             ..Swarm::new(self.kind.scale(), capabilities)
         })
     }
 }
 
 /// Whether all servers accept a flag with its first value. `server=N` needs at least N servers.
-fn accept_flag(servers: &[Server], flag: &Flag) -> bool {
+fn all_accept(servers: &[Server], flag: &Flag) -> bool {
     if flag.name == SERVER {
         return flag.choices[0].parse().is_ok_and(|nth: usize| nth <= servers.len());
     }
@@ -63,7 +64,7 @@ fn accept_flag(servers: &[Server], flag: &Flag) -> bool {
 }
 
 /// Whether every server has a function within the code that `name` stands for.
-fn have_code(servers: &[Server], name: &str) -> bool {
+fn all_have_code(servers: &[Server], name: &str) -> bool {
     servers.iter().all(|server| {
         Code::of(&server.program).functions.iter().any(|function| function.is_within(name))
     })

@@ -100,7 +100,7 @@ pub struct Choice {
     /// The choices of the scenarios that name their own worlds, by scenario name. Methods such as
     /// [`Choice::with_checkpoints`] and [`Choice::covering`] leave these unchanged, so they
     /// affect such a scenario only if they are applied to the result of [`Choice::of`].
-    own: BTreeMap<String, Choice>,
+    by_scenario: BTreeMap<String, Choice>,
 }
 
 impl Choice {
@@ -128,28 +128,28 @@ impl Choice {
         if context.world.is_none() {
             require_one_program(scenarios)?;
         }
-        let mut own = BTreeMap::new();
+        let mut by_scenario = BTreeMap::new();
         for scenario in scenarios.iter().filter(|scenario| has_header(scenario)) {
-            own.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
+            by_scenario.insert(scenario.name.clone(), Choice::of_plan(scenario, context)?);
         }
         // If deployment files are among the scenarios, the other scenarios run with the same
         // release of etcd.
         let cluster = scenarios.iter().find(|scenario| matches!(scenario.form, Form::Cluster(_)));
-        let of_cluster = cluster.and_then(|cluster| own.get(&cluster.name));
+        let of_cluster = cluster.and_then(|cluster| by_scenario.get(&cluster.name));
         // If every scenario names its own world, the default world is not needed, and might
         // conflict with the options.
-        let needs_default = generates || own.len() < scenarios.len();
-        let others = match (of_cluster, own.values().next()) {
+        let needs_default = generates || by_scenario.len() < scenarios.len();
+        let others = match (of_cluster, by_scenario.values().next()) {
             (Some(of_cluster), _) => of_cluster.clone(),
             (None, Some(any)) if !needs_default => any.clone(),
             _ => Choice::new(context)?,
         };
-        let warnings = own.values().flat_map(|choice| choice.warnings.clone()).collect();
+        let warnings = by_scenario.values().flat_map(|choice| choice.warnings.clone()).collect();
         let checkpoints = scenarios.iter().any(has_shared_start).then(Arc::default);
-        for choice in own.values_mut() {
+        for choice in by_scenario.values_mut() {
             choice.checkpoints = checkpoints.clone();
         }
-        Ok(Choice { own, warnings, checkpoints, ..others })
+        Ok(Choice { by_scenario, warnings, checkpoints, ..others })
     }
 
     /// Selects a cluster that is already running, for these scenarios.
@@ -191,7 +191,7 @@ impl Choice {
 
     /// The choice for the scenario with this name.
     pub fn of(&self, scenario: &str) -> &Choice {
-        self.own.get(scenario).unwrap_or(self)
+        self.by_scenario.get(scenario).unwrap_or(self)
     }
 
     /// Names the world for use in the names of failures: `loop`, `etcd`, or `etcd and detcd in the
@@ -339,7 +339,7 @@ impl Choice {
     /// If it is not deterministic. The message lists the worlds that are.
     pub fn require_deterministic(&self, what: &str) -> Result<(), Usage> {
         if self.is_deterministic() {
-            return self.own.values().try_for_each(|own| own.require_deterministic(what));
+            return self.by_scenario.values().try_for_each(|own| own.require_deterministic(what));
         }
         let world = self.kind.name;
         let others = names(|kind| kind.has(Capability::VirtualTime));
@@ -353,10 +353,14 @@ impl Choice {
     pub fn hashing_memory(&self) -> Choice {
         let hashes_memory = self.kind.simulates_servers();
         let environment = self.environment.clone().map(|own| Environment { hashes_memory, ..own });
-        let own = self.own.iter().map(|(name, own)| (name.clone(), own.hashing_memory())).collect();
+        let by_scenario = self
+            .by_scenario
+            .iter()
+            .map(|(name, choice)| (name.clone(), choice.hashing_memory()))
+            .collect();
         // Checkpoints are dropped, because they replay what an earlier run did. Such a run would
         // agree with that one, whether the program is deterministic or not.
-        Choice { environment, own, checkpoints: None, ..self.clone() }
+        Choice { environment, by_scenario, checkpoints: None, ..self.clone() }
     }
 
     /// The same world with another first server: `etcd=PATH`. Errors name the `option`.
@@ -370,7 +374,7 @@ impl Choice {
     pub fn with_server(&self, option: &str, given: &str) -> Result<Choice, Usage> {
         let first = Server::identify(&named(option, given)?).about(option)?;
         let servers = [first].into_iter().chain(self.servers.iter().skip(1).cloned()).collect();
-        Ok(Choice { servers, own: BTreeMap::new(), ..self.clone() })
+        Ok(Choice { servers, by_scenario: BTreeMap::new(), ..self.clone() })
     }
 
     /// Returns the same world with checkpoints, for many runs with the same beginning. Real servers
@@ -454,7 +458,8 @@ fn has_header(scenario: &Loaded) -> bool {
     header::read(&scenario.story) != Ok(None)
 }
 
-/// Whether all seeds of a scenario begin alike. Those that are generated for Kubernetes do.
+/// Whether all seeds of a scenario begin alike, so that checkpoints save work. They do up to a
+/// `reseed` line, and in the scenarios that are generated from a profile with Kubernetes.
 fn has_shared_start(scenario: &Loaded) -> bool {
     scenario.script.statements().any(|(_, statement)| match statement {
         Statement::App { settings, .. } => scenario.is_profile() && settings.has("kubernetes"),

@@ -80,9 +80,9 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         // The JUnit report is written after each build, so that an interrupt leaves one. It must
         // not pass before the failure has been seen.
         let why = "No build has shown the failure so far.".to_owned();
-        let is_open = !cases.iter().any(RunSummary::has_failed);
-        let open = is_open.then(|| own_case("bisect", Verdict::Undecided, why));
-        format.write_junit(|| junit(&cases, open.as_slice()))
+        let awaits_failure = !cases.iter().any(RunSummary::has_failed);
+        let undecided = awaits_failure.then(|| own_case("bisect", Verdict::Undecided, why));
+        format.write_junit(|| junit(&cases, undecided.as_slice()))
     })?;
     let Some(change) = change else {
         // The first and the last build are tested before any other.

@@ -7,8 +7,8 @@ use clap::{ArgGroup, Args};
 use detsim_campaign::files::write;
 use detsim_campaign::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
+use detsim_record::Time;
 use detsim_record::words::{counted, seconds};
-use detsim_record::{Time, Verdict};
 use detsim_reports::story;
 use detsim_results::json_line::json_line;
 use detsim_results::run_summary::RunSummary;
@@ -195,7 +195,7 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
     match command.stop_at {
         Some(moment) => inspect(command, moment, replayed)?,
         None if format.json => println!("{}", json_line(record, replay_command)),
-        None if record.verdict > Verdict::Accepted => println!("{replay_command}"),
+        None if summary().has_failed() => println!("{replay_command}"),
         None if !record.expected.is_empty() => {
             println!("With `--fail-on findings`, the expected violation fails the run.");
         }

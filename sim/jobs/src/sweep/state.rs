@@ -82,13 +82,13 @@ impl Head {
     /// Sets the scenarios and their world.
     pub fn with_suite(mut self, suite: &Suite) -> Head {
         self.demands = suite.demands.clone();
-        self.accept = suite.choice.criteria.accepted_defects();
+        self.accept = suite.choice.criteria.accepted_words();
         for scenario in &suite.scenarios {
             let own = suite.choice.of(&scenario.name);
             if own.environment() != suite.choice.environment() {
                 let world = (own.label(), own.environment().cloned());
                 self.own_worlds.insert(scenario.name.clone(), world);
-                self.accept = self.accept.or(own.criteria.accepted_defects());
+                self.accept = self.accept.or(own.criteria.accepted_words());
             }
             let text = digest(scenario.text().as_bytes());
             self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));

@@ -33,6 +33,8 @@ const LONG_HISTORY: usize = 20_000;
 const LIMIT_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// The real time between two checks of whether the checkers have finished or a signal has arrived.
 const JUDGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The reason of a run that a signal or a supervisor has ended early.
+const ABANDONED: &str = "the run was abandoned";
 
 /// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
 #[derive(Clone, Copy, Debug)]
@@ -158,12 +160,12 @@ pub fn run_within(
     cpu_time: Duration,
 ) -> RunRecord {
     let began = thread_cpu_time();
-    let mut checked = Instant::now();
+    let mut last_check = Instant::now();
     let may_continue = |world: &dyn World| {
-        if checked.elapsed() < LIMIT_CHECK_INTERVAL {
+        if last_check.elapsed() < LIMIT_CHECK_INTERVAL {
             return true;
         }
-        checked = Instant::now();
+        last_check = Instant::now();
         let guests = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
         let used = thread_cpu_time() - began + guests;
         used <= cpu_time && !workers::is_past(deadline) && !interrupt::is_requested()
@@ -236,13 +238,14 @@ fn execute<T: Default>(
         guest_cpu_time = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
     }
     record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guest_cpu_time).as_nanos() as u64;
+    overrule_if_possibly_truncated(&mut record, job.scenario);
     add_provenance(&mut record, job.scenario, choice);
     (record, seen)
 }
 
-/// Records which build, world and file a run came from, and what follows from that for its result.
-fn add_provenance(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
-    record.remarks.extend(remarks_on_setup(scenario, choice, record));
+/// Makes a passed run undecided if its plan has no `check` line and is too old to have an end
+/// marker. Those lines come last, so the run may have passed only because the file was truncated.
+fn overrule_if_possibly_truncated(record: &mut RunRecord, scenario: &Loaded) {
     let lacks_end_marker =
         scenario.recorded_by.as_ref().is_some_and(|build| !header::marks_its_end(build));
     if lacks_end_marker && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
@@ -252,6 +255,11 @@ fn add_provenance(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
              was truncated. If the file is complete, add `check all`"
                 .to_owned();
     }
+}
+
+/// Records which build, world and files a run came from, in the record and in its plan's header.
+fn add_provenance(record: &mut RunRecord, scenario: &Loaded, choice: &Choice) {
+    record.remarks.extend(remarks_on_setup(scenario, choice, record));
     record.recorded_by = Some(binary::build());
     record.binary = binary::digest().to_owned();
     choice.kind().name.clone_into(&mut record.world);
@@ -282,8 +290,7 @@ fn run_and_check(
     world: &mut dyn World,
     supervisor: &mut Supervisor<'_>,
 ) -> RunRecord {
-    let mut reason = "the run was abandoned".to_owned();
-    let mut is_abandoned = false;
+    let mut abandoned_because = None;
     let mut events = 0u64;
     let registry = registry.with_launchers(read_launcher);
     let mut record = run::record(&registry, setup, world, &mut |world, until| {
@@ -291,16 +298,17 @@ fn run_and_check(
         if events.is_multiple_of(EVENTS_PER_MEMORY_CHECK)
             && let Some(why) = memory::shortage()
         {
-            reason = why;
+            abandoned_because = Some(why);
         } else if let Some(event) = supervisor(world, until) {
             return event;
         }
-        is_abandoned = true;
+        let reason = abandoned_because.get_or_insert_with(|| ABANDONED.to_owned());
         WorldEvent::Failed(WorldError::Harness(reason.clone()))
     });
-    // `add_provenance` sets this too, but only after the checkers have run.
+    // The checkers need this to recognize a custom build of etcd, and `add_provenance` sets it only
+    // after they have run.
     record.environment = choice.environment().cloned();
-    if is_abandoned {
+    if let Some(reason) = abandoned_because {
         if memory::shortage().is_some() {
             // The history may be too large to be written.
             record = RunRecord { plan: record.plan, ..empty_record(setup) };
@@ -314,7 +322,7 @@ fn run_and_check(
     }
     judge_until_interrupted(registry, record).unwrap_or_else(|| RunRecord {
         verdict: Verdict::Undecided,
-        reason,
+        reason: ABANDONED.to_owned(),
         ..empty_record(setup)
     })
 }

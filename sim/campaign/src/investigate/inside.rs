@@ -124,6 +124,7 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
             let dump = simulation.quit(index).unwrap_or_default();
             hosts.push(Host { name, stem, files, dump });
         }
+        // The world must not advance after `quit`.
         false
     })?;
     Ok(hosts)

@@ -27,6 +27,8 @@ pub struct WorldKind {
     pub name: &'static str,
     /// The capabilities that the world has with the best servers, on the best machine.
     pub capabilities: &'static [Capability],
+    /// Whether this world runs on another simulator, which only the calling program can provide.
+    pub(super) is_hosted: bool,
     /// Checks that the world works on this machine. Returns the CPU features that it shows to
     /// servers, if it controls them.
     pub(super) probe: fn() -> Result<Option<String>, Usage>,
@@ -39,6 +41,7 @@ const fn hosted(name: &'static str) -> WorldKind {
     WorldKind {
         name,
         capabilities: loop_world::CARRIED_CAPABILITIES,
+        is_hosted: true,
         probe: || Ok(None),
         make: |choice, scenario, _, seed| {
             let make = choice.hosted.expect("it was found when the world was chosen");
@@ -56,6 +59,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: LOOP,
         capabilities: loop_world::CAPABILITIES,
+        is_hosted: false,
         probe: || Ok(None),
         make: |choice, scenario, _, seed| {
             Ok(with_apps(loop_world(&scenario.script, seed), scenario, choice))
@@ -64,6 +68,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: detsim_sandbox::NAME,
         capabilities: detsim_sandbox::CAPABILITIES,
+        is_hosted: false,
         probe: || match detsim_sandbox::probe() {
             Ok(cpu) => Ok(Some(cpu.to_string())),
             Err(unavailable) => Err(Usage(unavailable.to_string())),
@@ -82,6 +87,7 @@ pub static WORLDS: [WorldKind; 5] = [
     WorldKind {
         name: "process",
         capabilities: detsim_process::CAPABILITIES,
+        is_hosted: false,
         probe: || Ok(None),
         make: |choice, scenario, needs, seed| {
             let programs: Vec<&Path> =
@@ -109,6 +115,7 @@ pub static WORLDS: [WorldKind; 5] = [
 pub(super) static EXTERNAL: WorldKind = WorldKind {
     name: external::NAME,
     capabilities: external::CAPABILITIES,
+    is_hosted: false,
     probe: || Ok(None),
     make: |choice, scenario, _, seed| {
         if let Some(why) = external::refusal(&scenario.script) {
@@ -167,11 +174,6 @@ impl WorldKind {
     /// Whether the members are real binaries, and not the code of detcd inside this program.
     pub(super) fn has_servers(&self) -> bool {
         self.has(Capability::RealProcesses)
-    }
-
-    /// Whether this world runs on another simulator, which only the calling program can provide.
-    pub(super) fn is_hosted(&self) -> bool {
-        self.name != LOOP && !self.has_servers()
     }
 
     /// Whether real binaries run in simulated time.

@@ -278,7 +278,7 @@ impl Choice {
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
             let environment = (kind.name != LOOP).then_some(named);
-            let hosted = kind.is_hosted().then(|| (context.hosted)(kind.name)).transpose()?;
+            let hosted = kind.is_hosted.then(|| (context.hosted)(kind.name)).transpose()?;
             let criteria = criteria.without_defects();
             return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
         }
@@ -472,7 +472,7 @@ fn has_shared_start(scenario: &Loaded) -> bool {
 fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
     let named = scenarios.iter().filter_map(|scenario| header::read(&scenario.story).ok()?);
     let kinds = named.filter_map(|environment| WorldKind::named(&environment.world).ok());
-    let hosted = kinds.filter(|kind| kind.is_hosted()).map(|kind| kind.name);
+    let hosted = kinds.filter(|kind| kind.is_hosted).map(|kind| kind.name);
     match Vec::from_iter(BTreeSet::from_iter(hosted))[..] {
         [one, other, ..] => Err(Usage(format!(
             "scenarios for the {one} and {other} worlds cannot run together: use one command for \

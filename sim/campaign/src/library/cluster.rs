@@ -31,6 +31,9 @@ pub(crate) fn is_deployment(name: &str) -> bool {
 }
 
 /// Whether a text looks like a scenario (it has a `cluster` line), an HTML report, or a record.
+///
+/// The test does not parse the text, so that a scenario with a syntax error is still reported as a
+/// scenario. A deployment file that matches by accident is refused when it is loaded as one.
 fn is_detsim_file(text: &str) -> bool {
     let mut lines = text.lines().map(str::trim_start);
     lines.any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))

@@ -187,7 +187,9 @@ impl Library {
         }
     }
 
-    /// Loads what one name selects. The order of the attempts decides what an ambiguous name means.
+    /// Loads what one name selects. An ambiguous name means the first of these that exists: a
+    /// directory with scenarios, a scenario or group of this library, deployment files, any other
+    /// file, and a built-in scenario or group.
     fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         let path = Path::new(sought);
         // A directory of the user's takes precedence over a group with the same name.
@@ -233,7 +235,7 @@ impl Library {
 
 /// Adds the scenarios and plans in and below `directory`, each with its path below `root`.
 fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
-    // A directory that cannot be read holds no scenarios.
+    // `Library::matching` tries every name as a directory first, so a failure to list is no error.
     for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
         let path = entry.path();
         // Output directories contain the scenarios of failed runs, which are not the user's tests.

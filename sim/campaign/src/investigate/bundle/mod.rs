@@ -25,8 +25,8 @@ use crate::paths::shown;
 use crate::worlds::Choice;
 use crate::{About, Context, Named, Usage, header, interrupt};
 
-/// How many files that differ from the recorded ones are named. Another version of Python differs
-/// in hundreds.
+/// The most warnings about local files that differ from the recorded ones. Without a limit, another
+/// version of Python would cause hundreds of them.
 const DIFFERENCES_SHOWN_MAX: usize = 10;
 
 /// Writes the bundle of a run. This replays the run's plan, to learn which files the run reads.
@@ -49,6 +49,7 @@ pub fn save(
     if run.environment.as_ref().is_some_and(|world| world.hashes_memory) {
         choice = choice.hashing_memory();
     }
+    // Other runs may share these inputs, and the bundle must list only what this run reads.
     choice.inputs = Arc::new(choice.inputs.unused());
     let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
     let record = run_in(&choice, &plan, run.seed);

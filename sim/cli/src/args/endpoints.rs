@@ -72,10 +72,15 @@ fn parse(url: &str) -> Result<Endpoint, Usage> {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().map_err(|_| wrong())?),
         _ => (address, PORT),
     };
+    let host = match host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+        Some(ipv6) => ipv6,
+        None if host.contains(':') => return Err(wrong()),
+        None => host,
+    };
     if host.is_empty() || host.contains(['/', '@']) {
         return Err(wrong());
     }
-    Ok(Endpoint { host: host.trim_matches(['[', ']']).to_owned(), port, has_tls })
+    Ok(Endpoint { host: host.to_owned(), port, has_tls })
 }
 
 impl Configure for EndpointArgs {
@@ -178,6 +183,7 @@ mod tests {
         assert_eq!(of("https://[::1]:22379/").unwrap(), "::1 22379 Some(true)");
         assert_eq!(of("etcd.test").unwrap(), "etcd.test 2379 None");
         assert_eq!(["unix://socket", "http://a:b", "http://a/b", ""].map(of), [const { None }; 4]);
+        assert_eq!(["fe80::1", "[::1:2379", "[]"].map(of), [const { None }; 3]);
     }
 
     #[test]

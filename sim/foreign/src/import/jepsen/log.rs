@@ -9,7 +9,7 @@ use super::events::{Event, EventType};
 fn head(mut rest: &str) -> Option<(u64, EventType, &str)> {
     loop {
         let (before, after) = rest.split_once(':')?;
-        let word = after.split_whitespace().next()?;
+        let word = after.split(char::is_whitespace).next()?;
         if let Some(kind) = EventType::of(word) {
             let process = before.split_whitespace().next_back()?.parse().ok()?;
             return Some((process, kind, &after[word.len()..]));
@@ -31,4 +31,15 @@ pub(super) fn events(text: &str) -> Result<Vec<Event>, Wrong> {
         events.push(Event { line, process, kind, f: Some(f), key: None, value, time: None });
     }
     Ok(events)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_after_a_colon_and_a_space_is_not_an_event_type() {
+        assert_eq!(head("worker 3:\u{3000}ok"), None);
+        assert_eq!(head("worker: info 0 :ok :read 1"), Some((0, EventType::Ok, " :read 1")));
+    }
 }

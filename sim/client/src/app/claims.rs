@@ -108,12 +108,16 @@ fn assertion(fields: &Fields<'_>) -> Result<Option<Claim>, String> {
     Ok(Some(Claim::Assertion(Box::new(Assertion { kind, message, holds, location, details }))))
 }
 
-/// Where an assertion is in the source, as `FILE:LINE`. An assertion is valid without it.
+/// Where an assertion is in the source, as `FILE:LINE`, or as `FILE` if it names no line. An
+/// assertion is valid without a location.
 fn location(fields: &Fields<'_>) -> Option<String> {
     let location: Value = field(fields, "location").ok()?;
     // Keep only the file name. The directories are those of the machine that built the program.
     let file = location["file"].as_str()?.rsplit('/').next()?;
-    (!file.is_empty()).then(|| format!("{file}:{}", location["begin_line"]))
+    (!file.is_empty()).then(|| match &location["begin_line"] {
+        Value::Null => file.to_owned(),
+        line => format!("{file}:{line}"),
+    })
 }
 
 /// Whether a condition holds. The Python SDK writes any value unchanged, so Python's rules of truth

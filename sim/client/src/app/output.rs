@@ -313,6 +313,15 @@ mod tests {
     }
 
     #[test]
+    fn a_location_without_a_line_is_the_file_name() {
+        let events = written(&always(r#"true, "location": {"file": "/src/a.py"}"#));
+        let [AppEvent::Claimed(_, Claim::Assertion(assertion))] = &events[..] else {
+            panic!("{events:?}")
+        };
+        assert_eq!(assertion.location, "a.py");
+    }
+
+    #[test]
     fn a_process_that_succeeds_must_finish_its_claim() {
         let mut output = Output::default();
         output.write(Stream::Sdk, &always("false").as_bytes()[..40], NOW);

@@ -72,11 +72,11 @@ impl Expected {
                 ServerFrame::Reply(op, Box::new(Ok(read(message)?)), Code::Ok)
             }
             (Expected::Reply { .. }, Ending::Failed(code, text)) => {
-                ServerFrame::Reply(op, Box::new(Err(error(code, text))), code)
+                ServerFrame::Reply(op, Box::new(Err(call_error(code, text))), code)
             }
             (Expected::Items(_), Ending::Done) => ServerFrame::End(op, Ok(()), Code::Ok),
             (Expected::Items(_), Ending::Failed(code, text)) => {
-                ServerFrame::End(op, Err(error(code, text)), code)
+                ServerFrame::End(op, Err(call_error(code, text)), code)
             }
         })
     }
@@ -126,7 +126,7 @@ fn is_definite(error: ApiError) -> bool {
 /// Converts a gRPC status to an error. The code is checked only for definite refusals, because only
 /// their codes are the same in all etcd releases. `CallError::Disk` is the only variant that holds
 /// free text, so it carries every error that is not one of etcd's known ones.
-pub(super) fn error(code: Code, text: String) -> CallError {
+pub(super) fn call_error(code: Code, text: String) -> CallError {
     // gRPC carries no type of error, so the text identifies it, as in etcd's own client.
     if text == NOT_PRIMARY && code == Code::Unknown {
         return CallError::Disk(with_code("Unknown", &text));

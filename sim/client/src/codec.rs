@@ -4,6 +4,10 @@ use detsim_record::OpId;
 
 use super::{ClientFrame, Protocol, ServerFrame, Speech, Unreadable, grpc, http};
 
+/// Stands for the stream of a call over HTTP/1.1, which has none. HTTP/2 reserves this number for
+/// the connection itself, so no gRPC call has it.
+const NO_STREAM: u32 = 0;
+
 /// Encodes and decodes the frames of one connection.
 #[derive(Debug)]
 pub struct Codec(Inner);
@@ -32,17 +36,18 @@ impl Codec {
         }
     }
 
-    /// Encodes a frame. Frames of calls that have ended are dropped. If the frame begins a unary
-    /// gRPC call, returns the call's ID and its HTTP/2 stream. If it begins any call over HTTP/1.1,
-    /// returns its ID and 0. Only these calls may become Raft proposals.
+    /// Encodes a frame. Frames of calls that have ended are dropped.
+    ///
+    /// If the frame begins a call that may become a Raft proposal, this returns the call's ID and
+    /// its HTTP/2 stream, by which a world can trace the proposal back to its operation. Those
+    /// calls are the unary ones of gRPC, and all calls over HTTP/1.1, whose stream is given as 0.
     pub fn encode(&mut self, frame: ClientFrame) -> Option<(OpId, u32)> {
         match &mut self.0 {
             Inner::Grpc(codec) => codec.encode(frame),
             Inner::Http(codec) => {
-                let begun =
-                    if let ClientFrame::Begin(name, ..) = frame { Some(name) } else { None };
+                let begun = if let ClientFrame::Begin(op, ..) = frame { Some(op) } else { None };
                 codec.encode(frame);
-                begun.map(|name| (name, 0))
+                begun.map(|op| (op, NO_STREAM))
             }
         }
     }

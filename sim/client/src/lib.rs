@@ -289,7 +289,7 @@ impl Clients {
         assert!(self.pending.insert(op, pending).is_none(), "operations have distinct IDs");
         self.timers.push(Reverse((deadline, op, Timer::Timeout)));
         if self.pool.is_ready(connection) {
-            self.begin(sockets, op);
+            self.send_request(sockets, op);
         }
     }
 
@@ -325,7 +325,7 @@ impl Clients {
     }
 
     /// Sends an operation's request, unless it was sent before.
-    fn begin(&mut self, sockets: &mut impl Sockets, op: OpId) {
+    fn send_request(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = self.pending.get_mut(&op).expect("only a pending operation begins");
         let Some(shape) = pending.unsent.take() else { return };
         let call = self.calls.get_mut(&pending.call_id).expect("an operation has a call");
@@ -346,7 +346,8 @@ impl Clients {
                     Credentials::Token(_) if is_login => Credentials::None,
                     credentials => credentials.clone(),
                 };
-                let require_leader = call.watches.as_ref().is_some_and(|it| it.requires_leader);
+                let require_leader =
+                    call.watches.as_ref().is_some_and(|stream| stream.requires_leader);
                 let options = CallOptions { require_leader, credentials };
                 let stays_open =
                     matches!(pending.awaited, Awaited::Watch(_) | Awaited::Observations(..));
@@ -364,7 +365,7 @@ impl Clients {
             ServerFrame::Ready => {
                 self.pool.set_ready(from);
                 for op in self.operations_on(from) {
-                    self.begin(sockets, op);
+                    self.send_request(sockets, op);
                 }
             }
             ServerFrame::GoAway => self.pool.retire(sockets, from),
@@ -448,12 +449,12 @@ impl Clients {
             (_, None) => pending.unanswered(detsim_spec::outcomes::TIMED_OUT),
             (_, Some(_)) => pending.unanswered(errors::UNCONNECTED),
         };
-        self.cancel(sockets, op);
+        self.send_cancel(sockets, op);
         self.complete(sockets, op, outcome);
     }
 
     /// Tells the member that the client has canceled an operation.
-    fn cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
+    fn send_cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = &self.pending[&op];
         let call = &self.calls[&pending.call_id];
         if pending.unsent.is_some() {
@@ -491,7 +492,7 @@ impl Clients {
             (StreamItem::KeepAlive(response), Some(Awaited::KeepAlive)) => {
                 self.kept.add(call_id, || response.encode_to_vec());
                 self.kept.add_code(call_id, Code::Ok);
-                self.cancel(sockets, call_id);
+                self.send_cancel(sockets, call_id);
                 self.complete(sockets, call_id, Outcome::Ok(convert::keep_alive(&response)));
             }
             (StreamItem::Snapshot(chunk), Some(Awaited::Snapshot(_, chunks))) => {
@@ -557,11 +558,11 @@ impl Clients {
     fn remove(&mut self, sockets: &mut impl Sockets, op: OpId) -> Pending {
         let pending = self.pending.remove(&op).expect("an operation ends once");
         let mut call = self.calls.remove(&pending.call_id).expect("an operation has a call");
-        let is_shared = match &mut call.watches {
+        let has_other_watches = match &mut call.watches {
             Some(stream) => stream.leave(op),
             None => false,
         };
-        if is_shared {
+        if has_other_watches {
             self.calls.insert(pending.call_id, call);
         } else {
             self.pool.release(sockets, call.connection, pending.call_id);

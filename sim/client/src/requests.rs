@@ -154,12 +154,13 @@ impl Api {
         if let Some(index) = known.get(message.name()) {
             return *index;
         }
-        let within = if known.is_empty() { String::new() } else { format!("{}.", message.name()) };
+        // The first message is the request itself, whose fields are listed without a prefix.
+        let prefix = if known.is_empty() { String::new() } else { format!("{}.", message.name()) };
         let index = self.messages.len();
         known.insert(message.name().to_owned(), index);
         self.messages.push(BTreeMap::new());
         for field in message.fields() {
-            let name = format!("{method} {within}{}", field.name());
+            let name = format!("{method} {prefix}{}", field.name());
             let rows = match field.kind() {
                 Kind::Enum(descriptor) => {
                     let mut rows = BTreeMap::new();

@@ -96,6 +96,8 @@ impl WatchStream {
     /// Notes the response to a create request. If the member has assigned an ID to a watch that the
     /// client has abandoned, this returns that ID, and the client must now cancel the watch.
     fn note_creation(&mut self, response: &pb::WatchResponse) -> Option<i64> {
+        // The member responds to create requests in order. So a response is for the oldest request,
+        // unless it repeats an ID that the client has chosen.
         let is_answered = |op: &OpId| {
             self.assigned_ids.is_some() || [TO_ALL, own_id(*op)].contains(&response.watch_id)
         };
@@ -190,7 +192,7 @@ impl Clients {
     /// Closes a watch, if it is still open.
     pub fn close_watch(&mut self, sockets: &mut impl Sockets, op: OpId) {
         if let Some(outcome) = self.watch(op).map(WatchState::closed) {
-            self.cancel(sockets, op);
+            self.send_cancel(sockets, op);
             self.complete(sockets, op, outcome);
         }
     }
@@ -265,15 +267,15 @@ impl Clients {
         bytes: u64,
     ) {
         // `recipients` needs the queue of create requests as it is before `note_creation`.
-        let watches = self.recipients(stream_id, &response);
+        let recipients = self.recipients(stream_id, &response);
         let now = sockets.now();
         let stream = self.stream(stream_id).expect("a stream that has received a response is open");
         let departed = stream.departed.get(&response.watch_id).copied();
-        let abandoned = if response.created { stream.note_creation(&response) } else { None };
-        if let Some(watch_id) = abandoned {
+        let id_to_cancel = if response.created { stream.note_creation(&response) } else { None };
+        if let Some(watch_id) = id_to_cancel {
             sockets.send(self.calls[&stream_id].connection, cancel_frame(stream_id, watch_id));
         }
-        for op in &watches {
+        for op in &recipients {
             self.kept.add(*op, || response.encode_to_vec());
         }
         if let Some(op) = departed {
@@ -283,8 +285,8 @@ impl Clients {
         let header = convert::header(response.header);
         let has_ended = response.canceled;
         // `repeat_n` moves the message to its last recipient, so a single one costs no copy.
-        let messages = std::iter::repeat_n(convert::watch_message(response), watches.len());
-        for (&op, message) in watches.iter().zip(messages) {
+        let messages = std::iter::repeat_n(convert::watch_message(response), recipients.len());
+        for (&op, message) in recipients.iter().zip(messages) {
             let pending = self.pending.get_mut(&op).expect("a stream's watches are pending");
             let Awaited::Watch(watch) = &mut pending.awaited else {
                 unreachable!("a watch stream has only watches")
@@ -299,7 +301,7 @@ impl Clients {
         }
         self.acknowledge(sockets, stream_id, bytes);
         if has_ended {
-            for op in watches {
+            for op in recipients {
                 self.close_watch(sockets, op);
             }
         }

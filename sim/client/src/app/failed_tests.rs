@@ -32,17 +32,17 @@ fn of_go<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     let first = *names.first()?;
     // A test's log follows its result line or, with `-test.v`, a line that names the test. Errors
     // look like any other log entry but usually come last, so the last entry is used.
-    let mut is_own = false;
+    let mut is_in_first_log = false;
     let mut message = None::<String>;
     for line in lines {
         let words = Vec::from_iter(line.split_whitespace());
         match words[..] {
-            ["---" | "===", _, name, ..] => is_own = name == first,
-            ["panic:", ..] if is_own => {
+            ["---" | "===", _, name, ..] => is_in_first_log = name == first,
+            ["panic:", ..] if is_in_first_log => {
                 message = Some(words.join(" "));
                 break;
             }
-            _ if !is_own || !line.starts_with("    ") => {}
+            _ if !is_in_first_log || !line.starts_with("    ") => {}
             [place, ..] if place.contains(".go:") && place.ends_with(':') => {
                 message = Some(words.join(" "))
             }
@@ -66,9 +66,9 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     };
     let (names, messages): (Vec<_>, Vec<_>) = summary.iter().filter_map(failed).unzip();
     // pytest's summary truncates each message to the terminal's width, so look for the full one.
-    let short = messages.first()?.trim_end_matches("...");
+    let truncated = messages.first()?.trim_end_matches("...");
     let mut errors = details.iter().filter_map(|line| Some(line.strip_prefix("E  ")?.trim_start()));
-    let message = errors.find(|error| error.starts_with(short)).unwrap_or(messages[0]);
+    let message = errors.find(|error| error.starts_with(truncated)).unwrap_or(messages[0]);
     Some(Failed { names, message: (!message.is_empty()).then(|| message.to_owned()) })
 }
 

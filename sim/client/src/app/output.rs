@@ -87,6 +87,7 @@ impl Output {
             let partial = &mut self.partial[stream as usize];
             partial.extend_from_slice(part);
             if part.ends_with(b"\n") || partial.len() > LINE_BYTES_MAX {
+                // An overlong line counts as whole, so a claim that the limit cuts is an error.
                 let is_whole = true;
                 events.extend(self.end_line(stream, when, is_whole));
             } else if stream != Stream::Sdk {
@@ -213,31 +214,29 @@ impl Output {
         if let Some(tests) = super::failed_tests::summary(&lines) {
             return cut(&tests, LINE_CHARS_MAX);
         }
-        let of_go = lines
-            .iter()
-            .find(|line| line.starts_with("panic: ") || line.starts_with("fatal error: "));
-        // Rust prints the message on the line after the location.
-        let of_rust =
-            lines.windows(2).find(|pair| pair[0].contains(" panicked at ")).map(|pair| &pair[1]);
-        let of_java = lines.iter().find(|line| line.starts_with("Exception in thread \"main\""));
-        // Node prints the error, its stack, its fields, and then its own version.
-        let is_node = lines.last().is_some_and(|line| line.starts_with("Node.js v"));
-        let of_node =
-            lines.iter().rfind(|line| is_node && !line.starts_with(' ') && line.contains("Error"));
-        of_go
-            .or(of_rust)
-            .or(of_java)
-            .or(of_node)
-            .or(lines.last())
-            .copied()
-            .unwrap_or_default()
-            .to_owned()
+        fatal_error(&lines).or(lines.last().copied()).unwrap_or_default().to_owned()
     }
 
     /// The log for a run's record.
     pub fn into_record(self) -> MemberLog {
         self.log.into_record(|at, (level, message)| LogEvent { at, level, message, fields: vec![] })
     }
+}
+
+/// Finds the message of a panic or an uncaught exception in Go, Rust, Java or Node.js. These
+/// runtimes print more lines after the message, whereas Python prints its exception last.
+fn fatal_error<'a>(lines: &[&'a str]) -> Option<&'a str> {
+    let of_go =
+        lines.iter().find(|line| line.starts_with("panic: ") || line.starts_with("fatal error: "));
+    // Rust prints the message on the line after the location.
+    let of_rust =
+        lines.windows(2).find(|pair| pair[0].contains(" panicked at ")).map(|pair| &pair[1]);
+    let of_java = lines.iter().find(|line| line.starts_with("Exception in thread \"main\""));
+    // Node prints the error, its stack, its fields, and then its own version.
+    let is_node = lines.last().is_some_and(|line| line.starts_with("Node.js v"));
+    let of_node =
+        lines.iter().rfind(|line| is_node && !line.starts_with(' ') && line.contains("Error"));
+    of_go.or(of_rust).or(of_java).or(of_node).copied()
 }
 
 #[cfg(test)]

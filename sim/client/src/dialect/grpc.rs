@@ -77,10 +77,11 @@ pub struct Habits {
     sets_deadlines: bool,
     /// The size up to which the window may grow.
     window_bytes: u32,
-    /// If the client pings after responses, as clients that estimate bandwidth do: the last stream
-    /// that began before its last ping. The client pings again only after the response on a later
-    /// stream, because that resets the server's count of pings.
-    pinged_after: Option<u32>,
+    /// The value of `newest_stream` at the last ping, 0 before the first ping, or `None` if this
+    /// client never pings. Clients that estimate bandwidth ping after responses. A server closes a
+    /// connection that pings too often, but resets its count when it responds. So the client pings
+    /// again only after the response on a later stream.
+    newest_stream_at_ping: Option<u32>,
     /// The stream of the latest call.
     newest_stream: u32,
     extra_calls: BTreeMap<u32, &'static ExtraCall>,
@@ -96,9 +97,9 @@ pub struct Habits {
 impl Habits {
     /// Chooses the behaviour of a new connection, and opens the connection.
     pub fn open(mut dialect: Dialect, window_bytes: u32) -> (Habits, Channel) {
-        let first = if dialect.one_in(2) { FIRST_WINDOW_BYTES } else { window_bytes };
+        let first_window = if dialect.one_in(2) { FIRST_WINDOW_BYTES } else { window_bytes };
         let framer = Box::new(DrawnFramer::new(dialect.split()));
-        let mut channel = Channel::with_framer(first.min(window_bytes), framer);
+        let mut channel = Channel::with_framer(first_window.min(window_bytes), framer);
         // This value has all printable ASCII characters, and its length needs more than one byte in
         // any HPACK encoding.
         let long: String = (b'!'..=b'~').chain(b'!'..=b'~').map(char::from).collect();
@@ -116,7 +117,7 @@ impl Habits {
             channel.send(stream, EMPTY_MESSAGE, true);
         }
         let sets_deadlines = dialect.one_in(2);
-        let pinged_after = dialect.one_in(2).then_some(0);
+        let newest_stream_at_ping = dialect.one_in(2).then_some(0);
         let capture = dialect.one_in(4).then(Capture::default);
         let habits = Habits {
             dialect,
@@ -124,7 +125,7 @@ impl Habits {
             compresses,
             sets_deadlines,
             window_bytes,
-            pinged_after,
+            newest_stream_at_ping,
             newest_stream: 0,
             extra_calls: BTreeMap::new(),
             health_stream,
@@ -275,10 +276,10 @@ impl Habits {
 
     /// Sometimes pings, or widens the window, after the call of an operation has ended.
     fn after_call(&mut self, stream: u32, ending: &Ending, channel: &mut Channel) {
-        let is_due = self.pinged_after.is_some_and(|after| stream > after);
+        let is_due = self.newest_stream_at_ping.is_some_and(|after| stream > after);
         if *ending == Ending::Done && is_due && self.dialect.one_in(8) {
             channel.ping();
-            self.pinged_after = Some(self.newest_stream);
+            self.newest_stream_at_ping = Some(self.newest_stream);
         }
         if self.dialect.one_in(16) {
             channel.widen(self.window_bytes.min(channel.window_bytes().saturating_mul(2)));

@@ -15,7 +15,7 @@ use detsim_world::AppEvent;
 use prost::DecodeError;
 
 use super::{Open, Recorder};
-use crate::answers::{error, merge_chunk, refused, unanswered};
+use crate::answers::{call_error, merge_chunk, refused, unanswered};
 use crate::convert;
 use crate::watches::TO_ALL;
 
@@ -163,10 +163,10 @@ impl Rpc {
             .watches
             .iter()
             .find(|watch| !watch.is_created && (id == TO_ALL || watch.id == 0 || watch.id == id));
-        let answered = oldest_request.map(|watch| watch.open.id);
+        let created_call = oldest_request.map(|watch| watch.open.id);
         let is_recipient = |watch: &OpenWatch| {
             if created {
-                Some(watch.open.id) == answered
+                Some(watch.open.id) == created_call
             } else {
                 watch.is_created && (watch.id == id || id == TO_ALL)
             }
@@ -209,7 +209,7 @@ impl Rpc {
                 });
             }
             (Ending::Failed(code, text), None) => {
-                let error = error(code, text);
+                let error = call_error(code, text);
                 self.complete_all(recorder, |open| refused(open.is_read, &error));
             }
         }

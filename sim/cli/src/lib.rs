@@ -181,7 +181,8 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     let mut words = Vec::from_iter(std::env::args_os());
     let command_line = args::own_command(&words);
     // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit". The
-    // words are searched as text, because the code is also needed if they cannot be parsed.
+    // options below belong to the mode of `detsim bisect` that git calls (`--git` is an old one).
+    // The words are searched as text, because the code is also needed if they cannot be parsed.
     let is_for_git = words
         .iter()
         .filter_map(|word| word.to_str()?.split('=').next())
@@ -208,7 +209,10 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
         ..Context::default()
     };
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    let done = overwriting::prepare(&context, &matches).and_then(|()| execute(&context, cli));
+    let done = overwriting::check_outputs(&context, &matches).and_then(|()| {
+        overwriting::remove_old_junit(&matches);
+        execute(&context, cli)
+    });
     interrupt::wait_if_ending();
     ExitCode::from(done.unwrap_or_else(|Usage(what)| {
         eprintln!("{what}");

@@ -48,6 +48,7 @@ const OUTPUTS: [Output; 6] = [
         id: "trace",
         option: "--trace",
         kind: "trace",
+        // A trace begins with the time of its first event. A trace without events is a blank line.
         is_of_this_kind: |text| {
             text.trim().is_empty() || text.trim_start().starts_with("0.000000000 ")
         },
@@ -77,20 +78,15 @@ const OUTPUTS: [Output; 6] = [
 ];
 
 /// How many bytes of a file are read to recognize its kind.
-const HEAD: u64 = 256 << 10;
+const HEAD_BYTES: u64 = 256 << 10;
 
 /// Fails if the command would overwrite a file that it must not overwrite.
-///
-/// Otherwise it removes an old JUnit report. The command may end before it writes a new report, and
-/// a CI server must not then read the old one.
-pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
+pub fn check_outputs(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
     if let Some((_, inner)) = matches.subcommand() {
-        return prepare(context, inner);
+        return check_outputs(context, inner);
     }
-    // The result is `None` if this command has no such option, or the user has not given it.
-    let file_of = |id| Some(destination(matches.try_get_one::<PathBuf>(id).ok()??));
     for output in OUTPUTS {
-        let Some(file) = &file_of(output.id) else { continue };
+        let Some(file) = &output_file(matches, output.id) else { continue };
         // A terminal or a pipe has nothing to lose.
         if file.exists() && !file.is_file() {
             continue;
@@ -104,16 +100,30 @@ pub fn prepare(context: &Context, matches: &ArgMatches) -> Result<(), Usage> {
             )));
         }
     }
+    Ok(())
+}
+
+/// Removes the JUnit report of an earlier command, which [`check_outputs`] must have recognized as
+/// one. This command may end before it writes its own, and a CI server must not read the old one.
+pub fn remove_old_junit(matches: &ArgMatches) {
+    if let Some((_, inner)) = matches.subcommand() {
+        return remove_old_junit(inner);
+    }
     let is_dry = matches!(matches.try_get_one("dry_run"), Ok(Some(&true)));
     if !is_dry
-        && let Some(old) = file_of(JUNIT)
+        && let Some(old) = output_file(matches, JUNIT)
         && old.is_file()
         && !old.is_symlink()
     {
         // If the file cannot be removed, writing the new report fails later and says why.
         let _ = fs::remove_file(old);
     }
-    Ok(())
+}
+
+/// The file that an option names. `None` if the command has no such option, or the user has not
+/// given it.
+fn output_file(matches: &ArgMatches, id: &str) -> Option<PathBuf> {
+    Some(destination(matches.try_get_one::<PathBuf>(id).ok()??))
 }
 
 impl Output {
@@ -173,6 +183,6 @@ fn head(file: &Path) -> Option<String> {
         return None;
     }
     let mut bytes = Vec::new();
-    File::open(file).ok()?.take(HEAD).read_to_end(&mut bytes).ok()?;
+    File::open(file).ok()?.take(HEAD_BYTES).read_to_end(&mut bytes).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }

@@ -61,8 +61,8 @@ const OPTIONS: &[(&str, &str)] = &[
     ("bench --absence {}", "--restart {}"),
 ];
 
-const BRANCHES: &str = "`--branches` was removed. To crash a member at each of its disk \
-                        operations, use `detsim enumerate`.\n";
+const BRANCHES_REMOVED: &str = "`--branches` was removed. To crash a member at each of its disk \
+                                operations, use `detsim enumerate`.\n";
 
 /// Parses a command line that begins with the program's name. Old spellings are replaced in
 /// `words`, and `notify` gets a sentence for the user about each.
@@ -78,8 +78,8 @@ pub fn parse(
         COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
     {
         // `detsim help` accepts only a command's name, without its options.
-        let count = if is_help { 1 } else { usize::MAX };
-        words.splice(at..=at, new.split(' ').take(count).map(OsString::from));
+        let new_words = new.split(' ').filter(|word| !(is_help && word.starts_with("--")));
+        words.splice(at..=at, new_words.map(OsString::from));
         notify(format!("`{old}` is now written `{new}`"));
     }
     // Each pass replaces one unknown option by known ones, so the loop ends.
@@ -92,7 +92,7 @@ pub fn parse(
             return Err(error);
         };
         if unknown == "--branches" {
-            return Err(clap::Error::raw(ErrorKind::UnknownArgument, BRANCHES));
+            return Err(clap::Error::raw(ErrorKind::UnknownArgument, BRANCHES_REMOVED));
         }
         let found = replacement(words, unknown).filter(|(_, new)| has_options(cli, words, new));
         let Some((range, new)) = found else { return Err(error) };
@@ -112,7 +112,8 @@ pub fn parse(
     }
 }
 
-/// Whether the command that the `words` name has all options among the `new` words.
+/// Whether the command that the `words` name has all options among the `new` words. If it does
+/// not, the error should name the option that the user wrote, and not its replacement.
 fn has_options(cli: &Command, words: &[OsString], new: &[String]) -> bool {
     let mut command = cli;
     for word in &words[1..] {
@@ -129,13 +130,16 @@ fn replacement(words: &[OsString], option: &str) -> Option<(std::ops::Range<usiz
     let text = |at: usize| words.get(at)?.to_str();
     let at = (1..words.len())
         .find(|at| text(*at).and_then(|word| word.split('=').next()) == Some(option))?;
+    // A value is either attached with `=`, or is the next word.
     let attached = text(at)?.split_once('=').map(|(_, value)| value);
     OPTIONS.iter().find_map(|(old, new)| {
-        // A row for another command keeps its first word, and so does not match below.
+        // The first argument is the command, whose name is removed from its own rows. A row for
+        // another command keeps its first word, and so does not begin with `option`.
         let old = old
             .strip_prefix(&format!("{} ", text(1)?))
             .filter(|rest| rest.starts_with("--"))
             .unwrap_or(old);
+        // The rest of the row says whether the old option takes a value.
         match (old.strip_prefix(option)?, attached) {
             ("", None) => Some((at..at + 1, filled(new, ""))),
             (" {}", Some(value)) => Some((at..at + 1, filled(new, value))),

@@ -121,14 +121,14 @@ fn execute(context: &Context, run_args: &RunArgs, options: &Options) -> Result<u
     {
         print!("{screen}");
     } else {
-        print(&done, run_args);
+        print_runs(&done, run_args);
     }
     Ok(format.finish(&done.conclusion, || junit(&done.runs, &[])))
 }
 
 /// Prints a table of verdicts, the failures by signature, the report's path, and the command that
 /// replays the worst failure.
-fn print(done: &Runs, run_args: &RunArgs) {
+fn print_runs(done: &Runs, run_args: &RunArgs) {
     let runs = &done.runs;
     let colours = run_args.colour_args.colours();
     let rows = if run_args.verbose {
@@ -199,16 +199,18 @@ fn skipped_line(runs: &[RunSummary]) -> Option<String> {
         reasons.entry(&run.explanation).or_default().insert(&run.scenario);
     }
     // The seeds of one scenario may be skipped for different reasons.
-    let all = BTreeSet::from_iter(reasons.values().flatten()).len();
+    let skipped = BTreeSet::from_iter(reasons.values().flatten()).len();
     let (reason, affected) = reasons.iter().max_by_key(|(_, scenarios)| scenarios.len())?;
-    let some = if affected.len() < all {
+    let qualifier = if affected.len() < skipped {
         format!("for {} of them, ", affected.len())
     } else {
         String::new()
     };
     // The advice is to try the other kind of member: real servers, or the simulated detcd.
-    let world = if runs.iter().all(|run| run.servers.is_empty()) { "process" } else { "loop" };
-    Some(format!("skipped {}: {some}{reason}; try `--world {world}`", counted(all, "scenarios")))
+    let has_no_real_servers = runs.iter().all(|run| run.servers.is_empty());
+    let world = if has_no_real_servers { "process" } else { "loop" };
+    let scenarios = counted(skipped, "scenarios");
+    Some(format!("skipped {scenarios}: {qualifier}{reason}; try `--world {world}`"))
 }
 
 fn check_determinism(

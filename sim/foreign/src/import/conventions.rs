@@ -53,8 +53,11 @@ pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent>
 
 /// Judges a history under all of these conventions at once.
 fn dissent_under(conventions: &[Convention], history: &History) -> Option<Dissent> {
-    let variant = conventions.iter().try_fold(history.clone(), |history, it| it.apply(history))?;
-    let text = Vec::from_iter(conventions.iter().map(|it| it.text())).join("; also, ");
+    let variant = conventions
+        .iter()
+        .try_fold(history.clone(), |history, convention| convention.apply(history))?;
+    let text =
+        Vec::from_iter(conventions.iter().map(|convention| convention.text())).join("; also, ");
     if are_about_facts(conventions) {
         let is_refuted = matches!(judge(&variant, STEPS_MAX), Judgement::NotLinearizable(_));
         return (!is_refuted).then_some(Dissent::Undecided(text));
@@ -114,6 +117,7 @@ impl Convention {
         let History { operations, effects } = &mut history;
         match (self, effects) {
             (Convention::Initially(value), Effects::States(initial, accesses)) => {
+                // The initial value can explain a violation only if some operation has seen it.
                 let observes_value = accesses.iter().flatten().any(|cell| {
                     matches!(&cell.access, Access::Read(old) | Access::Swap(old, _) if old == value)
                 });
@@ -126,10 +130,12 @@ impl Convention {
                 for operation in operations {
                     let (invoked, returned) = operation.times;
                     operation.invoked = invoked;
+                    // Timestamps that go backwards must not end an operation before it begins.
                     operation.returned = returned.max(invoked);
                 }
             }
             (Convention::Unordered | Convention::Serializable, _) => {
+                // Operations that all overlap may take effect in any order.
                 for operation in operations {
                     operation.invoked = 0;
                     operation.returned = u64::MAX;
@@ -137,11 +143,14 @@ impl Convention {
             }
             (Convention::NilMatchesAnything, Effects::States(_, accesses)) => {
                 for accesses in accesses {
-                    accesses
-                        .retain(|it| !matches!(&it.access, Access::Read(read) if read == "nil"));
+                    accesses.retain(
+                        |cell| !matches!(&cell.access, Access::Read(read) if read == "nil"),
+                    );
                 }
             }
             (Convention::FinalRead, Effects::Growing(_, growths)) => {
+                // The last read to complete keeps its elements, without duplicates. The other reads
+                // are emptied of their effects, so that they constrain nothing.
                 let reads = operations.iter().zip(growths).filter(|(operation, growths)| {
                     operation.end == End::Done && matches!(growths[..], [Growth::Read(..)])
                 });

@@ -143,7 +143,8 @@ impl<'a> Reader<'a> {
     }
 
     /// The next item and its first line; `None` at the end. Items may be at the top level or in one
-    /// enclosing list.
+    /// enclosing list. The loop steps over that list's brackets, so that each item gets its own
+    /// line number.
     pub(super) fn next_item(&mut self) -> Result<Option<(usize, Edn)>, Wrong> {
         loop {
             self.skip(0)?;
@@ -237,6 +238,7 @@ impl<'a> Reader<'a> {
         }
     }
 
+    /// Reads a collection, from its opening delimiter to `closing`.
     fn items(&mut self, closing: char, depth: usize) -> Result<Vec<Edn>, Wrong> {
         self.take();
         let mut items = Vec::new();
@@ -304,14 +306,16 @@ impl<'a> Reader<'a> {
     fn word(&mut self) -> &'a str {
         let start = self.at;
         self.take();
-        while self.peek().is_some_and(|it| !it.is_whitespace() && !"[](){},\";".contains(it)) {
+        let is_delimiter = |next: char| next.is_whitespace() || "[](){},\";".contains(next);
+        while self.peek().is_some_and(|next| !is_delimiter(next)) {
             self.take();
         }
         &self.text[start..self.at]
     }
 }
 
-/// Interprets a word as nil, a Boolean, a keyword or an integer, if it is one.
+/// Interprets a word as nil, a Boolean, a keyword or an integer, if it is one. Clojure prints a
+/// big integer with the suffix `N`. An integer that does not fit into 64 bits stays a word.
 fn atom(word: &str) -> Edn {
     match word {
         "nil" => Edn::Nil,

@@ -17,14 +17,14 @@ pub(super) struct Keyed<'a> {
 }
 
 impl Keyed<'_> {
-    /// What a read returned; nil unless it is `:ok`. A read with an argument is not understood,
-    /// unless it returns that argument.
+    /// What a read returned; nil unless it is `:ok`. An `:ok` read with an argument is not
+    /// understood, unless it returns that argument.
     pub fn read(&self) -> Result<&Edn, Wrong> {
-        let answered = self.answered.as_ref().unwrap_or(&self.requested);
+        let Some(answered) = &self.answered else { return Ok(&Edn::Nil) };
         if !self.requested.is_default() && self.requested != *answered {
             return Err(self.op.wrong(format!("a read with the argument `{}`", self.requested)));
         }
-        Ok(self.answered.as_ref().unwrap_or(&Edn::Nil))
+        Ok(answered)
     }
 
     /// The value that an update wrote. The completion may supply that value, repeat it, or be a
@@ -58,6 +58,7 @@ fn split_value<'a>(op: &Paired, value: &'a Edn) -> Option<(&'a Edn, Edn)> {
     let is_swap = op.function == "cas";
     match value.list()? {
         [key, ..] if *key == Edn::Nil || key.is_collection() => None,
+        // The pair of a compare-and-set is `[old new]`, unless it has the form `[key [old new]]`.
         [key, inner] if !is_swap || inner.list().is_some() => Some((key, inner.clone())),
         [key, old, new] if is_swap => Some((key, Edn::List(vec![old.clone(), new.clone()]))),
         _ => None,
@@ -76,18 +77,18 @@ fn with_key(op: &Paired, key: String) -> Keyed<'_> {
 
 /// The operations with their keys. If there are none, the only object is called `name`.
 pub(super) fn split<'a>(ops: &'a [Paired], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
-    let has_field = ops.iter().any(|op| op.key.is_some());
+    let has_key_field = ops.iter().any(|op| op.key.is_some());
     let has_updates = ops.iter().any(|op| !op.is_read());
     // The invocation of a read often lacks its key, so updates decide the form if there are any.
     let mut decisive = ops.iter().filter(|op| !op.is_read() || !has_updates);
-    if !has_field && !decisive.any(|op| split_value(op, &op.requested).is_some()) {
+    if !has_key_field && !decisive.any(|op| split_value(op, &op.requested).is_some()) {
         return Ok(of_one(ops, name));
     }
     let mut all = Vec::with_capacity(ops.len());
     for op in ops {
         let keyed = match &op.key {
             Some(key) => Some(with_key(op, key.to_string())),
-            None if has_field => None,
+            None if has_key_field => None,
             None => with_key_from_values(op),
         };
         match keyed {
@@ -112,6 +113,7 @@ fn with_key_from_values(op: &Paired) -> Option<Keyed<'_>> {
             (key, requested, Some(answered))
         }
         (Some((key, requested)), None) => (key, requested, op.answered.clone()),
+        // A read may be invoked with nil or with its bare key, and return `[key value]`.
         (None, Some((key, answered))) if op.requested == Edn::Nil || op.requested == *key => {
             (key, Edn::Nil, Some(answered))
         }

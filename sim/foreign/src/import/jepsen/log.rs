@@ -5,8 +5,9 @@ use super::super::edn::{Edn, Reader};
 use super::Wrong;
 use super::events::{Event, EventType};
 
-/// Finds `PROCESS :TYPE` in a line. Returns both, and the rest of the line.
-fn head(mut rest: &str) -> Option<(u64, EventType, &str)> {
+/// Finds `PROCESS :TYPE` in a line. Returns both, and the rest of the line. Returns `None` if the
+/// process is not a number, as in the lines of `:nemesis`.
+fn event_head(mut rest: &str) -> Option<(u64, EventType, &str)> {
     loop {
         let (before, after) = rest.split_once(':')?;
         let word = after.split(char::is_whitespace).next()?;
@@ -22,7 +23,7 @@ fn head(mut rest: &str) -> Option<(u64, EventType, &str)> {
 pub(super) fn events(text: &str) -> Result<Vec<Event>, Wrong> {
     let mut events = Vec::new();
     for (line, text) in (1..).zip(text.lines()) {
-        let Some((process, kind, rest)) = head(text) else { continue };
+        let Some((process, kind, rest)) = event_head(text) else { continue };
         let mut words = Reader::new(rest);
         let Ok(Some((_, Edn::Keyword(f)))) = words.next_value() else { continue };
         let value = words.next_value().map_err(|wrong| Wrong { line, ..wrong })?;
@@ -39,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_word_after_a_colon_and_a_space_is_not_an_event_type() {
-        assert_eq!(head("worker 3:\u{3000}ok"), None);
-        assert_eq!(head("worker: info 0 :ok :read 1"), Some((0, EventType::Ok, " :read 1")));
+        assert_eq!(event_head("worker 3:\u{3000}ok"), None);
+        assert_eq!(event_head("worker: info 0 :ok :read 1"), Some((0, EventType::Ok, " :read 1")));
     }
 }

@@ -82,7 +82,8 @@ impl Expected {
     }
 }
 
-/// The outcome of an operation without a response.
+/// The outcome of an operation without a response. `has_no_effect` says that the operation cannot
+/// have changed anything, because it only reads or was never sent. Its failure is then definite.
 pub fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
     if has_no_effect { Outcome::Fail(why.to_owned()) } else { Outcome::Unknown(why.to_owned()) }
 }
@@ -123,17 +124,22 @@ fn is_definite(error: ApiError) -> bool {
     )
 }
 
-/// Converts a gRPC status to an error. The code is checked only for definite refusals, because only
-/// their codes are the same in all etcd releases. `CallError::Disk` is the only variant that holds
-/// free text, so it carries every error that is not one of etcd's known ones.
+/// Converts a gRPC status to an error. gRPC carries no type of error, so the text identifies it, as
+/// in etcd's own client. The code is checked only for definite refusals, because only their codes
+/// are the same in all etcd releases.
+///
+/// `CallError::Disk` is the only variant that holds free text. So it carries every error that is
+/// not one of etcd's known ones, and every error whose code the history must record.
 pub(super) fn call_error(code: Code, text: String) -> CallError {
-    // gRPC carries no type of error, so the text identifies it, as in etcd's own client.
+    // This error is no refusal, but the checker of status codes looks for it with this code.
     if text == NOT_PRIMARY && code == Code::Unknown {
         return CallError::Disk(with_code("Unknown", &text));
     }
     let Some(error) = ApiError::from_text(&text) else { return CallError::Disk(text) };
     match miscoded(code, &text) {
         None => CallError::Api(error),
+        // The lock and election services pass a refusal on with the code `Unknown`. The status does
+        // not name its service, so `Pending::refused` decides whether that code is wrong.
         Some(_) if code == Code::Unknown => CallError::Relayed(error),
         Some(text) => CallError::Disk(text),
     }

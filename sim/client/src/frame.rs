@@ -65,7 +65,8 @@ impl ClientFrame {
 }
 
 impl ServerFrame {
-    /// The approximate size of the encoded frame.
+    /// The approximate size of the encoded frame, for the same purpose as
+    /// [`ClientFrame::size_bytes`]. Only the content of a range or a stream's message is counted.
     pub fn size_bytes(&self) -> u32 {
         let content = match self {
             ServerFrame::Reply(_, result, _) => match &**result {

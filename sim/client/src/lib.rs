@@ -133,6 +133,7 @@ struct OpenCall {
     is_begun: bool,
     /// Bytes consumed since the last window update.
     unacknowledged_bytes: u64,
+    /// The watches that the call carries, if it is a watch stream.
     watches: Option<Box<WatchStream>>,
 }
 
@@ -333,6 +334,7 @@ impl Clients {
             stream.unanswered.push_back(op);
         }
         let frame = match shape {
+            // A watch that joins a shared stream is created by a further message of that stream.
             Shape::Stream(_, message) if call.is_begun => {
                 ClientFrame::Message(pending.call_id, message)
             }
@@ -416,7 +418,8 @@ impl Clients {
         }
     }
 
-    /// When [`Self::tick`] must be called next.
+    /// When [`Self::tick`] must be called next. This first discards the timeouts of operations that
+    /// have ended, which a heap cannot remove earlier.
     pub fn next_deadline(&mut self) -> Time {
         while let Some(Reverse((at, op, timer))) = self.timers.peek() {
             if *timer != Timer::Timeout || self.pending.contains_key(op) {
@@ -461,7 +464,8 @@ impl Clients {
             return;
         }
         let frame = match &call.watches {
-            // A watch that has no ID yet is canceled when it gets one.
+            // The stream stays open for its other watches. If this watch has no ID yet, it is
+            // canceled when it gets one.
             Some(stream) if stream.watches.len() > 1 => {
                 stream.id(op).map(|id| watches::cancel_frame(pending.call_id, id))
             }

@@ -92,7 +92,8 @@ impl Pool {
         route: Route,
         call: OpId,
     ) -> ConnectionId {
-        // The last available connection gets the call, so adding or rotating makes them take turns.
+        // Round-robin applies only to connections that calls share, because any other is full after
+        // one call. The last available connection gets the call, so a new or a rotated one is next.
         if self.connections_per_endpoint > 1
             && self.calls_per_connection > 1
             && route.protocol == Protocol::Grpc
@@ -148,6 +149,7 @@ impl Pool {
 
     /// Notes that a call is over.
     pub fn release(&mut self, sockets: &mut impl Sockets, id: ConnectionId, call: OpId) {
+        // A full connection becomes available again, because it is about to lose a call.
         if self.is_full(id) && !self.is_retired(id) {
             self.available(self.connections[id].route).push(id);
         }

@@ -82,6 +82,8 @@ fn requests(call: &Call) -> impl Iterator<Item = Shape> {
             more.push(RequestUnion::ProgressRequest(pb::WatchProgressRequest {}));
         }
         if watch.stream > 0 {
+            // Watches on a shared stream have IDs. Coverage only asks whether a field is set, so
+            // any ID but 0 will do.
             let create = pb::WatchCreateRequest { watch_id: 1, ..Default::default() };
             more.push(RequestUnion::CreateRequest(create));
             more.push(RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 1 }));
@@ -200,6 +202,8 @@ impl Api {
         const VALID: &str = "the client has just encoded this request";
         while !bytes.is_empty() {
             let (number, wire_type) = decode_key(&mut bytes).expect(VALID);
+            // The varint after a key is either the field's value or its length. `content` is the
+            // encoded value in both cases, so a single enum value reads like a packed list of them.
             let before = bytes;
             let value = decode_varint(&mut bytes).expect(VALID);
             let mut content = match wire_type {

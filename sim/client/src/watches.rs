@@ -44,12 +44,13 @@ pub(super) struct SharedStream {
 #[derive(Debug, Default)]
 pub(super) struct WatchStream {
     pub watches: BTreeSet<OpId>,
+    /// Whether further watches may join the stream. If not, every response is for its one watch.
     is_shared: bool,
     /// The watch IDs that the member has assigned, as it does for etcd's own client. `None` if the
     /// client chooses the IDs.
     assigned_ids: Option<BTreeMap<OpId, i64>>,
     /// The watches that have left the stream, by watch ID. Later responses to them are still
-    /// recorded.
+    /// recorded, so that the checkers see what a member sends after a cancellation.
     departed: BTreeMap<i64, OpId>,
     /// Whether the member closes the stream when it has had no leader for too long.
     pub requires_leader: bool,
@@ -71,7 +72,8 @@ impl WatchState {
 }
 
 impl WatchStream {
-    /// Removes a watch. Returns whether others are left.
+    /// Removes a watch, and remembers it in `departed` unless its create request still awaits a
+    /// response. Returns whether other watches are left.
     pub fn leave(&mut self, op: OpId) -> bool {
         self.watches.remove(&op);
         if let Some(id) = self.id(op)
@@ -104,6 +106,7 @@ impl WatchStream {
         let at = self.unanswered.iter().position(is_answered)?;
         let op = self.unanswered.remove(at).expect("the position was just found");
         let ids = self.assigned_ids.as_mut()?;
+        // A rejected watch has no ID to remember or to cancel.
         if response.canceled {
             return None;
         }
@@ -145,7 +148,8 @@ impl Clients {
     ) -> (OpId, Awaited) {
         let is_shared = watch.stream > 0;
         let stream_id = if is_shared { self.join_stream(op, route, watch) } else { op };
-        // With dialects, every other stream leaves the choice of IDs to the member.
+        // With dialects, the odd-numbered streams leave the choice of IDs to the member, so that a
+        // run tests both ways.
         let server_assigns_ids = self.pool.dialects.is_some() && watch.stream % 2 == 1;
         if is_shared
             && !server_assigns_ids
@@ -296,6 +300,7 @@ impl Clients {
             if !watch.is_created && !watch.progress_after.is_zero() {
                 self.timers.push(Reverse((now.after(watch.progress_after), op, Timer::Progress)));
             }
+            // The first response to a watch is the one to its create request.
             watch.is_created = true;
             self.events.push_back(ClientEvent::Watched(op, message));
         }

@@ -350,6 +350,7 @@ fn print_night(nights: &Nights, format: &FormatArgs) -> u8 {
     if format.json {
         print!("{}", report.json());
     } else {
+        // A shard has only part of the results, so the annotations are left to `detsim merge`.
         if std::env::var_os("GITHUB_ACTIONS").is_some() && nights.shard.is_none() {
             print!("{}", report.annotations());
         }

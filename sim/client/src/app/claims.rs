@@ -34,6 +34,7 @@ pub fn read(mut line: &str) -> (Vec<Result<Claim, Flaw>>, String) {
     let mut claims = Vec::new();
     let mut other = String::new();
     while let Some((before, name, content)) = find_claim(line) {
+        // The braces around the claim's only field belong to the claim, and not to the other text.
         other += before.trim_end().strip_suffix('{').unwrap_or(before);
         let Some((fields, length)) = json::object(content) else {
             claims.push(Err(Flaw::CutOff));
@@ -90,6 +91,7 @@ fn assertion(fields: &Fields<'_>) -> Result<Option<Claim>, String> {
     } else if let Some(condition) = fields.get("condition") {
         Some(is_truthy(condition).ok_or("`condition` is neither true nor false")?)
     } else if matches!(kind, AssertionKind::Reachable | AssertionKind::Unreachable) {
+        // These kinds need no condition. The line itself shows that the code was reached.
         Some(true)
     } else {
         return Err("missing field `condition`".to_owned());
@@ -131,6 +133,8 @@ fn is_truthy(text: &str) -> Option<bool> {
         // mistake.
         _ if text.eq_ignore_ascii_case("\"false\"") => None,
         _ => {
+            // A list, an object or a string is true unless it is empty, and a number unless it is
+            // zero. Spaces are content only in a string.
             let items = inside('[', ']').or(inside('{', '}')).map(str::trim).or(inside('"', '"'));
             match items {
                 Some(items) => Some(!items.is_empty()),

@@ -66,6 +66,7 @@ fn of_pytest<'a>(lines: &[&'a str]) -> Option<Failed<'a>> {
     };
     let (names, messages): (Vec<_>, Vec<_>) = summary.iter().filter_map(failed).unzip();
     // pytest's summary truncates each message to the terminal's width, so look for the full one.
+    // If the summary has no message at all, the first error of the details matches.
     let truncated = messages.first()?.trim_end_matches("...");
     let mut errors = details.iter().filter_map(|line| Some(line.strip_prefix("E  ")?.trim_start()));
     let message = errors.find(|error| error.starts_with(truncated)).unwrap_or(messages[0]);

@@ -15,7 +15,7 @@ use super::call::{alarm_call, auth_call, delete_call, put_call, range_call, txn_
 pub struct Decoded {
     /// The entry's command.
     pub command: Command,
-    /// The request ID in the entry's header, or 0 if it has none.
+    /// The ID of the request that proposed the entry, or 0 if the entry has none.
     pub id: u64,
     /// The user in the entry's header.
     pub caller: Option<Box<Caller>>,
@@ -32,10 +32,12 @@ pub fn decode_normal(data: &Bytes) -> Decoded {
     if data.is_empty() {
         return Decoded::of(Command::TermStart, 0);
     }
+    // An entry does not say which of the two encodings it has. Like etcd, try the newer one first.
     let Ok(mut request) = pb::InternalRaftRequest::decode(data.clone()) else {
         return decode_v2(data);
     };
     let header = request.header.take().unwrap_or_default();
+    // etcd also prefers the request's own ID field, and falls back on that of the header.
     let id = if request.id != 0 { request.id } else { header.id };
     let caller = (!header.username.is_empty())
         .then(|| Box::new(Caller { user: header.username, auth_revision: header.auth_revision }));
@@ -112,6 +114,8 @@ fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
     let peer_urls = context.peer_urls.unwrap_or_default();
     Some(match change.r#type() {
         Kind::ConfChangeUpdateNode => MembershipChange::Update { member, peer_urls },
+        // Only the two kinds of addition remain. etcd proposes a promotion as an addition, and
+        // marks it in the context.
         _ if context.is_promote => MembershipChange::Promote(member),
         _ => MembershipChange::Add(MemberEntry {
             id: member,

@@ -25,8 +25,10 @@ const HEALTH_LIST: &str = "/grpc.health.v1.Health/List";
 const HEALTH_WATCH: &str = "/grpc.health.v1.Health/Watch";
 /// The method for invalid calls. Any method would do whose calls no checker counts.
 const STATUS: &str = "/etcdserverpb.Maintenance/Status";
-/// The bytes before the status in a health list with one entry, whose service name is empty.
+/// The bytes of a health list before its only `HealthCheckResponse`. In protobuf, they begin a map
+/// entry of 6 bytes, with an empty key (the name for the whole server) and a value of 2 bytes.
 const SERVER_ENTRY: &[u8] = b"\x0a\x06\x0a\0\x12\x02";
+/// A message without fields, which consists only of gRPC's prefix.
 const EMPTY_MESSAGE: &[u8] = &[0; PREFIX_BYTES];
 
 /// A call that is not recorded in the history, with the status codes that etcd's releases return
@@ -47,8 +49,10 @@ const fn with_field(name: &'static str, value: &'static str, codes: &'static [Co
     ExtraCall { field: Some((name, value)), ..extra(STATUS, EMPTY_MESSAGE, codes) }
 }
 
+/// Each body begins with gRPC's prefix: a compression flag, and a big-endian length of four bytes.
 const EXTRA_CALLS: &[ExtraCall] = &[
     extra(HEALTH_CHECK, EMPTY_MESSAGE, &[Code::Ok]),
+    // This asks for the health of a service called `kv`, which does not exist.
     extra(HEALTH_CHECK, b"\0\0\0\0\x04\x0a\x02kv", &[Code::NotFound]),
     extra(HEALTH_LIST, EMPTY_MESSAGE, &[Code::Ok, Code::Unimplemented]),
     extra("/etcdserverpb.KV/Scan", EMPTY_MESSAGE, &[Code::Unimplemented]),
@@ -63,6 +67,7 @@ const EXTRA_CALLS: &[ExtraCall] = &[
     extra(STATUS, b"\x01\0\0\0\x01\0", &[Code::Internal]),
     extra(STATUS, b"\x02\0\0\0\x01\0", &[Code::Internal]),
     with_field("grpc-encoding", "snappy", &[Code::Unimplemented]),
+    // These timeouts have an undefined unit, and more than eight digits.
     with_field("grpc-timeout", "5s", &[Code::Internal]),
     with_field("grpc-timeout", "123456789S", &[Code::Internal]),
 ];
@@ -84,6 +89,7 @@ pub struct Habits {
     newest_stream_at_ping: Option<u32>,
     /// The stream of the latest call.
     newest_stream: u32,
+    /// The extra calls that have not ended, by stream.
     extra_calls: BTreeMap<u32, &'static ExtraCall>,
     /// The stream of the client's health watch, if it has one.
     health_stream: Option<u32>,
@@ -151,6 +157,7 @@ impl Habits {
             channel.send(stream, extra.body, true);
             self.extra_calls.insert(stream, extra);
         }
+        // etcd accepts a token under either name.
         for (name, _) in fields.iter_mut().filter(|(name, _)| *name == "token") {
             *name = *self.dialect.stream.pick(&["token", "authorization"]);
         }
@@ -183,7 +190,7 @@ impl Habits {
         [&[1], &(packed.len() as u32).to_be_bytes()[..], &packed].concat().into()
     }
 
-    /// Notes the bytes that are sent.
+    /// Feeds the bytes that the client sends to the capture, if there is one.
     pub fn sent(&mut self, bytes: &[u8]) {
         if let Some(capture) = &mut self.capture {
             capture.sent(bytes, &mut Events::new()).expect("requests are valid");
@@ -249,6 +256,7 @@ impl Habits {
             ChannelEvent::Message { stream, message, .. }
                 if self.extra_calls.contains_key(stream) =>
             {
+                // The only extra calls that may succeed are health checks and health lists.
                 let listed = message
                     .strip_prefix(SERVER_ENTRY)
                     .filter(|_| self.extra_calls[stream].path == HEALTH_LIST);

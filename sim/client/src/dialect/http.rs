@@ -17,6 +17,7 @@ use tungstenite::protocol::frame::coding::{Control, Data, OpCode};
 use super::Dialect;
 use super::framing::DrawnFramer;
 
+/// The nonce of every WebSocket handshake: 16 arbitrary bytes in Base64 (RFC 6455, section 4.1).
 const WEBSOCKET_KEY: &str = "ZGV0c2ltIHdlYnNvY2tldA==";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 const REFUSED: u32 = ErrorCode::RefusedStream as u32;
@@ -138,6 +139,7 @@ impl Habits {
         let mut carrier = Carrier::Http1;
         if dialect.is_secure && dialect.one_in(2) {
             let framer = Box::new(DrawnFramer::new(dialect.split()));
+            // With the smaller window, a long response has to wait for window updates.
             let window_bytes = *dialect.stream.pick(&[1 << 10, 1 << 16]);
             carrier = Carrier::Http2 {
                 caller: Box::new(Caller::with_framer(window_bytes, framer)),
@@ -307,6 +309,7 @@ impl Translated {
         let ends_response = match answer {
             Answer::Ready => false,
             Answer::Fields { fields, is_last, .. } => {
+                // Only the first block of a response has a status. Trailers are dropped.
                 let status = fields.iter().find(|field| field.name == ":status");
                 if let Some(field) = status {
                     let status =
@@ -350,6 +353,7 @@ impl Translated {
         if head.field("Sec-WebSocket-Accept") != Some(&expected) {
             return Err(format!("the server did not accept a WebSocket upgrade: {head:?}"));
         }
+        // The connection now belongs to the WebSocket, and can carry no further request.
         self.is_closing = true;
         h1::chunked_response(&mut self.bytes, 200, &[]);
         Ok(true)

@@ -68,6 +68,7 @@ impl Dialect {
         let nanos = (left - left / 32).as_nanos().max(1);
         let fits: Vec<_> =
             UNITS.into_iter().filter(|(unit, _)| nanos / unit < TIMEOUT_COUNT_MAX).collect();
+        // The draw favours the finer units, which round less.
         let (unit, letter) = fits[self.stream.by_rank(fits.len() as u64) as usize];
         format!("{}{letter}", nanos.div_ceil(unit))
     }

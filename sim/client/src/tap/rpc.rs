@@ -158,7 +158,8 @@ impl Rpc {
 
     fn watch_response(&mut self, response: pb::WatchResponse, recorder: &mut Recorder<'_>) {
         let pb::WatchResponse { watch_id: id, created, canceled, header, .. } = response;
-        // The member responds to create requests in order, and gives a rejected watch no ID.
+        // The member responds to create requests in order. A response fits a request that asked for
+        // its ID, or that left the choice to the member (0). A rejection has no ID, and fits any.
         let oldest_request = self
             .watches
             .iter()

@@ -64,11 +64,12 @@ pub(super) struct Paired {
     pub key: Option<Edn>,
     /// The line of the invocation.
     pub line: usize,
-    /// Positions in the file, which lists events in real-time order.
+    /// Positions in the file, which lists events in real-time order. An operation with an unknown
+    /// outcome may take effect at any later time, so it returns at `u64::MAX`.
     invoked: u64,
     returned: u64,
     /// The invocation and completion times, in nanoseconds. An event without `:time` has its
-    /// position instead.
+    /// position instead. These times order operations only if every event of the file has one.
     invoked_ns: u64,
     returned_ns: u64,
     pub end: End,
@@ -169,6 +170,7 @@ pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Paired>, Wrong> {
                     "process {process} completes an operation it did not invoke"
                 ));
             }
+            // The file has only completions. Positions start at 1, so 0 precedes all events.
             (_, None) => {
                 let previous = last_completions.insert(process.clone(), at).unwrap_or(0);
                 ops.push(Paired::begin(&event, number, previous, time));

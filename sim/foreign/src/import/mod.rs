@@ -218,23 +218,32 @@ enum Format {
 
 impl Format {
     /// Detects the format from the first characters and from required field names. The text is not
-    /// parsed, so that a broken file gets the error of its own format. A value that equals such a
+    /// parsed, so that a broken file gets the error of its own format. A nested field with such a
     /// name can therefore select the wrong reader, which then refuses the file.
     fn of(text: &str) -> Option<Format> {
-        let has = |words: &[&str]| words.iter().any(|word| text.contains(word));
         if is_json(text) {
             let signs: [(&[&str], Format); 3] = [
                 (&["\"Input\"", "\"input\""], Format::Operations),
                 (&["\"history\"", "\"operations\""], Format::Record),
                 (&["\"process\""], Format::Events),
             ];
-            return signs.into_iter().find(|(words, _)| has(words)).map(|(_, format)| format);
+            let has_any = |names: &[&str]| names.iter().any(|name| has_field(text, name));
+            return signs.into_iter().find(|(names, _)| has_any(names)).map(|(_, format)| format);
         }
         let is_edn = text.starts_with(['{', '[', '(', '#', ';']);
         let is_empty = text.chars().all(|it| it.is_whitespace() || "[]()".contains(it));
-        let is_history = has(&[":type", ":process"]) || is_empty;
+        let is_history = text.contains(":type") || text.contains(":process") || is_empty;
         (is_edn && is_history).then_some(Format::Edn)
     }
+}
+
+/// Whether a quoted string occurs in a JSON text as the name of a field, and not only as a value.
+/// The text may be cut off right after the name.
+fn has_field(json: &str, quoted: &str) -> bool {
+    json.match_indices(quoted).any(|(start, _)| {
+        let rest = json[start + quoted.len()..].trim_start();
+        rest.is_empty() || rest.starts_with(':')
+    })
 }
 
 /// Whether a text is a JSON object or an array of them, and not a vector of EDN's maps.

@@ -90,6 +90,13 @@ fn a_record_that_is_cut_off_names_line_and_column() {
 }
 
 #[test]
+fn a_value_that_equals_a_field_of_another_format_does_not_select_that_format() {
+    let event = r#"{"process": 0, "type": "invoke", "f": "write", "value": "input"}"#;
+    assert_eq!(Format::of(event), Some(Format::Events));
+    assert_eq!(Format::of(r#"{"scenario": "input", "history" : {}}"#), Some(Format::Record));
+}
+
+#[test]
 fn an_unknown_format_error_lists_the_supported_formats() {
     let directory = std::env::temp_dir().join(format!("detsim-import-{}", std::process::id()));
     std::fs::create_dir_all(&directory).expect("there is room");

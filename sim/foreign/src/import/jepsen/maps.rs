@@ -62,15 +62,10 @@ pub(super) fn event(
     };
     match map.get("process") {
         Some(Edn::Integer(_)) => {}
-        // Jepsen numbers its clients and names its nemesis. Other tools name their clients too, so
-        // a name alone does not identify a nemesis.
-        Some(name) => {
-            let is_known = FUNCTIONS.contains(&event.function());
-            let is_request = is_known || matches!(kind, Some(EventType::Ok | EventType::Fail));
-            if name.to_string().contains("nemesis") || !is_request {
-                return Ok(None);
-            }
-        }
+        Some(name) if is_nemesis(name, &event) => return Ok(None),
+        Some(_) => {}
+        // Transactions may come without processes. `events::pair` then treats each as a client of
+        // its own, provided that the history has no invocations.
         None if event.function() == "txn" => {}
         None => return Err(NO_PROCESS),
     }
@@ -89,4 +84,15 @@ pub(super) fn event(
         unsupported.field(name, &format!("line {line}"));
     }
     Ok(Some(event))
+}
+
+/// Whether an event whose process has a `name` instead of a number comes from a nemesis.
+///
+/// Jepsen numbers its clients and names its nemesis, but other tools name their clients too. So a
+/// process without "nemesis" in its name counts as a client if the event looks like a request: it
+/// has a supported function, or it completes with `:ok` or `:fail`, where a nemesis uses `:info`.
+fn is_nemesis(name: &Edn, event: &Event) -> bool {
+    let is_request = FUNCTIONS.contains(&event.function())
+        || matches!(event.kind, EventType::Ok | EventType::Fail);
+    name.to_string().contains("nemesis") || !is_request
 }

@@ -25,6 +25,16 @@ pub(super) enum Candidate {
     Optional(u32),
 }
 
+impl Candidate {
+    /// The candidate's preconditions and effects.
+    fn steps(self, machine: &Machine) -> &[Step<Value>] {
+        match self {
+            Candidate::Required(item) => &machine.required[item as usize].steps,
+            Candidate::Optional(class) => &machine.optional[class as usize].steps,
+        }
+    }
+}
+
 /// A placed operation.
 pub(super) struct Placed {
     pub what: Candidate,
@@ -111,10 +121,7 @@ impl<'a> Position<'a> {
 
     /// An operation's preconditions and effects.
     pub fn steps(&self, what: Candidate) -> &[Step<Value>] {
-        match what {
-            Candidate::Required(item) => &self.machine.required[item as usize].steps,
-            Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
-        }
+        what.steps(self.machine)
     }
 
     /// A candidate's index in the history; for a class, that of its first operation.
@@ -229,11 +236,7 @@ impl<'a> Position<'a> {
     /// Updates `expected` and `suppliers` after the number of unplaced operations like `what` has
     /// changed by `change`.
     fn adjust_counts(&mut self, what: Candidate, change: i32) {
-        let steps = match what {
-            Candidate::Required(item) => &self.machine.required[item as usize].steps,
-            Candidate::Optional(class) => &self.machine.optional[class as usize].steps,
-        };
-        for step in steps {
+        for step in what.steps(self.machine) {
             if let (Precondition::Is(value), Candidate::Required(_)) = (step.precondition, what) {
                 let expected = &mut self.expected[value.0 as usize];
                 *expected = expected.wrapping_add_signed(change);

@@ -13,6 +13,13 @@ pub(super) struct Value(pub u32);
 /// Any value that was not observed and cannot become an observed one.
 pub(super) const UNOBSERVED: Value = Value(0);
 
+impl Value {
+    /// The value at an index of `Values::observed`. These numbers begin after `UNOBSERVED`.
+    fn at(index: usize) -> Value {
+        Value(index as u32 + 1)
+    }
+}
+
 /// A cell's content as recorded in the history.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Content {
@@ -49,6 +56,7 @@ impl Values {
             observed,
             prefixes: Vec::new(),
             prefix_numbers: BTreeMap::new(),
+            // The first entry is that of `UNOBSERVED`, which reaches nothing.
             reach: vec![Range::default()],
             appended: BTreeMap::new(),
             has_appends,
@@ -56,7 +64,7 @@ impl Values {
         for index in 0..values.observed.len() {
             let reach = match &values.observed[index] {
                 (cell, Content::Text(text)) if has_appends => values.beginning_with(*cell, text),
-                _ => index as u32 + 1..index as u32 + 2,
+                _ => Value::at(index).0..Value::at(index + 1).0,
             };
             values.reach.push(reach);
         }
@@ -66,6 +74,11 @@ impl Values {
     /// The number of observed values, plus one for `UNOBSERVED`.
     pub fn count(&self) -> usize {
         self.observed.len() + 1
+    }
+
+    /// The cell and the content of an observed value; `None` for `UNOBSERVED` and for a prefix.
+    fn entry(&self, value: Value) -> Option<&(usize, Content)> {
+        self.observed.get((value.0 as usize).checked_sub(1)?)
     }
 
     /// The half-open range of a cell's observed values that start with `text`.
@@ -81,7 +94,7 @@ impl Values {
                 && matches!(content, Content::Text(observed) if observed.starts_with(text))
         };
         let count = self.observed[first..].partition_point(begins);
-        first as u32 + 1..(first + count) as u32 + 1
+        Value::at(first).0..Value::at(first + count).0
     }
 
     /// The number of a cell's content. A prefix of an observed text gets one at its first use.
@@ -90,7 +103,7 @@ impl Values {
             .observed
             .binary_search_by(|(its_cell, observed)| (*its_cell, observed).cmp(&(cell, content)));
         match (found, content) {
-            (Ok(index), _) => Value(index as u32 + 1),
+            (Ok(index), _) => Value::at(index),
             (Err(_), Content::Text(text)) if self.has_appends => self.intern_prefix(cell, text),
             _ => UNOBSERVED,
         }
@@ -122,7 +135,7 @@ impl Values {
         if let Some(&known) = self.appended.get(&(value, text_number)) {
             return known;
         }
-        let longer = match self.observed.get(value.0 as usize - 1) {
+        let longer = match self.entry(value) {
             Some((_, Content::Text(before))) => format!("{before}{text}"),
             Some((_, Content::Version(_))) => return UNOBSERVED,
             None => format!("{}{text}", self.prefixes[value.0 as usize - self.count()].1),
@@ -135,9 +148,8 @@ impl Values {
     /// The version after this one, or `UNOBSERVED` if that has no number. The versions that were
     /// given to [`Self::new`] must have no gaps.
     pub fn next(&self, value: Value) -> Value {
-        let entry = |value: Value| self.observed.get((value.0 as usize).checked_sub(1)?);
         let next = Value(value.0 + 1);
-        match (entry(value), entry(next)) {
+        match (self.entry(value), self.entry(next)) {
             (Some((cell, Content::Version(_))), Some((next_cell, _))) if cell == next_cell => next,
             _ => UNOBSERVED,
         }
@@ -150,7 +162,7 @@ impl Values {
 
     /// The content of an observed value. Panics for any other value.
     pub fn content(&self, value: u32) -> &Content {
-        let (_, content) = &self.observed[value as usize - 1];
+        let (_, content) = self.entry(Value(value)).expect("the value was observed");
         content
     }
 }

@@ -109,6 +109,8 @@ fn group_by_object<'a>(
                     let own = own.get(key.as_str()).map_or(&[][..], Vec::as_slice);
                     let reads = &mut objects.entry(key).or_default().reads;
                     let earlier = reads.last().filter(|last| last.operation == index);
+                    // Without the operation's own additions, each of its reads must show the same
+                    // version. Only the first is kept.
                     let before = found.strip_suffix(own);
                     match (before, earlier) {
                         (Some(before), Some(earlier)) if earlier.found == before => {}
@@ -118,7 +120,7 @@ fn group_by_object<'a>(
                         }
                         _ => {
                             let fact = "contradicts its own earlier reads and appends";
-                            violations.push(internal(operations, index, key, fact));
+                            violations.push(report_internal(operations, index, key, fact));
                         }
                     }
                 }
@@ -129,7 +131,7 @@ fn group_by_object<'a>(
 }
 
 /// Reports a read that contradicts the other accesses of its own operation.
-fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> Violation {
+fn report_internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> Violation {
     let text = format!("{}: its read of {key} {fact}", operations[reader].name());
     Violation { rule: Rule::Internal, operations: vec![reader], text }
 }
@@ -138,6 +140,7 @@ fn internal(operations: &[Operation], reader: usize, key: &str, fact: &str) -> V
 fn took_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -> Vec<bool> {
     let mut has_effect: Vec<bool> = operations.iter().map(|it| it.end == End::Done).collect();
     for object in objects.values() {
+        // The elements that have an adder of which no effect is known yet.
         let mut uncertain = object.added.clone();
         uncertain.retain(|_, adders| adders.iter().any(|it| !has_effect[*it]));
         if uncertain.is_empty() {
@@ -165,7 +168,7 @@ impl Judge<'_> {
     /// Checks that the elements of the longest read of a list are explained, and that every read is
     /// a prefix of it.
     fn check_prefixes(&self, longest: &Read<'_>) -> Result<(), Vec<Violation>> {
-        let mut violations = self.unexplained(&longest.found);
+        let mut violations = self.report_unexplained(&longest.found);
         for read in self.object.reads.iter().filter(|it| !longest.found.starts_with(&it.found)) {
             let text = format!(
                 "{} and {} show the elements of {} in incompatible orders",
@@ -187,7 +190,7 @@ impl Judge<'_> {
             self.check_prefixes(longest)?;
         }
         let found = longest.map_or(&[][..], |longest| longest.found.as_slice());
-        let unread = self.unread(found);
+        let unread = self.unread_adders(found);
         let mut violations = Vec::new();
         let mut versions = vec![Version::default()];
         // How long the list is in each version.
@@ -201,21 +204,28 @@ impl Judge<'_> {
             length += elements.len();
             lengths.push(length);
             versions.push(Version::written_by(vec![writer]));
-            violations.extend(self.reordered(read, writer, elements));
+            violations.extend(self.report_reordered(read, writer, elements));
+            // The longest read shows only some of this writer's elements. If the writer is that
+            // reader itself, the next loop reports it as inconsistent instead.
             if unread.contains(&writer) && writer != read.operation {
-                violations.push(self.intermediate(read, writer));
+                violations.push(self.report_intermediate(read, writer));
             }
         }
         for read in reads {
             match lengths.binary_search(&read.found.len()) {
                 _ if self.shows_own(read) => {
                     let fact = "contains an element that the same transaction appends only later";
-                    violations.push(internal(self.operations, read.operation, self.key, fact));
+                    violations.push(report_internal(
+                        self.operations,
+                        read.operation,
+                        self.key,
+                        fact,
+                    ));
                 }
                 Ok(version) => versions[version].readers.push(read.operation),
                 // The read ends within the elements of one operation.
                 Err(version) => {
-                    violations.push(self.intermediate(read, versions[version].writers[0]))
+                    violations.push(self.report_intermediate(read, versions[version].writers[0]))
                 }
             }
         }
@@ -240,7 +250,13 @@ impl Judge<'_> {
     }
 
     /// Reports a read that shows one operation's `elements` out of the order of their appends.
-    fn reordered(&self, read: &Read<'_>, writer: usize, elements: &[&str]) -> Option<Violation> {
+    fn report_reordered(
+        &self,
+        read: &Read<'_>,
+        writer: usize,
+        elements: &[&str],
+    ) -> Option<Violation> {
+        // Each search resumes where the previous one ended, so this tests for a subsequence.
         let mut appended = self.added_by(writer);
         if elements.iter().all(|element| appended.any(|it| it == *element)) {
             return None;
@@ -256,14 +272,14 @@ impl Judge<'_> {
     }
 
     /// The operations that took effect and added an element that was never read.
-    fn unread(&self, found: &[&str]) -> BTreeSet<usize> {
+    fn unread_adders(&self, found: &[&str]) -> BTreeSet<usize> {
         let found: BTreeSet<&str> = found.iter().copied().collect();
         let unread = self.object.added.iter().filter(|(element, _)| !found.contains(*element));
         unread.flat_map(|(_, adders)| adders).copied().filter(|it| self.has_effect[*it]).collect()
     }
 
     /// Reports elements that are duplicated, or that no operation can have added.
-    fn unexplained(&self, found: &[&str]) -> Vec<Violation> {
+    fn report_unexplained(&self, found: &[&str]) -> Vec<Violation> {
         let mut seen = BTreeSet::new();
         let mut violations = Vec::new();
         for element in found {
@@ -271,13 +287,15 @@ impl Judge<'_> {
             if !is_twice && self.object.added.contains_key(element) {
                 continue;
             }
-            let times = if is_twice { 2 } else { 1 };
+            // The first read that shows the problem is blamed.
+            let copies_min = if is_twice { 2 } else { 1 };
             let count = |read: &Read<'_>| read.found.iter().filter(|it| *it == element).count();
-            let reader = self.object.reads.iter().find(|read| count(read) >= times);
+            let reader = self.object.reads.iter().find(|read| count(read) >= copies_min);
             let reader = reader.expect("some read returned the element").operation;
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
-            let failed = (0..self.operations.len()).find(adds);
-            let (rule, why) = match failed {
+            // `added` lacks only the operations that failed. So if it lacks the element, any
+            // operation that adds the element has failed.
+            let (rule, why) = match (0..self.operations.len()).find(adds) {
                 _ if is_twice => (Rule::DuplicateElement, format!("{element} appears twice")),
                 Some(failed) => {
                     let failed = self.name(failed);
@@ -295,7 +313,7 @@ impl Judge<'_> {
     }
 
     /// Reports a read that shows some elements of one operation, but not all.
-    fn intermediate(&self, read: &Read<'_>, writer: usize) -> Violation {
+    fn report_intermediate(&self, read: &Read<'_>, writer: usize) -> Violation {
         let text = format!(
             "{} shows only part of what {} added to {}",
             self.name(read.operation),
@@ -312,25 +330,25 @@ impl Judge<'_> {
         reads.sort_by_key(|read| read.found.len());
         let mut violations: Vec<Violation> = Vec::new();
         let mut versions = vec![Version::default()];
-        let mut last: &[&str] = &[];
+        let mut previous: &[&str] = &[];
         for read in &reads {
-            if read.found != last {
-                let new = without(&read.found, last);
-                violations.extend(self.unexplained(&new));
-                if !without(last, &read.found).is_empty() {
-                    violations.push(self.incomparable(read));
-                } else if new.len() + last.len() != read.found.len() {
+            if read.found != previous {
+                let new = without(&read.found, previous);
+                violations.extend(self.report_unexplained(&new));
+                if !without(previous, &read.found).is_empty() {
+                    violations.push(self.report_incomparable(read));
+                } else if new.len() + previous.len() != read.found.len() {
                     // The two reads show some old element a different number of times.
-                    violations.extend(self.unexplained(&read.found));
+                    violations.extend(self.report_unexplained(&read.found));
                 }
                 let adders = new.iter().filter_map(|element| self.object.added.get(*element));
                 versions.push(version_added_by(adders, intervals));
-                last = &read.found;
+                previous = &read.found;
             }
             let version = versions.last_mut().expect("the initial version exists");
             version.readers.push(read.operation);
         }
-        let lost = self.lost();
+        let lost = self.report_lost();
         if !lost.is_empty() {
             // A lost element also makes reads incomparable, and is the clearer finding.
             violations.retain(|violation| violation.rule != Rule::IncompatibleOrder);
@@ -339,16 +357,17 @@ impl Judge<'_> {
         if !violations.is_empty() {
             return Err(violations);
         }
-        let rest = self.object.added.iter().filter(|(element, adders)| {
-            last.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
+        // The additions that no read shows form one last version.
+        let unread = self.object.added.iter().filter(|(element, adders)| {
+            previous.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
         });
-        versions.push(version_added_by(rest.map(|(_, adders)| adders), intervals));
+        versions.push(version_added_by(unread.map(|(_, adders)| adders), intervals));
         Ok(versions)
     }
 
     /// Reports a read that lacks an element of a smaller or equally large read, so that neither
     /// contains the other.
-    fn incomparable(&self, read: &Read<'_>) -> Violation {
+    fn report_incomparable(&self, read: &Read<'_>) -> Violation {
         let is_other = |other: &&Read<'_>| {
             other.found.len() <= read.found.len() && !without(&other.found, &read.found).is_empty()
         };
@@ -370,7 +389,7 @@ impl Judge<'_> {
     }
 
     /// Reports reads that lack an element acknowledged before their invocation.
-    fn lost(&self) -> Vec<Violation> {
+    fn report_lost(&self) -> Vec<Violation> {
         let returned = |adder: &usize| self.operations[*adder].returned;
         // Each element with the addition that returned first, ordered by the time of that return.
         let mut added = Vec::with_capacity(self.object.added.len());

@@ -77,13 +77,14 @@ impl Order {
     pub fn add_object(&mut self, versions: &[Version]) {
         let object = self.objects;
         self.objects += 1;
-        let mut last: Option<usize> = None;
+        // The barrier that follows the readers of the previous version.
+        let mut previous: Option<usize> = None;
         for (index, version) in versions.iter().enumerate() {
             let written = self.add_barrier(Node::Written(object));
             for &writer in &version.writers {
                 self.after[writer].push(written);
-                if let Some(last) = last {
-                    self.after[last].push(writer);
+                if let Some(previous) = previous {
+                    self.after[previous].push(writer);
                 }
             }
             let read = self.add_barrier(Node::Read(object));
@@ -91,12 +92,13 @@ impl Order {
             let next = versions.get(index + 1).map_or(&[][..], |next| &next.writers);
             for &reader in &version.readers {
                 self.after[written].push(reader);
-                // The sole writer of the next version may also have read this one.
+                // The sole writer of the next version may also have read this one. With this edge,
+                // it would have to precede itself.
                 if next != [reader] {
                     self.after[reader].push(read);
                 }
             }
-            last = Some(read);
+            previous = Some(read);
         }
     }
 
@@ -191,18 +193,22 @@ impl Order {
         for pair in path.windows(2) {
             let from = self.nodes[pair[0]];
             let to = self.nodes[pair[1]];
+            // The barrier after an operation shows whether it wrote or read, and so does the
+            // barrier before one. An operation between two barriers of one object is left out.
             match (from, to) {
                 (Node::Operation(from), Node::Written(of) | Node::Read(of))
                     if object != Some(of) =>
                 {
                     object = Some(of);
                     indices.push(from);
-                    kinds
-                        .push(DependencyKind { misses: matches!(to, Node::Read(_)), finds: false });
+                    kinds.push(DependencyKind {
+                        is_anti_dependency: matches!(to, Node::Read(_)),
+                        is_read_dependency: false,
+                    });
                 }
                 (Node::Written(_) | Node::Read(_), Node::Operation(_)) => {
                     let last = kinds.last_mut().expect("an operation came before");
-                    last.finds = matches!(from, Node::Written(_));
+                    last.is_read_dependency = matches!(from, Node::Written(_));
                 }
                 _ => {}
             }
@@ -220,9 +226,9 @@ impl Order {
         let steps =
             indices.windows(2).map(|pair| format!("{} before {}", name(&pair[0]), name(&pair[1])));
         let mut text = format!("the reads require {}", Vec::from_iter(steps).join(", and "));
-        let misses = kinds.iter().filter(|kind| kind.misses).count();
-        let finds = kinds.iter().any(|kind| kind.finds);
-        let [cyclic, real_time] = match (misses, finds) {
+        let anti_dependencies = kinds.iter().filter(|kind| kind.is_anti_dependency).count();
+        let has_read_dependency = kinds.iter().any(|kind| kind.is_read_dependency);
+        let [cyclic, real_time] = match (anti_dependencies, has_read_dependency) {
             (0, false) => [Rule::G0, Rule::G0Realtime],
             (0, true) => [Rule::G1c, Rule::G1cRealtime],
             (1, _) => [Rule::GSingle, Rule::GSingleRealtime],
@@ -230,6 +236,7 @@ impl Order {
         };
         let rule = match closed {
             Closed::ByOrder => {
+                // A cycle lists its first operation at both ends.
                 indices.pop();
                 cyclic
             }
@@ -245,12 +252,13 @@ impl Order {
     }
 }
 
-/// The kind of dependency between two operations.
+/// The kind of dependency between two operations, in Adya's terms. If neither flag is set, the
+/// second overwrote the first (ww). Both can be set, because `Order::steps` merges edges.
 struct DependencyKind {
-    /// The first did not see the second's write (rw).
-    misses: bool,
-    /// The second saw the first's write (wr).
-    finds: bool,
+    /// Whether the first did not see the second's write (rw).
+    is_anti_dependency: bool,
+    /// Whether the second read a version that follows the first (wr).
+    is_read_dependency: bool,
 }
 
 /// Why a dependency path is a violation.

@@ -41,7 +41,7 @@ pub(super) struct Placed {
     /// The number of cell changes before this operation.
     changes: usize,
     /// The hash sum before this operation.
-    sum: u128,
+    hash: u128,
 }
 
 /// The state of a search.
@@ -51,7 +51,7 @@ pub(super) struct Position<'a> {
     /// Calls and returns of the required operations that are not placed yet.
     pub calls: Calls,
     /// The number of unplaced required operations.
-    pub left: usize,
+    pub unplaced: usize,
     /// The value that each cell holds now.
     pub cells: Vec<Value>,
     /// Every change of a cell, with what it held before.
@@ -59,9 +59,9 @@ pub(super) struct Position<'a> {
     /// The placed operations, in order.
     pub path: Vec<Placed>,
     /// A hash sum over the placed required operations and the cell values.
-    pub sum: u128,
+    pub hash: u128,
     /// For each observed value, how many unplaced required operations read it.
-    pub expected: Vec<u32>,
+    pub readers: Vec<u32>,
     /// For each observed value, how many unplaced operations write it or a prefix of it.
     suppliers: Vec<u32>,
     /// How many optional operations of each class are placed. With `Supply::Endless`, all stay 0.
@@ -81,25 +81,25 @@ impl<'a> Position<'a> {
         let count = machine.values.count();
         let cells = machine.initial.clone();
         let hashes = cells.iter().enumerate().map(|(cell, value)| cell_hash(cell, *value));
-        let sum = hashes.fold(0, u128::wrapping_add);
+        let hash = hashes.fold(0, u128::wrapping_add);
         let mut position = Position {
             supply,
             calls: Calls::new(
                 machine.required.iter().map(|item| (item.invoked, item.returned)),
                 u64::MAX,
             ),
-            left: machine.required.len(),
+            unplaced: machine.required.len(),
             cells,
             changes: Vec::new(),
             path: Vec::with_capacity(machine.required.len()),
-            sum,
-            expected: vec![0; count],
+            hash,
+            readers: vec![0; count],
             suppliers: vec![0; count],
             used: vec![0; machine.optional.len()],
             in_use: Vec::new(),
             machine,
         };
-        for item in 0..position.left as u32 {
+        for item in 0..position.unplaced as u32 {
             position.adjust_counts(Candidate::Required(item), 1);
         }
         for class in 0..position.used.len() {
@@ -111,7 +111,7 @@ impl<'a> Position<'a> {
 
     /// How many required operations are placed.
     pub fn placed(&self) -> usize {
-        self.machine.required.len() - self.left
+        self.machine.required.len() - self.unplaced
     }
 
     /// Whether visited states must be distinguished by the optional operations used to reach them.
@@ -164,14 +164,15 @@ impl<'a> Position<'a> {
     /// Places an operation that fits. Returns a value that this makes unreachable although an
     /// unplaced operation must still read it, if there is one.
     pub fn place(&mut self, what: Candidate) -> Option<Value> {
-        self.path.push(Placed { what, changes: self.changes.len(), sum: self.sum });
+        self.path.push(Placed { what, changes: self.changes.len(), hash: self.hash });
         match what {
             Candidate::Required(item) => {
                 self.adjust_counts(what, -1);
-                self.left -= 1;
-                self.sum = self.sum.wrapping_add(mix(0, u64::from(item)));
+                self.unplaced -= 1;
+                self.hash = self.hash.wrapping_add(mix(0, u64::from(item)));
                 self.calls.lift(item);
             }
+            // An endless supply is not used up, so no count changes.
             Candidate::Optional(_) if self.supply == Supply::Endless => {}
             Candidate::Optional(class) => {
                 self.adjust_counts(what, -1);
@@ -181,45 +182,45 @@ impl<'a> Position<'a> {
                 }
             }
         }
-        let mut missed = None;
+        let mut stranded = None;
         for index in 0..self.steps(what).len() {
             let step = self.steps(what)[index];
             let held = self.cells[step.cell];
             let after = self.value_after(&step);
             if held != after {
                 self.set(step.cell, after);
-                missed = missed.or_else(|| self.missed(held, after));
+                stranded = stranded.or_else(|| self.stranded_value(held, after));
             }
         }
-        missed
+        stranded
     }
 
     fn set(&mut self, cell: usize, after: Value) {
         let held = std::mem::replace(&mut self.cells[cell], after);
         self.changes.push((cell, held));
-        self.sum =
-            self.sum.wrapping_sub(cell_hash(cell, held)).wrapping_add(cell_hash(cell, after));
+        self.hash =
+            self.hash.wrapping_sub(cell_hash(cell, held)).wrapping_add(cell_hash(cell, after));
     }
 
     /// A value that is still needed but becomes unreachable when `after` replaces `held`.
-    fn missed(&self, held: Value, after: Value) -> Option<Value> {
+    fn stranded_value(&self, held: Value, after: Value) -> Option<Value> {
         let kept = self.machine.values.reach(after);
-        let mut past = self.machine.values.reach(held).filter(|value| !kept.contains(value));
-        past.find(|&it| self.expected[it as usize] > 0 && self.suppliers[it as usize] == 0)
+        let mut lost = self.machine.values.reach(held).filter(|value| !kept.contains(value));
+        lost.find(|&value| self.readers[value as usize] > 0 && self.suppliers[value as usize] == 0)
             .map(Value)
     }
 
     /// Undoes the last placement.
     pub fn undo(&mut self) {
-        let Placed { what, changes, sum } = self.path.pop().expect("there is a placement to undo");
+        let Placed { what, changes, hash } = self.path.pop().expect("there is a placement to undo");
         for (cell, held) in self.changes.drain(changes..).rev() {
             self.cells[cell] = held;
         }
-        self.sum = sum;
+        self.hash = hash;
         match what {
             Candidate::Required(item) => {
                 self.adjust_counts(what, 1);
-                self.left += 1;
+                self.unplaced += 1;
                 self.calls.put_back(item);
             }
             Candidate::Optional(_) if self.supply == Supply::Endless => {}
@@ -227,19 +228,20 @@ impl<'a> Position<'a> {
                 self.adjust_counts(what, 1);
                 self.used[class as usize] -= 1;
                 if self.used[class as usize] == 0 {
+                    // Placements are undone in reverse, so this class is the last entry.
                     self.in_use.pop();
                 }
             }
         }
     }
 
-    /// Updates `expected` and `suppliers` after the number of unplaced operations like `what` has
+    /// Updates `readers` and `suppliers` after the number of unplaced operations like `what` has
     /// changed by `change`.
     fn adjust_counts(&mut self, what: Candidate, change: i32) {
         for step in what.steps(self.machine) {
             if let (Precondition::Is(value), Candidate::Required(_)) = (step.precondition, what) {
-                let expected = &mut self.expected[value.0 as usize];
-                *expected = expected.wrapping_add_signed(change);
+                let readers = &mut self.readers[value.0 as usize];
+                *readers = readers.wrapping_add_signed(change);
             }
             if let CellEffect::Set(value) = step.effect {
                 for value in self.machine.values.reach(value) {

@@ -89,7 +89,9 @@ pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
     if longest.is_proven {
         return Some(longest);
     }
-    let pruned = attempt(Goal::Complete).filter(|it| it.obstacle.placed > longest.obstacle.placed);
+    // The budget ran out. The search for a complete order prunes more, so it may get further.
+    let pruned =
+        attempt(Goal::Complete).filter(|other| other.obstacle.placed > longest.obstacle.placed);
     pruned.or(Some(longest))
 }
 
@@ -109,23 +111,35 @@ enum Next {
 /// A state with several continuations.
 struct Choice {
     /// The length of the path to this state.
-    placed: usize,
+    depth: usize,
     /// The index in `untried` at which this state's continuations begin.
-    first: usize,
+    first_untried: usize,
     /// If set, the only continuation: a sequence that ends with an operation of unknown outcome.
     detour: Option<Vec<Candidate>>,
 }
 
+/// How many optional operations of one class are placed.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct ClassUse {
+    class: u32,
+    count: u32,
+}
+
+/// One depth-first search for an order.
 struct Search<'a> {
     goal: Goal,
     at: Position<'a>,
     optional_index: OptionalIndex,
+    /// The states to backtrack to, as a stack in ascending order of depth.
     choices: Vec<Choice>,
     /// The untried continuations of all choices, as a stack.
     untried: Vec<Candidate>,
+    /// The hashes of the visited states, if optional operations are not counted.
     visited: BTreeSet<u128>,
-    /// Visited states, with the number of optional operations of each class used to reach them.
-    visited_with: BTreeMap<u128, Vec<Vec<(u32, u32)>>>,
+    /// Otherwise the visited states, each with the smallest multisets of optional operations that
+    /// have been used to reach it.
+    visited_with: BTreeMap<u128, Vec<Vec<ClassUse>>>,
+    /// What stopped the longest attempt so far.
     obstacle: Option<Obstacle>,
     /// The path to the obstacle.
     longest: Vec<Candidate>,
@@ -157,10 +171,10 @@ impl<'a> Search<'a> {
         // False while the last placement has destroyed a value that must still be read.
         let mut is_viable = true;
         loop {
-            let before = self.untried.len();
+            let first_untried = self.untried.len();
             if is_viable {
                 let until = self.place_reads();
-                if self.at.left == 0 {
+                if self.at.unplaced == 0 {
                     return Found::Order;
                 }
                 let is_new = self.record_visit();
@@ -175,13 +189,14 @@ impl<'a> Search<'a> {
             {
                 return Found::Nothing(obstacle);
             }
-            if self.untried.len() > before {
-                let placed = self.at.path.len();
-                self.choices.push(Choice { placed, first: before, detour: None });
+            if self.untried.len() > first_untried {
+                let depth = self.at.path.len();
+                self.choices.push(Choice { depth, first_untried, detour: None });
             }
             let Some(next) = self.backtrack() else {
                 if self.obstacle.is_none() {
-                    // Optional operations were tried, and led only to states already visited.
+                    // Optional operations were tried, and led only to states already visited. No
+                    // operation is more to blame than another, so take the first callable one.
                     self.note_stuck(self.callable[0]);
                 }
                 return Found::Nothing(self.obstacle.expect("an obstacle was recorded"));
@@ -201,20 +216,19 @@ impl<'a> Search<'a> {
     /// Backtracks to the last choice and takes its next continuation.
     fn backtrack(&mut self) -> Option<Next> {
         let choice = self.choices.last_mut()?;
-        let placed = choice.placed;
-        let first = choice.first;
+        let Choice { depth, first_untried, .. } = *choice;
         let detour = choice.detour.take();
-        while self.at.path.len() > placed {
+        while self.at.path.len() > depth {
             self.at.undo();
         }
-        self.shared = self.shared.min(placed);
+        self.shared = self.shared.min(depth);
         let next = match detour {
             Some(detour) => Next::Detour(detour),
             None => {
                 Next::One(self.untried.pop().expect("a choice is kept while it has continuations"))
             }
         };
-        if self.untried.len() == first {
+        if self.untried.len() == first_untried {
             self.choices.pop();
         }
         Some(next)
@@ -223,8 +237,8 @@ impl<'a> Search<'a> {
     /// Places an operation that fits. False if that destroys a value that another must read.
     fn place(&mut self, what: Candidate) -> bool {
         match self.at.place(what) {
-            Some(missed) if self.goal == Goal::Complete => {
-                self.note_missed(missed, what);
+            Some(stranded) if self.goal == Goal::Complete => {
+                self.note_stranded(stranded, what);
                 false
             }
             _ => true,
@@ -256,13 +270,13 @@ impl<'a> Search<'a> {
     fn record_visit(&mut self) -> bool {
         let at = &self.at;
         if !at.counts_optional() {
-            return self.visited.insert(at.sum);
+            return self.visited.insert(at.hash);
         }
         let used = at.in_use.iter().filter(|class| self.optional_index.is_useful(at, **class));
-        let mut used: Vec<(u32, u32)> =
-            used.map(|class| (*class, at.used[*class as usize])).collect();
+        let mut used: Vec<ClassUse> =
+            used.map(|&class| ClassUse { class, count: at.used[class as usize] }).collect();
         used.sort_unstable();
-        let known = self.visited_with.entry(at.sum).or_default();
+        let known = self.visited_with.entry(at.hash).or_default();
         if known.iter().any(|known| is_within(known, &used)) {
             return false;
         }
@@ -294,6 +308,9 @@ impl<'a> Search<'a> {
     }
 
     /// Defers optional operations until the alternatives of the last few steps are exhausted.
+    ///
+    /// Each helper becomes a choice below those of the recent steps. By the time it is taken, the
+    /// search has undone those steps, so its detour repeats them and then places the helper.
     fn defer(&mut self, helpers: Vec<Candidate>) {
         /// How many steps back alternatives take priority. The number affects only the order in
         /// which the search tries continuations.
@@ -303,15 +320,16 @@ impl<'a> Search<'a> {
         }
         let here = self.at.path.len();
         let horizon = here.saturating_sub(LOOKBACK);
-        let index = self.choices.partition_point(|choice| choice.placed < horizon);
-        let (placed, first) = match self.choices.get(index) {
-            Some(choice) => (choice.placed, choice.first),
+        let index = self.choices.partition_point(|choice| choice.depth < horizon);
+        let (depth, first_untried) = match self.choices.get(index) {
+            Some(choice) => (choice.depth, choice.first_untried),
             None => (here, self.untried.len()),
         };
-        let way: Vec<Candidate> = self.at.path[placed..].iter().map(|placed| placed.what).collect();
+        let way_here: Vec<Candidate> =
+            self.at.path[depth..].iter().map(|placed| placed.what).collect();
         for helper in helpers {
-            let detour = Some(way.iter().copied().chain([helper]).collect());
-            self.choices.insert(index, Choice { placed, first, detour });
+            let detour = Some(way_here.iter().copied().chain([helper]).collect());
+            self.choices.insert(index, Choice { depth, first_untried, detour });
         }
     }
 
@@ -337,7 +355,7 @@ impl<'a> Search<'a> {
 
     /// Records an obstacle of the longest attempt: `writer` overwrote a value that another
     /// operation must read.
-    fn note_missed(&mut self, value: Value, writer: Candidate) {
+    fn note_stranded(&mut self, value: Value, writer: Candidate) {
         if !self.is_longest_attempt() {
             return;
         }
@@ -373,12 +391,11 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Whether the multiset `part` is contained in `total`. Both list classes in ascending order, each
-/// with its count.
-fn is_within(part: &[(u32, u32)], total: &[(u32, u32)]) -> bool {
+/// Whether the multiset `part` is contained in `total`. Both must be sorted by class.
+fn is_within(part: &[ClassUse], total: &[ClassUse]) -> bool {
     let mut total = total.iter();
-    part.iter().all(|(class, count)| {
-        let found = total.find(|(other, _)| other >= class);
-        found.is_some_and(|(other, has)| other == class && has >= count)
+    part.iter().all(|needed| {
+        let found = total.find(|held| held.class >= needed.class);
+        found.is_some_and(|held| held.class == needed.class && held.count >= needed.count)
     })
 }

@@ -89,8 +89,9 @@ impl OptionalIndex {
         helpers
     }
 
-    /// Whether the operation's result still has to be read. An observed version is needed if no
-    /// required operation created it.
+    /// Whether placing the operation here would produce something that the history needs. If it
+    /// creates an observed version, that version decides: it is needed unless a required operation
+    /// creates it. Otherwise it must change a cell to a value that is still needed.
     fn is_result_needed(&self, position: &mut Position<'_>, candidate: Candidate) -> bool {
         let steps = position.steps(candidate).to_vec();
         let version = steps.iter().find(|step| step.effect == CellEffect::Next);
@@ -108,6 +109,8 @@ impl OptionalIndex {
     pub fn is_useful(&self, position: &Position<'_>, class: u32) -> bool {
         position.steps(Candidate::Optional(class)).iter().any(|step| match step.effect {
             CellEffect::Set(value) => self.is_still_needed(position, value),
+            // What an append or an increment produces depends on the state, so any other step is
+            // assumed to be useful. That only makes the search prune less.
             _ => true,
         })
     }
@@ -116,7 +119,7 @@ impl OptionalIndex {
     /// some compare-and-swap has to fail.
     fn is_still_needed(&self, position: &Position<'_>, value: Value) -> bool {
         let is_read = |reached: u32| {
-            position.expected[reached as usize] > 0 || self.is_needed_by_optional[reached as usize]
+            position.readers[reached as usize] > 0 || self.is_needed_by_optional[reached as usize]
         };
         self.has_failed_swap || position.machine.values.reach(value).any(is_read)
     }

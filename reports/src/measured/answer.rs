@@ -1,7 +1,7 @@
 //! Writes the first sentences of a benchmark's report. They say whether the cluster sustained the
 //! load, how long requests took, what the bottleneck is, and which change would help most.
 
-use detsim_measure::benchmark::{Subject, Unit, WRITTEN};
+use detsim_measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject, Unit};
 use detsim_record::words::counted;
 
 use super::{causes, largest, rounded, show};
@@ -70,10 +70,9 @@ fn outage(subject: &Subject) -> Option<String> {
 
 /// Says how much the busiest disk wrote. Returns `None` if the disks were not measured.
 fn disk_writes(subject: &Subject) -> Option<String> {
-    let [bytes, syncs] = WRITTEN.map(|key| subject.median(key));
     // As in the sizes of a scenario, a megabyte has 2^20 bytes.
-    let megabytes = rounded(bytes? / f64::from(1 << 20));
-    let syncs = rounded(syncs?);
+    let megabytes = rounded(subject.median(DISK_BYTES)? / f64::from(1 << 20));
+    let syncs = rounded(subject.median(DISK_SYNCS)?);
     Some(format!("The busiest disk wrote {megabytes}MB/s, in {syncs} syncs a second."))
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_measure::benchmark::{Run, Subject, Unit, WRITTEN};
+use detsim_measure::benchmark::{DISK_SYNCS, Run, Subject, Unit};
 use detsim_measure::resources::{PARTS, Resource, Utilization, listed};
 use detsim_measure::saturation::Saturation;
 
@@ -113,10 +113,9 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
 /// Writes queue at the disk or at the CPU, so the busier of the two is blamed. Returns `None` if
 /// the syncs were not measured.
 fn disk_or_cpu(subject: &Subject, [_, disk, computing, waiting]: [f64; 4]) -> Option<String> {
-    let [_, syncs_per_second] = WRITTEN;
     // The share of the time that the disk spends in syncs, which includes transferring the data.
     // The disk time of the median write serves as an estimate of how long one sync takes.
-    let syncing = subject.median("write.disk_ns")? * subject.median(syncs_per_second)? / 1e9;
+    let syncing = subject.median("write.disk_ns")? * subject.median(DISK_SYNCS)? / 1e9;
     let is_mostly_transfer = subject.busy(Resource::DiskBandwidth) > syncing / 2.0;
     let disk_change =
         if is_mostly_transfer { "more disk bandwidth" } else { "a disk that syncs faster" };

@@ -36,8 +36,11 @@ pub struct Figure {
 /// The key of the saturation point.
 pub const SATURATION: &str = "saturation_per_s";
 
-/// The keys of the bytes per second and the syncs per second of the busiest disk.
-pub const WRITTEN: [&str; 2] = ["disk.bytes_per_s", "disk.syncs_per_s"];
+/// The key of the bytes per second that the busiest disk wrote.
+pub const DISK_BYTES: &str = "disk.bytes_per_s";
+
+/// The key of the syncs per second of the busiest disk.
+pub const DISK_SYNCS: &str = "disk.syncs_per_s";
 
 /// The latency figures of each kind of request, with their percentiles in hundredths of a percent.
 const PERCENTILES: [(&str, u32); 4] =
@@ -128,6 +131,7 @@ impl Run {
         for (kind, requests) in &measurement.requests {
             add_request_figures(&mut figures, kind, requests);
         }
+        // An outage that is not notable has the figure 0, so that it stays comparable between runs.
         let is_notable =
             |outage: &Outage| measurement.is_disturbed && outage.lasts >= Outage::NOTABLE;
         let notable_ns =
@@ -140,11 +144,12 @@ impl Run {
         if let Some(outage) = longest {
             figures.insert("outage_ns".to_owned(), Some(notable_ns(outage)));
         }
-        for (name, nanos) in PARTS.iter().zip(measurement.parts.into_iter().flatten()) {
+        for (name, nanos) in PARTS.iter().zip(measurement.latency_parts.into_iter().flatten()) {
             figures.insert(format!("write.{name}_ns"), Some(nanos as f64));
         }
-        for (key, rate) in WRITTEN.into_iter().zip(measurement.written.into_iter().flatten()) {
-            figures.insert(key.to_owned(), Some(rate));
+        if let Some(disk) = measurement.busiest_disk {
+            figures.insert(DISK_BYTES.to_owned(), Some(disk.bytes_per_s));
+            figures.insert(DISK_SYNCS.to_owned(), Some(disk.syncs_per_s));
         }
         Run {
             seed,
@@ -159,7 +164,8 @@ impl Run {
         }
     }
 
-    /// Records the run's saturation point.
+    /// Records the run's saturation point. Its figure is the lowest rate that overloaded the
+    /// cluster. Points outside the searched range rank below or above all others, as 0 or infinity.
     pub fn set_saturation(&mut self, found: Saturation) {
         let figure = match found {
             Saturation::Below(_) => Some(0.0),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use detsim_record::OutageSummary;
 
 use crate::latencies::{Latencies, WHOLE};
-use crate::resources::Utilization;
+use crate::resources::{DiskRates, Utilization};
 
 /// A cluster has not kept up if it serves less than this percentage of the load, as in `etcdctl
 /// check perf`.
@@ -121,10 +121,11 @@ pub struct Measurement {
     pub ramp: Vec<Interval>,
     /// How busy the hardware was, if it is simulated.
     pub utilizations: Option<Vec<Utilization>>,
-    /// See [`crate::resources::split_latency`].
-    pub parts: Option<[u64; 4]>,
-    /// See [`crate::resources::busiest_disk_rates`].
-    pub written: Option<[f64; 2]>,
+    /// The nanoseconds that each of [`crate::resources::PARTS`] adds to the median write, if the
+    /// hardware is simulated.
+    pub latency_parts: Option<[u64; 4]>,
+    /// How much the busiest disk wrote, if the hardware is simulated.
+    pub busiest_disk: Option<DiskRates>,
     /// Whether the period had a fault, an operator's request or a failed request. If not, a long
     /// wait counts as latency and not as an outage.
     pub is_disturbed: bool,

@@ -84,18 +84,30 @@ pub fn listed(all: &[Utilization]) -> String {
     })))
 }
 
-/// The bytes per second and syncs per second of the busiest disk. Returns `None` if no bytes were
+/// How much a disk wrote.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskRates {
+    /// The bytes written per second.
+    pub bytes_per_s: f64,
+    /// The syncs per second.
+    pub syncs_per_s: f64,
+}
+
+/// The rates of the disk that wrote the most bytes per second. Returns `None` if no bytes were
 /// written.
-pub fn busiest_disk_rates([first, last]: &[Usage; 2]) -> Option<[f64; 2]> {
+pub fn busiest_disk_rates([first, last]: &[Usage; 2]) -> Option<DiskRates> {
     let period_ns = last.at.since(first.at).as_nanos() as u64;
     let disks = first.hosts.iter().zip(&last.hosts).map(|(before, after)| {
         // An overloaded disk needs longer than the period to write what it received, so divide by
         // that time.
         let took_ns = period_ns.max(after.bandwidth_ns.saturating_sub(before.bandwidth_ns));
-        let counts = [(before.bytes, after.bytes), (before.syncs, after.syncs)];
-        counts.map(|(before, after)| 1e9 * after.saturating_sub(before) as f64 / took_ns as f64)
+        let per_second = |count: u64| 1e9 * count as f64 / took_ns as f64;
+        DiskRates {
+            bytes_per_s: per_second(after.bytes.saturating_sub(before.bytes)),
+            syncs_per_s: per_second(after.syncs.saturating_sub(before.syncs)),
+        }
     });
-    disks.filter(|[bytes, _]| *bytes > 0.0).max_by_key(|[bytes, _]| *bytes as u64)
+    disks.filter(|disk| disk.bytes_per_s > 0.0).max_by_key(|disk| disk.bytes_per_s as u64)
 }
 
 /// The names of the parts of a write's latency.

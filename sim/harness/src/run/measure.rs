@@ -194,9 +194,9 @@ pub fn measurement(history: &History) -> Measurement {
     let usage = usage.filter(|[first, last]| first.hosts.len() == last.hosts.len());
     Measurement {
         is_disturbed: is_disturbed(history, &period),
-        written: usage.and_then(resources::busiest_disk_rates),
+        busiest_disk: usage.and_then(resources::busiest_disk_rates),
         utilizations: usage.map(|usage| resources::utilizations(usage, &history.members)),
-        parts: usage.and_then(|usage| latency_parts(usage, &samples, &period)),
+        latency_parts: usage.and_then(|usage| latency_parts(usage, &samples, &period)),
         requests: RequestClass::WORDS
             .map(of_class)
             .into_iter()

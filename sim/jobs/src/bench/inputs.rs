@@ -8,7 +8,7 @@ use detsim::fault::{DiskModel, Throttling};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Named, Statement};
 use detsim::language::value::{Value, ValueType, show_size};
-use detsim::measure::benchmark::{Subject, WRITTEN};
+use detsim::measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject};
 use detsim::measure::resources::Resource;
 use detsim::workload::KV;
 use detsim_campaign::Choice;
@@ -178,7 +178,8 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
 fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let figure = |key: &str| subject.median(key).unwrap_or(0.0);
     let writes_per_s = figure("write.achieved_per_s");
-    let [bytes_per_s, syncs_per_s] = WRITTEN.map(figure);
+    let bytes_per_s = figure(DISK_BYTES);
+    let syncs_per_s = figure(DISK_SYNCS);
     // Bytes reach the disk in bursts, behind which a request can wait. There is one burst for each
     // commit of the database, or for each write if writes are rarer than commits. Without writes
     // the result is meaningless, and is not used.

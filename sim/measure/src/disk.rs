@@ -20,6 +20,9 @@ const SYNCS_MIN: u64 = 100;
 /// A share of 100%, in millionths.
 const MILLIONTHS: f64 = 1e6;
 
+/// The number of bytes in a mebibyte.
+const MIB: u64 = 1 << 20;
+
 /// The measurements of a disk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Measurements {
@@ -48,7 +51,7 @@ pub fn read(text: &str) -> Result<Measurements, String> {
     let mut disk = sync_times_of_fio(&jobs)?.measurements()?;
     if let Some(job) = named("iops") {
         disk.iops =
-            job["write"]["iops"].as_f64().map(round_to_three_digits).filter(|iops| *iops > 0);
+            job["write"]["iops"].as_f64().map(truncate_to_three_digits).filter(|iops| *iops > 0);
     }
     if let Some((small, large)) = named("wal").zip(named("large")) {
         disk.bandwidth = bandwidth(small, large);
@@ -57,7 +60,7 @@ pub fn read(text: &str) -> Result<Measurements, String> {
 }
 
 /// Rounds down to three significant digits.
-fn round_to_three_digits(number: f64) -> u64 {
+fn truncate_to_three_digits(number: f64) -> u64 {
     let unit = 10_u64.pow((number as u64).checked_ilog10().unwrap_or(0).saturating_sub(2));
     number as u64 / unit * unit
 }
@@ -72,7 +75,8 @@ fn bandwidth(small: &Value, large: &Value) -> Option<u64> {
         return None;
     }
     let bytes = large["write"]["io_bytes"].as_f64()? / large["write"]["total_ios"].as_f64()?;
-    Some(((bytes * 1e9 / transfer_ns) as u64 >> 20).max(1) << 20)
+    let bytes_per_s = (bytes * 1e9 / transfer_ns) as u64;
+    Some((bytes_per_s / MIB).max(1) * MIB)
 }
 
 /// The times of syncs as a file gives them, before they are rounded.
@@ -95,7 +99,7 @@ impl Distribution {
         let mut percentiles = Vec::new();
         for (share, nanos) in points {
             let share = (share * MILLIONTHS).round() as u32;
-            let nanos = round_to_three_digits(nanos);
+            let nanos = truncate_to_three_digits(nanos);
             // After rounding, the shares must still increase, and the times must not decrease.
             match percentiles.last() {
                 None => percentiles.push((share, nanos)),
@@ -202,18 +206,20 @@ fn interpolate(buckets: Vec<(f64, f64)>, all: f64, seconds: f64) -> Vec<(f64, f6
         lower = upper;
         below = count;
     }
+    // The first two points are the ends of the first bucket that has any syncs.
+    //
     // Most syncs of a fast disk fall into the first bucket. Use the histogram's sum to estimate
     // where in that bucket they lie. The estimate of the other buckets can use up the whole sum, so
     // the mean has a chosen floor of a fiftieth of the bucket's bound.
-    if let [(first, lower), (share, upper), ..] = &mut points[..] {
-        let mean = ((seconds * 1e9 - above_first) / (*share * all))
+    if let [(start_share, lower), (end_share, upper), ..] = &mut points[..] {
+        let mean = ((seconds * 1e9 - above_first) / (*end_share * all))
             .clamp(lower.max(*upper / 50.0), *upper);
         // The syncs are spread around that mean. They stay within the bucket, and take at least
         // half the mean.
-        let reach = (mean - *lower).min(*upper - mean).min(mean / 2.0);
-        *first = 0.0;
-        *lower = mean - reach;
-        *upper = mean + reach;
+        let half_width = (mean - *lower).min(*upper - mean).min(mean / 2.0);
+        *start_share = 0.0;
+        *lower = mean - half_width;
+        *upper = mean + half_width;
     }
     points
 }

@@ -95,6 +95,8 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
 fn waiting_counts(requests: &[(u64, u64)], period: &Range<u64>) -> [f64; PARTS * COUNTS] {
     let step = ((period.end - period.start) / (PARTS * COUNTS) as u64).max(1);
     let mut counts = [0.0; PARTS * COUNTS];
+    // Each slot first gets its change of the backlog, and then the sum of the changes so far. A
+    // time after the last slot, such as `NEVER`, changes nothing.
     for (at, change) in requests.iter().flat_map(|&(due, served)| [(due, 1.0), (served, -1.0)]) {
         if let Some(count) = counts.get_mut((at.saturating_sub(period.start) / step) as usize) {
             *count += change;
@@ -116,6 +118,7 @@ fn oscillates_upwards(requests: &[(u64, u64)], period: &Range<u64>) -> bool {
         |part: Range<usize>| Estimate::of(&counts[part]).expect("the range is not empty").median;
     let all = counts.len();
     let early = median(all / 8..all / 4);
+    // The extra request keeps a single waiting one from counting in a very small load.
     let large = requests.len() as f64 / 20.0 + 1.0;
     median(all / 2..all) > large.max(2.0 * early)
 }
@@ -126,10 +129,11 @@ pub fn guess(ramp: &[Interval]) -> u64 {
     // poor guess only makes the search longer.
     const QUEUED_NS: u64 = 100_000_000;
     let least = ramp.iter().map(|step| step.p50).min().unwrap_or(0);
-    let usual = least.saturating_mul(2).saturating_add(QUEUED_NS);
+    let unqueued_max = least.saturating_mul(2).saturating_add(QUEUED_NS);
     let served_min = SERVED_PERCENT_MIN as f64 / 100.0;
-    let kept =
-        ramp.iter().filter(|step| step.achieved >= served_min * step.offered && step.p50 <= usual);
+    let kept = ramp
+        .iter()
+        .filter(|step| step.achieved >= served_min * step.offered && step.p50 <= unqueued_max);
     kept.map(|step| step.offered as u64).max().unwrap_or(0)
 }
 
@@ -166,6 +170,7 @@ pub fn search<E>(
     let down = |rate: u64, factor: f64| ((rate as f64 / factor).ceil() as u64).min(rate - 1);
     let mut sustained = None;
     let mut overloading = None;
+    // A guess within `PRECISION` of the top starts there, since one trial may then end the search.
     let mut rate = if up(guess, PRECISION) >= most { most } else { guess.max(least) };
     let mut stride = PRECISION;
     loop {
@@ -185,8 +190,9 @@ pub fn search<E>(
             (None, _) if rate == least => return Ok(Saturation::Below(least)),
             (None, _) => down(rate, stride).max(least),
         };
-        // Grow the stride to slightly less than its square, so that bisection reaches `PRECISION`
-        // despite rounding.
+        // The stride grows until the point is bracketed. Each bisection takes the square root of the
+        // bracket's ratio, and so undoes one squaring. The factor of 0.99 leaves room for the
+        // rounding of rates, which could otherwise cost one more trial.
         stride = 0.99 * stride.powi(2);
     }
 }

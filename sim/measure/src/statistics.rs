@@ -30,19 +30,21 @@ impl Estimate {
         sorted.sort_unstable_by(f64::total_cmp);
         let count = sorted.len();
         let last = count.checked_sub(1)?;
-        // The number of samples below the true median is binomial. Use logarithms to avoid
-        // underflow.
+        // The interval begins at the highest rank, counted from 1, for which the probability that
+        // fewer samples lie below the true median is at most `ALPHA / 2`. The rank stays 0 if there
+        // is none. That number of samples is binomial: `tail` is the probability of fewer than
+        // `lower_rank`, and `ln_chance` that of exactly so many, as a logarithm to avoid underflow.
         let mut ln_chance = count as f64 * 0.5_f64.ln();
         let mut tail = 0.0;
-        let mut outside = 0_usize;
+        let mut lower_rank = 0_usize;
         while tail + ln_chance.exp() <= ALPHA / 2.0 {
             tail += ln_chance.exp();
-            ln_chance += ((count - outside) as f64 / (outside + 1) as f64).ln();
-            outside += 1;
+            ln_chance += ((count - lower_rank) as f64 / (lower_rank + 1) as f64).ln();
+            lower_rank += 1;
         }
-        let skipped = outside.saturating_sub(1);
+        let skipped = lower_rank.saturating_sub(1);
         let interval = (sorted[skipped], sorted[last - skipped]);
-        Some(Estimate { median: sorted[last / 2], interval, is_confident: outside > 0 })
+        Some(Estimate { median: sorted[last / 2], interval, is_confident: lower_rank > 0 })
     }
 }
 

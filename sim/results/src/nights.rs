@@ -259,8 +259,7 @@ impl FailureStatus {
 
     /// Whether the failure occurred tonight.
     pub fn is_seen(self) -> bool {
-        // The variants for failures that were seen are declared first.
-        self <= FailureStatus::Rare
+        matches!(self, Self::New | Self::Back | Self::Ongoing | Self::Rare)
     }
 }
 
@@ -375,6 +374,7 @@ impl<'a> FailureHistory<'a> {
     /// The line that mutes the failure as it was at its latest occurrence.
     pub fn mute_line(&self) -> String {
         let worst = self.failure.expectations.values().max();
+        // A badness of 0 means that the statement measures nothing.
         let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
         let value = worst.map(|value| format!(", {VALUE}{value}")).unwrap_or_default();
         format!("{}  # {SEEN_IN}{}{value}", self.name, self.last)
@@ -411,15 +411,16 @@ impl<'a> FailureHistory<'a> {
             }
         }
         // Records that version 0.2.0 wrote have no values, so compare with the first record that
-        // has some.
-        let muted = nights[muted_at..]
+        // has some. If none has any, no statement can have become worse, and the mute holds.
+        let when_muted = nights[muted_at..]
             .iter()
             .filter_map(|night| night.failures.get(self.name))
             .find(|failure| !failure.expectations.is_empty())?;
-        // A value in the mute's comment caps the recorded ones.
+        // If the archive was lost since the mute was added, the recorded values may already be the
+        // worse ones. So the value in the mute's comment caps them.
         let cap = number_after(nights.last()?.mute_reason(self.name)?, VALUE).unwrap_or(i64::MAX);
         for (statement, now) in &self.failure.expectations {
-            let Some(recorded) = muted.expectations.get(statement) else {
+            let Some(recorded) = when_muted.expectations.get(statement) else {
                 return Some(Lapse::Further(statement));
             };
             // Values vary between seeds, so only one that is more than 50% worse counts.

@@ -100,6 +100,8 @@ pub fn parse(line: &str) -> Option<RunSummary> {
             "trace_hash" => {
                 all[name] = value.as_str().and_then(|hex| u64::from_str_radix(hex, 16).ok()).into();
             }
+            // A summary has one field for both. As in `RunSummary::of`, the sentence prevails,
+            // because it is visited after the reason.
             "reason" | "sentence" => all["explanation"] = value,
             _ => all[name] = value,
         }

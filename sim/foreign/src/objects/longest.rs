@@ -9,8 +9,9 @@ use detsim_record::LongestOrder;
 
 use super::{Access, CellAccess, Effects, Growth, History, Shape, states};
 
-/// The highest cost of a set that is translated, which takes under a second. Each read costs the
-/// square of the set's size.
+/// Sets are translated only up to this cost, which takes under a second. The cost of a read is the
+/// square of the set's size: it becomes one access for each element, and each of those is compared
+/// with the earlier ones when they are merged into steps.
 const SET_COST_MAX: usize = 500_000_000;
 
 /// The longest legal order, as indexes into the history. `None` if all operations have a place, or
@@ -74,7 +75,8 @@ fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
         }
     }
     let size = sets.values().map(BTreeSet::len).max()?;
-    // Below a thousand elements, the registers' names cost more than comparing them.
+    // An access costs at least as much as a thousand comparisons, because its register's name must
+    // be built and looked up.
     if reads.saturating_mul(size).saturating_mul(size.max(1_000)) > SET_COST_MAX {
         return None;
     }

@@ -113,8 +113,8 @@ impl Machine {
     }
 }
 
-/// Checks a history by a search of at most `steps` steps. `accesses` has one list for each
-/// operation, and every register or text begins with the value `initial`.
+/// Checks a history by a search, each of whose phases tries at most `steps` placements. `accesses`
+/// has one list for each operation, and every register or text begins with the value `initial`.
 pub(super) fn judge(
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],
@@ -146,7 +146,7 @@ pub(super) fn longest_order(
     initial: &str,
 ) -> Option<LongestOrder<usize>> {
     let (mut machine, violations) = Draft::of(operations, accesses, initial).into_machine();
-    // An operation that contradicts itself fits nowhere.
+    // An operation that contradicts itself must fit nowhere, and no cell meets `Is(UNOBSERVED)`.
     for violation in violations {
         let culprit = violation.operations[0];
         if let Ok(item) = machine.required.binary_search_by_key(&culprit, |it| it.operation) {
@@ -164,8 +164,9 @@ struct Draft<'a> {
     initial: &'a str,
     /// The index and the steps of each operation that may have had an effect.
     steps: Vec<(usize, Vec<Step<Content>>)>,
-    /// The number of each cell.
+    /// The number of each cell, by its key and kind.
     cells: BTreeMap<(&'a str, CellKind), usize>,
+    /// The appended texts, which `CellEffect::Append` refers to by index.
     texts: Vec<String>,
     /// The operations that contradict themselves.
     violations: Vec<Violation>,
@@ -214,6 +215,7 @@ impl<'a> Draft<'a> {
             steps.retain(|step| {
                 step.precondition != Precondition::Any || step.effect != CellEffect::Nothing
             });
+            // Sorting makes the steps of equivalent operations equal.
             steps.sort_unstable();
             if !steps.is_empty() {
                 draft.steps.push((index, steps));
@@ -231,8 +233,9 @@ impl<'a> Draft<'a> {
     /// Merges an access into the operation's steps. Reads of unknown outcome returned nothing and
     /// are ignored. An error says how a read contradicts the operation's earlier accesses.
     ///
-    /// Only reads and writes can be merged. A swap or an append must be the operation's only access
-    /// to its key, as it is in all imported formats.
+    /// Reads and writes can be merged in any order. A swap must be the operation's only access to
+    /// its key, and an append must be its last and follow only reads. The importers give each swap
+    /// and append an operation of its own, and `longest::as_texts` puts the appends last.
     fn add_access(
         &mut self,
         steps: &mut Vec<Step<Content>>,
@@ -335,7 +338,8 @@ impl<'a> Draft<'a> {
         for step in self.steps.iter().flat_map(|(_, steps)| steps) {
             match &step.precondition {
                 Precondition::Is(Content::Version(version)) => {
-                    // A valid version cannot exceed the number of operations.
+                    // A valid version cannot exceed the number of operations. The limit keeps an
+                    // absurd one from numbering countless versions. It becomes `UNOBSERVED`.
                     let version = (*version).min(self.operations.len() as u64 + 1);
                     let newest = newest.entry(step.cell).or_default();
                     *newest = version.max(*newest);

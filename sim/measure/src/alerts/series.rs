@@ -205,6 +205,7 @@ impl Series {
         for (name, count) in self.increases(metric, at, 5) {
             let is_excepted = name.label("grpc_type").ends_with("stream")
                 || name.label("grpc_method") == "Defragment";
+            // A bucket's last label is its bound `le`, so the text before it names its histogram.
             if !is_excepted
                 && let Ok(bound) = name.label("le").parse()
                 && let Some((labels, _)) = name.text.split_once("le=")

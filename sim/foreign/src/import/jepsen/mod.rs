@@ -94,6 +94,7 @@ fn of_events(
     assumptions: &Assumptions,
 ) -> Result<Imported, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
+    // Each operation is noted once: at its invocation, or at its completion if there are none.
     let beginnings = events.iter().filter(|it| it.kind == EventType::Invoke || !has_invocations);
     for event in beginnings.filter(|event| !FUNCTIONS.contains(&event.function())) {
         let supported = FUNCTIONS.join(", :");
@@ -123,7 +124,8 @@ fn parts(ops: &[Paired], assumptions: &Assumptions) -> Result<(Vec<Part>, Vec<Co
     let functions: BTreeSet<&str> = ops.iter().map(|op| op.function.as_str()).collect();
     let are_among = |names: &[&str]| functions.iter().all(|function| names.contains(function));
     let initial = assumptions.initial_or(EMPTY);
-    // Tests often give Knossos a model that starts with a zero value.
+    // A history does not record its initial value, and tests often start Jepsen's checker with 0 or
+    // the empty string instead of nil. So those are alternatives, unless the user named the value.
     let with_zeros = |other: Convention| match assumptions.initial {
         Some(_) => vec![other],
         None => vec![Convention::Initially("0"), Convention::Initially("\"\""), other],

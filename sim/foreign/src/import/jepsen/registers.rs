@@ -77,7 +77,8 @@ fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
     take(keyed.answered.as_mut()?)
 }
 
-/// Whether `:get`, `:put` and `:append` work on strings, and not on other values.
+/// Whether `:get`, `:put` and `:append` work on strings, and not on other values. One append, or
+/// one completion with a string or `[key string]`, decides this for the whole history.
 pub(super) fn are_strings(ops: &[Paired]) -> bool {
     let is_string =
         |value: &Edn| matches!(value.list().and_then(<[_]>::last).unwrap_or(value), Edn::Text(_));
@@ -103,11 +104,13 @@ pub(super) fn strings(ops: &[Paired], initial: &str) -> Result<Vec<Part>, Wrong>
         };
         accesses.push(access_of(keyed, text(keyed), access, None));
     }
+    // The user writes the initial value as the history would, in quotes. `content` has none.
     let initial = initial.trim_matches('"');
     Ok(by_key(accesses, |accesses| Effects::States(initial.to_owned(), accesses)))
 }
 
-/// How an operation is displayed.
+/// How an operation is displayed. A read shows the value of its completion, and so does an update
+/// that completes with a collection, which may include a version. Others show their invocation's.
 fn text(keyed: &Keyed<'_>) -> String {
     let value = keyed.answered.as_ref().filter(|it| keyed.op.is_read() || it.is_collection());
     format!("{} {}", keyed.op.function, value.unwrap_or(&keyed.requested))

@@ -2,7 +2,8 @@
 //!
 //! A report shows a watch as etcd's Go client presents it: without its creation, and resumed on any
 //! member after a lost connection. The headers of responses with events may therefore go back, and
-//! are replaced. An error ends a watch; whether it was justified is not checked.
+//! are replaced by the newest revision so far. A response with only an error is skipped, so nothing
+//! checks whether the error was justified.
 
 use detsim_record::{
     Blob, CREATED_EARLIER, Event, KeyValue, Time, UNRECORDED, Watch, WatchMessage,
@@ -18,6 +19,7 @@ const FIRST_REVISION: i64 = 1;
 pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);
 
 /// Converts a watch; `None` if it received nothing to check. Responses without a time get `end`.
+/// The checker needs the message that created the watch, so one is made up at the first response.
 pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Received>, String> {
     let request = request(&watch.request);
     let mut messages: Vec<(Time, WatchMessage)> = Vec::new();

@@ -137,10 +137,10 @@ impl Evidence {
         match self {
             Evidence::Recorded { history, .. } => {
                 let is_known = |outcome: &Outcome| !matches!(outcome, Outcome::Unknown(_));
-                history.operations.iter().filter_map(|it| it.outcome.as_ref()).any(is_known)
+                history.operations.iter().filter_map(|op| op.outcome.as_ref()).any(is_known)
             }
             Evidence::Run(run) => !run.is_vacuous && run.verdict != Verdict::Skipped,
-            Evidence::Values(history) => history.operations.iter().any(|it| it.end == End::Done),
+            Evidence::Values(history) => history.operations.iter().any(|op| op.end == End::Done),
         }
     }
 }
@@ -231,7 +231,7 @@ impl Format {
             return signs.into_iter().find(|(names, _)| has_any(names)).map(|(_, format)| format);
         }
         let is_edn = text.starts_with(['{', '[', '(', '#', ';']);
-        let is_empty = text.chars().all(|it| it.is_whitespace() || "[]()".contains(it));
+        let is_empty = text.chars().all(|letter| letter.is_whitespace() || "[]()".contains(letter));
         let is_history = text.contains(":type") || text.contains(":process") || is_empty;
         (is_edn && is_history).then_some(Format::Edn)
     }

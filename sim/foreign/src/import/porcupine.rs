@@ -90,7 +90,7 @@ pub(super) fn import(
         return Ok(undecided);
     }
     let initial = assumptions.initial_or(zero_value(&requests));
-    let start = requests.iter().map(|it| it.envelope.called).min().unwrap_or_default();
+    let start = requests.iter().map(|request| request.envelope.called).min().unwrap_or_default();
     let keyed = requests.iter().map(|request| {
         let key = request.input("Key").map_or_else(|| REGISTER.to_owned(), text);
         let (access, shown) = request.access(&initial);
@@ -105,8 +105,11 @@ pub(super) fn import(
 /// use the field, so it has a meaning only if another operation of the same kind has `true`.
 fn note_ambiguous_results(requests: &[Request<'_>], unsupported: &mut Unsupported<'_>) {
     for kind in [InputKind::Get, InputKind::Put, InputKind::Append, InputKind::Delete] {
-        let first_with =
-            |ok| requests.iter().find(|it| it.kind == kind && it.reported_ok() == Some(ok));
+        let first_with = |ok| {
+            requests
+                .iter()
+                .find(|request| request.kind == kind && request.reported_ok() == Some(ok))
+        };
         if first_with(true).is_some()
             && let Some(request) = first_with(false)
         {
@@ -120,7 +123,8 @@ fn note_ambiguous_results(requests: &[Request<'_>], unsupported: &mut Unsupporte
 /// the empty string.
 fn zero_value(requests: &[Request<'_>]) -> &'static str {
     let observed = || requests.iter().filter_map(Request::observed);
-    let is_numeric = observed().any(|it| it == 0) && !observed().any(|it| text(it).is_empty());
+    let is_numeric =
+        observed().any(|value| value == 0) && !observed().any(|value| text(value).is_empty());
     if is_numeric { "0" } else { "" }
 }
 

@@ -138,11 +138,11 @@ fn report_internal(operations: &[Operation], reader: usize, key: &str, fact: &st
 
 /// Whether each operation took effect: it was acknowledged, or one of its elements was read.
 fn took_effect(operations: &[Operation], objects: &BTreeMap<&str, Object<'_>>) -> Vec<bool> {
-    let mut has_effect: Vec<bool> = operations.iter().map(|it| it.end == End::Done).collect();
+    let mut has_effect: Vec<bool> = operations.iter().map(|op| op.end == End::Done).collect();
     for object in objects.values() {
         // The elements that have an adder of which no effect is known yet.
         let mut uncertain = object.added.clone();
-        uncertain.retain(|_, adders| adders.iter().any(|it| !has_effect[*it]));
+        uncertain.retain(|_, adders| adders.iter().any(|adder| !has_effect[*adder]));
         if uncertain.is_empty() {
             continue;
         }
@@ -169,7 +169,8 @@ impl Judge<'_> {
     /// a prefix of it.
     fn check_prefixes(&self, longest: &Read<'_>) -> Result<(), Vec<Violation>> {
         let mut violations = self.report_unexplained(&longest.found);
-        for read in self.object.reads.iter().filter(|it| !longest.found.starts_with(&it.found)) {
+        for read in self.object.reads.iter().filter(|read| !longest.found.starts_with(&read.found))
+        {
             let text = format!(
                 "{} and {} show the elements of {} in incompatible orders",
                 self.name(read.operation),
@@ -258,7 +259,7 @@ impl Judge<'_> {
     ) -> Option<Violation> {
         // Each search resumes where the previous one ended, so this tests for a subsequence.
         let mut appended = self.added_by(writer);
-        if elements.iter().all(|element| appended.any(|it| it == *element)) {
+        if elements.iter().all(|element| appended.any(|own| own == *element)) {
             return None;
         }
         let text = format!(
@@ -275,7 +276,11 @@ impl Judge<'_> {
     fn unread_adders(&self, found: &[&str]) -> BTreeSet<usize> {
         let found: BTreeSet<&str> = found.iter().copied().collect();
         let unread = self.object.added.iter().filter(|(element, _)| !found.contains(*element));
-        unread.flat_map(|(_, adders)| adders).copied().filter(|it| self.has_effect[*it]).collect()
+        unread
+            .flat_map(|(_, adders)| adders)
+            .copied()
+            .filter(|adder| self.has_effect[*adder])
+            .collect()
     }
 
     /// Reports elements that are duplicated, or that no operation can have added.
@@ -289,7 +294,8 @@ impl Judge<'_> {
             }
             // The first read that shows the problem is blamed.
             let copies_min = if is_twice { 2 } else { 1 };
-            let count = |read: &Read<'_>| read.found.iter().filter(|it| *it == element).count();
+            let count =
+                |read: &Read<'_>| read.found.iter().filter(|found| *found == element).count();
             let reader = self.object.reads.iter().find(|read| count(read) >= copies_min);
             let reader = reader.expect("some read returned the element").operation;
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
@@ -359,7 +365,8 @@ impl Judge<'_> {
         }
         // The additions that no read shows form one last version.
         let unread = self.object.added.iter().filter(|(element, adders)| {
-            previous.binary_search(element).is_err() && adders.iter().any(|it| self.has_effect[*it])
+            previous.binary_search(element).is_err()
+                && adders.iter().any(|adder| self.has_effect[*adder])
         });
         versions.push(version_added_by(unread.map(|(_, adders)| adders), intervals));
         Ok(versions)

@@ -21,7 +21,8 @@ pub fn longest_order(history: &History) -> Option<LongestOrder<usize>> {
     match effects {
         Effects::States(initial, accesses) => states::longest_order(operations, accesses, initial),
         Effects::Growing(Shape::Lists, growths) => {
-            let accesses: Vec<_> = growths.iter().map(|it| as_texts(it)).collect();
+            let accesses: Vec<_> =
+                growths.iter().map(|transaction| as_texts(transaction)).collect();
             states::longest_order(operations, &accesses, "")
         }
         Effects::Growing(Shape::Sets, growths) => {
@@ -89,7 +90,10 @@ fn as_registers(growths: &[Vec<Growth>]) -> Option<Vec<Vec<CellAccess>>> {
             let found: BTreeSet<&String> = found.iter().collect();
             let held =
                 |element: &String| if found.contains(&element) { PRESENT } else { "" }.to_owned();
-            sets[key.as_str()].iter().map(|it| register(key, it, Access::Read(held(it)))).collect()
+            sets[key.as_str()]
+                .iter()
+                .map(|element| register(key, element, Access::Read(held(element))))
+                .collect()
         }
     };
     Some(growths.iter().map(|growths| growths.iter().flat_map(translate).collect()).collect())

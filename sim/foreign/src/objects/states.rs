@@ -108,8 +108,8 @@ pub(super) struct Machine {
 impl Machine {
     /// The steps of each required operation, and then of each class of optional operations.
     pub fn steps(&self) -> impl Iterator<Item = &[Step<Value>]> {
-        let required = self.required.iter().map(|it| &*it.steps);
-        required.chain(self.optional.iter().map(|it| &*it.steps))
+        let required = self.required.iter().map(|item| &*item.steps);
+        required.chain(self.optional.iter().map(|class| &*class.steps))
     }
 }
 
@@ -149,7 +149,7 @@ pub(super) fn longest_order(
     // An operation that contradicts itself must fit nowhere, and no cell meets `Is(UNOBSERVED)`.
     for violation in violations {
         let culprit = violation.operations[0];
-        if let Ok(item) = machine.required.binary_search_by_key(&culprit, |it| it.operation) {
+        if let Ok(item) = machine.required.binary_search_by_key(&culprit, |item| item.operation) {
             machine.required[item].steps[0].precondition = Precondition::Is(UNOBSERVED);
         }
     }
@@ -315,7 +315,8 @@ impl<'a> Draft<'a> {
         let mut required = Vec::with_capacity(self.steps.len());
         let mut classes: BTreeMap<Vec<Step<Value>>, Vec<Optional>> = BTreeMap::new();
         for (operation, steps) in self.steps {
-            let steps: Vec<Step<Value>> = steps.iter().map(|it| it.numbered(&mut values)).collect();
+            let steps: Vec<Step<Value>> =
+                steps.iter().map(|step| step.numbered(&mut values)).collect();
             let Operation { invoked, returned, end, .. } = self.operations[operation];
             if end == End::Done {
                 required.push(Required { operation, invoked, returned, steps });

@@ -95,7 +95,8 @@ fn of_events(
 ) -> Result<Imported, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
     // Each operation is noted once: at its invocation, or at its completion if there are none.
-    let beginnings = events.iter().filter(|it| it.kind == EventType::Invoke || !has_invocations);
+    let beginnings =
+        events.iter().filter(|event| event.kind == EventType::Invoke || !has_invocations);
     for event in beginnings.filter(|event| !FUNCTIONS.contains(&event.function())) {
         let supported = FUNCTIONS.join(", :");
         let what = format!("the function `:{}`; supported are :{supported}", event.function());

@@ -112,7 +112,8 @@ pub(super) fn strings(ops: &[Paired], initial: &str) -> Result<Vec<Part>, Wrong>
 /// How an operation is displayed. A read shows the value of its completion, and so does an update
 /// that completes with a collection, which may include a version. Others show their invocation's.
 fn text(keyed: &Keyed<'_>) -> String {
-    let value = keyed.answered.as_ref().filter(|it| keyed.op.is_read() || it.is_collection());
+    let value =
+        keyed.answered.as_ref().filter(|answer| keyed.op.is_read() || answer.is_collection());
     format!("{} {}", keyed.op.function, value.unwrap_or(&keyed.requested))
 }
 

@@ -17,7 +17,7 @@ pub(super) fn parts(ops: &[Paired]) -> Result<Vec<Part>, Wrong> {
     let all = if has_pairs(ops) { keys::of_one(ops, SET) } else { keys::split(ops, SET)? };
     // How often each element was added to each set, if that is more than once.
     let mut repeated: BTreeMap<(&str, String), usize> = BTreeMap::new();
-    for add in all.iter().filter(|it| !it.op.is_read()) {
+    for add in all.iter().filter(|keyed| !keyed.op.is_read()) {
         *repeated.entry((&add.key, add.written()?.to_string())).or_default() += 1;
     }
     repeated.retain(|_, times| *times > 1);

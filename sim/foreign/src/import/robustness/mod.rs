@@ -60,7 +60,8 @@ pub(super) fn file(
 ) -> Result<Imported, ImportError> {
     // A path that cannot be resolved, such as a pipe's, belongs to no report.
     let canonical = path.canonicalize().unwrap_or_default();
-    let report = canonical.parent().filter(|it| client_number(it).is_some()).and_then(Path::parent);
+    let report =
+        canonical.parent().filter(|parent| client_number(parent).is_some()).and_then(Path::parent);
     if let Some(report) = report
         && files(report, OPERATIONS)
             .is_ok_and(|files| files.len() > 1 && files.contains(&canonical))
@@ -142,9 +143,9 @@ impl Report<'_> {
         let Envelope { client, input, called, returned, output } =
             Envelope::of(&record.value, &full_location, unsupported)?;
         let request =
-            schema::read(input, &full_location, unsupported).map_err(|it| it.to_string())?;
+            schema::read(input, &full_location, unsupported).map_err(|error| error.to_string())?;
         let response: schema::Response =
-            schema::read(output, &full_location, unsupported).map_err(|it| it.to_string())?;
+            schema::read(output, &full_location, unsupported).map_err(|error| error.to_string())?;
         let invoked = u64::try_from(called).map_err(|_| "expected a `Call` of 0 or more")?;
         let answer = returned.and(Some(&response));
         let (call, outcome) = match requests::convert(&request, answer) {

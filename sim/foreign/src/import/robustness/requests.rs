@@ -40,12 +40,14 @@ fn call(request: &Request) -> Result<Call, String> {
         "leaseGrant" => request
             .lease_grant
             .as_ref()
-            .map(|it| Call::LeaseGrant { id: it.id, ttl_s: ENDLESS_TTL_S }),
-        "leaseRevoke" => request.lease_revoke.as_ref().map(|it| Call::LeaseRevoke { id: it.id }),
+            .map(|lease| Call::LeaseGrant { id: lease.id, ttl_s: ENDLESS_TTL_S }),
+        "leaseRevoke" => {
+            request.lease_revoke.as_ref().map(|lease| Call::LeaseRevoke { id: lease.id })
+        }
         "compact" => request
             .compact
             .as_ref()
-            .map(|it| Call::Compact { revision: it.revision, physical: false }),
+            .map(|compact| Call::Compact { revision: compact.revision, physical: false }),
         "defragment" => Some(Call::Defragment),
         _ => None,
     };
@@ -167,7 +169,8 @@ pub(super) fn key_value(key: &str, pair: &Pair) -> KeyValue {
 }
 
 fn range_reply(found: &Found) -> RangeReply {
-    let kvs: Vec<KeyValue> = found.kvs.iter().flatten().map(|it| key_value(&it.key, it)).collect();
+    let kvs: Vec<KeyValue> =
+        found.kvs.iter().flatten().map(|pair| key_value(&pair.key, pair)).collect();
     RangeReply { more: found.count > kvs.len() as i64, count: found.count, kvs }
 }
 

@@ -240,10 +240,10 @@ impl Format {
 /// Whether a quoted string occurs in a JSON text as the name of a field, and not only as a value.
 /// The text may be cut off right after the name.
 fn has_field(json: &str, quoted: &str) -> bool {
-    json.match_indices(quoted).any(|(start, _)| {
-        let rest = json[start + quoted.len()..].trim_start();
-        rest.is_empty() || rest.starts_with(':')
-    })
+    json.split(quoted)
+        .skip(1)
+        .map(str::trim_start)
+        .any(|rest| rest.is_empty() || rest.starts_with(':'))
 }
 
 /// Whether a text is a JSON object or an array of them, and not a vector of EDN's maps.

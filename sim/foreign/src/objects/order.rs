@@ -10,8 +10,8 @@ use detsim_record::Rule;
 
 use super::{Operation, Violation};
 
-/// An operation, or a barrier between groups of operations on one object. A barrier holds the
-/// number of its object.
+/// An operation, or a barrier between groups of operations on one object. A barrier identifies its
+/// object by the index of that object's first barrier.
 #[derive(Clone, Copy, Debug)]
 enum Node {
     Operation(usize),
@@ -34,8 +34,6 @@ pub(super) struct Order {
     intervals: Vec<Interval>,
     /// The nodes that must follow each node.
     after: Vec<Vec<usize>>,
-    /// The number of objects that have been added.
-    objects: usize,
 }
 
 /// The writers and readers of one version of an object.
@@ -61,7 +59,6 @@ impl Order {
             nodes: (0..intervals.len()).map(Node::Operation).collect(),
             after: vec![Vec::new(); intervals.len()],
             intervals,
-            objects: 0,
         }
     }
 
@@ -75,8 +72,7 @@ impl Order {
 
     /// Adds the versions of an object, in order.
     pub fn add_object(&mut self, versions: &[Version]) {
-        let object = self.objects;
-        self.objects += 1;
+        let object = self.nodes.len();
         // The barrier that follows the readers of the previous version.
         let mut previous: Option<usize> = None;
         for (index, version) in versions.iter().enumerate() {

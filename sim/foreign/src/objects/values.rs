@@ -33,10 +33,9 @@ pub(super) enum Content {
 pub(super) struct Values {
     /// The observed contents, sorted by cell and content. Values are numbered from 1 in this order.
     observed: Vec<(usize, Content)>,
-    /// Unobserved prefixes of observed texts, with their cells. Their numbers follow those of the
-    /// observed values.
-    prefixes: Vec<(usize, String)>,
-    /// The number of each prefix in `prefixes`.
+    /// Unobserved prefixes of observed texts. Their numbers follow those of the observed values.
+    prefixes: Vec<String>,
+    /// The number of each prefix in `prefixes`, by its cell and text.
     prefix_numbers: BTreeMap<(usize, String), Value>,
     /// For each value, the half-open range of observed values reachable from it by appends alone.
     reach: Vec<Range<u32>>,
@@ -121,7 +120,7 @@ impl Values {
         }
         let value = Value(self.reach.len() as u32);
         self.reach.push(reach);
-        self.prefixes.push(key.clone());
+        self.prefixes.push(text.to_owned());
         self.prefix_numbers.insert(key, value);
         value
     }
@@ -138,7 +137,7 @@ impl Values {
         let longer = match self.entry(value) {
             Some((_, Content::Text(before))) => format!("{before}{text}"),
             Some((_, Content::Version(_))) => return UNOBSERVED,
-            None => format!("{}{text}", self.prefixes[value.0 as usize - self.count()].1),
+            None => format!("{}{text}", self.prefixes[value.0 as usize - self.count()]),
         };
         let longer = self.intern(cell, &Content::Text(longer));
         self.appended.insert((value, text_number), longer);

@@ -190,8 +190,8 @@ pub fn search<E>(
             (None, _) if rate == least => return Ok(Saturation::Below(least)),
             (None, _) => down(rate, stride).max(least),
         };
-        // The stride grows until the point is bracketed. Each bisection takes the square root of the
-        // bracket's ratio, and so undoes one squaring. The factor of 0.99 leaves room for the
+        // The stride grows until the point is bracketed. Each bisection takes the square root of
+        // the bracket's ratio, and so undoes one squaring. The factor of 0.99 leaves room for the
         // rounding of rates, which could otherwise cost one more trial.
         stride = 0.99 * stride.powi(2);
     }

@@ -374,7 +374,7 @@ impl<'a> FailureHistory<'a> {
     /// The line that mutes the failure as it was at its latest occurrence.
     pub fn mute_line(&self) -> String {
         let worst = self.failure.expectations.values().max();
-        // A badness of 0 means that the statement measures nothing.
+        // A statement that measures nothing has a badness of 0.
         let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
         let value = worst.map(|value| format!(", {VALUE}{value}")).unwrap_or_default();
         format!("{}  # {SEEN_IN}{}{value}", self.name, self.last)

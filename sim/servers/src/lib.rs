@@ -29,6 +29,7 @@ pub use self::server::{Server, choose, identify};
 ///
 /// Panics if there is no server.
 pub fn limit(capabilities: &mut Capabilities, servers: &[Server]) {
+    // The worlds run only the first server's tool, whichever server a member runs.
     let utility = servers[0].utility();
     if !utility.is_file() {
         capabilities.deny(Capability::Backups, format!("there is no {}", utility.display()));

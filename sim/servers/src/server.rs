@@ -96,8 +96,8 @@ impl Server {
     }
 }
 
-/// Identifies the binaries of one cluster. A detcd that runs alongside an etcd emulates that etcd's
-/// version.
+/// Identifies the binaries of one cluster. If any of them is an etcd, each detcd emulates the minor
+/// version of the first etcd.
 ///
 /// # Errors
 ///

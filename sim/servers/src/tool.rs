@@ -22,6 +22,8 @@ pub fn restore_arguments(
 ) -> Result<Vec<String>, ServerError> {
     let flags = server.versioned(&restore.flags)?;
     for (name, _) in &flags {
+        // The tool parses its flags before it prints its help, so this command restores nothing.
+        // A flag that exists may reject the empty value, but with another message.
         let asked = ["snapshot", "restore", &format!("--{name}="), "--help"].map(str::to_owned);
         if ask::first_error(&server.utility(), asked.into())?.contains("unknown flag") {
             let what =

@@ -60,7 +60,8 @@ pub fn parse_timed(line: &str) -> (Option<i64>, LogEvent) {
     (time_of_day(&time), LogEvent { at, level, message, fields })
 }
 
-/// A level as zap, etcd 3.4's capnslog, a tool or the Go runtime writes it.
+/// A level as zap, etcd 3.4's capnslog, a tool or the Go runtime writes it. The single letters are
+/// capnslog's, where `N` means notice and `C` means critical.
 fn level_of(word: &str) -> Option<LogLevel> {
     Some(match word {
         "debug" | "D" => LogLevel::Debug,
@@ -96,6 +97,8 @@ pub enum Transfer {
 
 /// What the line says about a transfer of a snapshot to a peer, if anything.
 pub fn transfer_change(line: &str) -> Option<Transfer> {
+    // The three messages end in the same words. The verb is the text between a message's opening
+    // quote and those words. The closing quote excludes "sent database snapshot to writer".
     match line.split_once(" database snapshot\"")?.0.rsplit('"').next()? {
         "sending" => Some(Transfer::Begun),
         "sent" | "failed to send" => Some(Transfer::Ended),

@@ -49,6 +49,7 @@ impl Pipes {
             let number = match (self.numbers.get(&parcel.socket), &parcel.cargo) {
                 (Some(number), _) => *number,
                 (None, Cargo::Bytes(_)) => self.dial(world, &parcel),
+                // Without a pipe, no bytes are in flight that this segment could overtake.
                 (None, _) => {
                     world.deliver_cargo(parcel.socket, parcel.cargo);
                     continue;

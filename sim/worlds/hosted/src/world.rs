@@ -83,8 +83,8 @@ impl<S: Simulator> HostedWorld<S> {
         self.simulator.add_host(name, address, relay);
     }
 
-    /// Passes the members' responses on to the application. A socket that yields no bytes was
-    /// closed by its member, and dropping its queue closes the application's connection.
+    /// Passes the members' responses on to the application. `None` in place of bytes means that the
+    /// member has closed the socket. Dropping its queue then closes the application's connection.
     fn forward_answers(&mut self) {
         for (socket, bytes) in self.inner.take_answers() {
             match (self.answers.get(&socket), bytes) {
@@ -104,6 +104,8 @@ impl<S: Simulator> HostedWorld<S> {
         self.forward_answers();
         let stepped = self.simulator.step();
         self.cluster.apply_changes(self.simulator.sim());
+        // The loop world catches up with the simulator before the next step. It gains at least
+        // `STEP_MIN`, so that time passes even if the simulator's clock has not moved.
         self.next_step =
             Time::ZERO.after(self.simulator.elapsed()).max(self.next_step.after(STEP_MIN));
         if self.has_failed {
@@ -159,6 +161,8 @@ impl<S: Simulator> World for HostedWorld<S> {
                     return event;
                 }
             }
+            // The simulator steps only when the loop world has reached `next_step` without an
+            // event. A step that is due exactly at `until` is left to a later call.
             let event = self.inner.advance(until.min(self.next_step));
             if event != WorldEvent::Reached || until <= self.next_step {
                 return event;

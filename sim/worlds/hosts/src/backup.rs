@@ -134,6 +134,7 @@ pub fn identify(file: &Bytes) -> Option<Database> {
     let image = DatabaseImage::read(&database.read()).ok()?;
     let compacted = image.finished_compact_revision().ok()?.unwrap_or(0);
     // The digest covers the data that a restore must preserve, and so omits the membership.
+    // Its first value packs the compacted revision with one bit for whether auth is enabled.
     let mut hash = (compacted as u64) << 1 | u64::from(image.auth_enabled().ok()?);
     for name in [KEY, LEASE, AUTH_USERS, AUTH_ROLES, ALARM] {
         // A restore that bumps the revision adds an empty row.
@@ -247,7 +248,8 @@ fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn Error>> {
             kv.encode_to_vec(),
         )
     });
-    // Pages are not full, so each commit adds only a part of what is missing.
+    // Pages are only partly filled, so rows take more room than their own size. Each commit
+    // therefore writes rows for only half of the missing bytes, to avoid overshooting by much.
     while database.size_bytes() < bytes {
         let missing = bytes - database.size_bytes();
         let count = (missing / 2).min(COMMIT_BYTES_MAX) / (value_bytes as u64 + OVERHEAD);
@@ -276,7 +278,8 @@ pub fn import(file: &Bytes) -> Result<Imported, ImportError> {
     let database = Bolt::open_mapped(disk, NAME, BoltOptions::ETCD).map_err(damaged)?;
     let names = database.read().buckets().map_err(damaged)?;
     let missing = bucket::missing(&names);
-    // Other programs also have buckets named `meta` or `key`, so a few matches prove nothing.
+    // Other programs also have buckets named `meta` or `key`, so a few matches prove nothing. The
+    // file counts as etcd's only if it has at least half of etcd's buckets.
     if missing.len() > bucket::CREATED.len() / 2 {
         let names = names.iter().map(|name| name.escape_ascii().to_string());
         return Err(ImportError::Foreign(names.collect()));
@@ -302,7 +305,7 @@ fn content_of(image: &DatabaseImage) -> Result<Imported, Box<dyn Error>> {
         Ok(())
     })?;
     let compact_revision = compact_revision(image)?;
-    // This equals `current_revision`, which would build a map of all rows.
+    // Calling `current_revision` would give the same result, but would build a map of all rows.
     let revision = changes.last().map_or(1, |change| change.kv.mod_revision).max(compact_revision);
     let has_rows = |name| image.rows(name).next().is_some();
     let leases = image.leases().map(|row| row.map(|lease| (lease.id, lease.ttl)));

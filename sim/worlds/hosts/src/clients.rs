@@ -99,10 +99,11 @@ impl Connections {
     /// Clients whose settings suit these connections.
     pub fn new_clients(&self) -> Clients {
         let (calls_per_connection, window_update_bytes) = match self.encoding {
-            // Calls on connections of their own can overtake each other. As in gRPC for Go, a
-            // window is updated once a quarter of it has been read.
+            // Each call gets its own connection, so that calls can overtake each other. As in gRPC
+            // for Go, a window is updated once a quarter of it has been read.
             Encoding::Typed => (1, self.window_bytes / 4),
-            // Calls share HTTP/2, which batches window updates itself.
+            // Any number of calls share one HTTP/2 connection. The clients report every byte that
+            // they read, because the HTTP/2 layer batches window updates itself.
             Encoding::Bytes | Encoding::BatchedBytes => (usize::MAX, 1),
         };
         Clients::new(Settings { calls_per_connection, window_update_bytes })

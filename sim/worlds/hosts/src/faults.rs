@@ -34,7 +34,7 @@ macro_rules! with_kernel_capabilities {
 enum HostState {
     Any,
     Running,
-    /// No process runs, so none has the disk open.
+    /// Neither the member nor a sidecar runs, so no process has the disk open.
     Idle,
 }
 
@@ -225,9 +225,9 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
         DiskFault::SyncsLie => disk.inject(DeviceFault::SyncsLie),
         DiskFault::NamesLie => disk.inject(DeviceFault::NamesLie),
         DiskFault::Lose(missing) => is_damaged = !disk.lose_segments(wal_dir, *missing).is_empty(),
-        // After an interrupted commit, the pages of the older state that bbolt would fall back to
-        // may be overwritten, and etcd cannot notice that. So the damage is skipped, unless all
-        // members are detcd, as in a world that sees their internals.
+        // A corrupt meta page makes bbolt fall back to the previous commit. An interrupted commit
+        // may have overwritten that commit's pages, which etcd cannot notice, so the damage is
+        // skipped. A world with `Internals` runs only detcd, and always gets the damage.
         DiskFault::FileDamage(FileDamage::RotMeta)
             if !testbed.capabilities.has(Capability::Internals)
                 && !disk.has_finished_its_commit(snap_dir) => {}

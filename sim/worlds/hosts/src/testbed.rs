@@ -101,6 +101,7 @@ impl Testbed {
     pub fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
         let mut wal = crate::wal::WalReader::default();
         wal.read(self.kernel.disk(host_of(member)), &self.hosts[member].wal_dir);
+        // The reader's commit index stays 0 if the WAL is missing or has no hard state.
         (wal.commit > 0).then_some(wal.commit)
     }
 
@@ -168,7 +169,8 @@ impl Testbed {
         self.kernel.streams().stream(&format!("{kind}/{}/{incarnation}", self.names[member].0))
     }
 
-    /// Reports that a process has ended at its crash point. Returns its exit status.
+    /// Reports that a process has ended at its crash point, and disarms that point. Returns the
+    /// process's exit status.
     pub fn crashed(&mut self, member: MemberIndex) -> Exit {
         self.fact(("crash point", member));
         self.happened.push_back(WorldEvent::Crashed { member });
@@ -268,10 +270,11 @@ impl Testbed {
         }
     }
 
-    /// Changes the URLs of simulated hosts in a text to `https`, if the world uses TLS.
+    /// If the world uses TLS, changes to `https` each URL in a text that names a simulated host by
+    /// its default address. A URL with a host name or with another address keeps its scheme.
     pub fn with_scheme(&self, text: &str) -> String {
         match self.connections.tls {
-            // Simulated hosts have their addresses in 10.0.0.0/16: see `host_address`.
+            // The default addresses are in 10.0.0.0/16: see `host_address`.
             Some(_) => text.replace("http://10.0.", "https://10.0."),
             None => text.to_owned(),
         }

@@ -112,6 +112,7 @@ impl Backups for LoopWorld {
     fn backup_status(&mut self, name: &str) -> Result<Result<BackupStatus, Exit>, WorldError> {
         let disk = disk_with(name, &self.shared.testbed.snapshots.get(name)?.file);
         let file = NamedPath::new(name, format!("{name}.db"));
+        // The tool belongs to no member, so it ignores the members' `compat-version`.
         let status = backup::status(&disk, &file, CompatVersion::default());
         Ok(status.map_err(exit_of).map(|status| BackupStatus {
             hash: status.hash,

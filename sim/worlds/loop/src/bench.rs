@@ -186,7 +186,7 @@ impl Benchmark {
         benchmark
     }
 
-    /// Invokes the next operation, a put after each read.
+    /// Invokes a client's next operation. Puts and gets alternate across all clients.
     fn invoke_put_or_get(&mut self, client: ClientId, key_offset: u64) {
         let is_even = self.history.operations.len().is_multiple_of(2);
         self.invoke(client, key_offset, if is_even { Access::Put } else { Access::Get });

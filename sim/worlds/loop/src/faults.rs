@@ -62,6 +62,8 @@ impl Shared {
         let CrashPoint { side, occasion, count, .. } =
             self.testbed.hosts[index].crash_point.as_mut()?;
         let CrashTrigger::Send(class) = *occasion else { return None };
+        // `count` is the number of matching messages up to the crash, so 0 means that the point has
+        // been reached already. The process can outlive that while it sends a snapshot.
         if *count == 0 || (class != MessageClass::All && class_of(kind) != Some(class)) {
             return None;
         }
@@ -88,6 +90,7 @@ impl LoopWorld {
         trace(testbed, fault);
         match *fault {
             Fault::Stop(member) => self.stop_process(member),
+            // Replacing a crash point also cancels a crash that waits for a snapshot transfer.
             Fault::CrashPoint(member, _) => hosts[member].crashes_after = None,
             Fault::Network(NetworkFault::Cut { from, to, class }) if class != MessageClass::All => {
                 class_cuts.insert((host_at(from), host_at(to), class));
@@ -101,6 +104,7 @@ impl LoopWorld {
             Fault::Disk(member, ref fault) if fault.loses_synced_data() => {
                 observer.ledger.damaged(member)
             }
+            // The jobs that still wait when the disk recovers are those that the hang has held up.
             Fault::Disk(member, DiskFault::Recover)
                 if testbed.kernel.disk(host_of(member)).is_hung() =>
             {
@@ -108,6 +112,7 @@ impl LoopWorld {
                     detcd.count_hung_jobs(&mut testbed.kernel);
                 }
             }
+            // The identity moves to the copy, so that `index_of` finds the member on its new host.
             Fault::CopyDisk(from, to) => hosts[to].identity = hosts[from].identity.take(),
             _ => {}
         }
@@ -115,7 +120,8 @@ impl LoopWorld {
     }
 }
 
-/// Adds a fault to the trace. Trace hashes depend on these forms. A new fault needs no arm here.
+/// Adds a fault to the trace. Changing the form of a fact changes the trace hash of every run that
+/// has this fault. A new fault needs no arm here, because the last arm traces its `Debug` text.
 fn trace(testbed: &mut Testbed, fault: &Fault) {
     match fault {
         Fault::Kill(member) => testbed.fact(("kill", member)),

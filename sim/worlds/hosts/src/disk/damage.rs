@@ -49,7 +49,8 @@ pub fn damaging_change(
     bytes: &[u8],
     mut below: impl FnMut(u64) -> u64,
 ) -> Option<Change> {
-    // An empty range draws its numbers too, so that later draws do not depend on the file.
+    // `below` needs a positive bound, hence each `max(1)`. With nothing to choose from, the number
+    // that is drawn is out of range, and the result is `None`.
     let mut flip_within = |range: Range<u64>| {
         let offset = range.start + below((range.end - range.start).max(1));
         let mask = 1 << below(8);

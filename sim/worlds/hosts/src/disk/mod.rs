@@ -101,7 +101,8 @@ impl VirtualDisk {
     }
 
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.
-    /// Invalidates all handles. Does nothing if there is nothing to damage.
+    /// Invalidates all handles. Does nothing if there is nothing to damage. The reported offset is
+    /// 0 if the whole file is zeroed or removed.
     pub fn damage_file(&self, dir: &Path, damage: FileDamage) -> Option<Damage> {
         let name = damaged_file(damage, &self.names(dir))?;
         let path = join(dir, &name);
@@ -233,7 +234,8 @@ struct Mapping {
 
 impl Mapped for Mapping {
     fn share(&self, range: Range<usize>) -> Bytes {
-        // A real mapping would show the later write, and this copy would hide that.
+        // These pages are a copy from the time of `map`, whereas a real mapping also shows later
+        // writes. Using them after a write could hide a bug that a real mapping would expose.
         assert!(
             self.unchanged.strong_count() > 0,
             "a page is shared before its file is written or closed"

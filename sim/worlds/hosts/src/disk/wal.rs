@@ -21,7 +21,8 @@ impl VirtualDisk {
         Some(Damage { path, offset })
     }
 
-    /// Like `rot_log`, for a record in the middle half of the newest segment.
+    /// Like `rot_log`, for the record at a random offset in the middle half of the newest segment.
+    /// If that is the segment's first record, which `rot_log` skips too, the second is damaged.
     pub fn corrupt_log_middle(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
         let used = self.extent(&path)?.used;
@@ -60,7 +61,8 @@ impl VirtualDisk {
         self.names(dir).into_iter().filter(|name| name.ends_with(".wal")).collect()
     }
 
-    /// The offset just after each non-empty record of a segment, in order.
+    /// The offset just after each record of a segment, before its padding. The records end at the
+    /// first frame that is empty or that reaches beyond the file.
     fn record_ends(&self, path: &Path) -> impl Iterator<Item = u64> {
         let len = self.extent(path).map_or(0, |it| it.len);
         let mut at = 0;

@@ -272,7 +272,8 @@ impl Options {
         self.settings.has("audit")
     }
 
-    /// The rules of `app` that do not fail the run.
+    /// The rules of the checker `app` that do not fail the run. With `option warn=none`, the list
+    /// holds the word `none`, which names no rule.
     pub fn warned(&self) -> Vec<String> {
         match self.settings.words("warn") {
             [] => vec!["watch-gap".to_owned(), "retry-storm".to_owned()],
@@ -280,7 +281,8 @@ impl Options {
         }
     }
 
-    /// Whether the script itself makes a retry storm a warning.
+    /// Whether the script itself makes a retry storm a warning. The default of [`Options::warned`]
+    /// does not count, because a storm ends the run early and leaves later expectations unchecked.
     pub fn accepts_storms(&self) -> bool {
         self.settings.words("warn").iter().any(|rule| rule == "retry-storm")
     }
@@ -342,7 +344,8 @@ impl Options {
 
     /// The fixed window of simulated TCP in bytes, if it has one.
     pub fn tcp_window(&self) -> Option<u64> {
-        // A sandboxed program reports what it has read only in steps of 16 KB.
+        // A sandboxed program reports what it has read only in steps of 16 KB, so a window below
+        // one step would never reopen. The minimum leaves room for two steps.
         self.settings.number("tcp-window").map(|bytes| bytes.max(32 << 10))
     }
 

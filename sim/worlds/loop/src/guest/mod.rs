@@ -157,6 +157,7 @@ impl Detcd {
             Event::Accepted(_) | Event::Writable(_) | Event::Bytes(..) | Event::Closed(..) => {
                 self.sockets.handle(world, event, &mut self.node, &mut self.typed, now);
             }
+            // A deadline only wakes the process. The step that follows handles what is due.
             Event::Deadline => {}
             Event::Task(Task::Boot) => self.workers.run(world, Job::Open, &mut self.node),
             Event::Task(Task::Deliver(input)) => self.node.core.submit(*input),
@@ -193,11 +194,12 @@ impl Detcd {
         };
         self.node.core.step(now, &mut tap);
         if let Some(end) = tap.end {
-            // Messages sent before the end would already be in the socket buffers, so they go out.
+            // A real process would already have handed its earlier messages to the operating
+            // system, so they still go out.
             self.sockets.flush(&mut world.testbed.kernel, &mut self.node, now);
             return Err(end);
         }
-        // A job may fail at once, and the node then has a line to log.
+        // Performing an action can queue another: a job that fails at once adds a log line.
         while !self.node.core.queues.actions.is_empty() {
             let spare = std::mem::take(&mut self.spare_actions);
             let mut actions = std::mem::replace(&mut self.node.core.queues.actions, spare);

@@ -37,7 +37,8 @@ pub(super) struct Tap<'a> {
 
 impl Tap<'_> {
     /// Sends a raft message, unless a fault drops it. Where possible, the message crosses the link
-    /// without being encoded.
+    /// without being encoded. If it reaches a crash point, the process ends, and the message is
+    /// still sent unless the crash comes before it.
     fn send_raft(&mut self, to: MemberId, message: RaftMessage, node: &mut Context<'_>) {
         let index = self.probe.index;
         let kind = message.kind();
@@ -58,14 +59,16 @@ impl Tap<'_> {
         };
         let kernel = &mut self.world.testbed.kernel;
         let socket = stream.and_then(|number| self.sockets.id(number));
-        // Without room in the window, the production transport queues the message or drops it.
+        // Without a stream to bypass or room in its window, the production transport takes over. It
+        // encodes the message, and then queues, posts or drops it.
         let Some(socket) = socket.filter(|socket| kernel.is_writable(*socket)) else {
             let is_posted = kind == MessageType::MsgAppResp && self.wire.peers.posts_to(to, kind);
             self.probe.posted_acknowledgements += u64::from(is_posted);
             return self.wire.send(Output::Send { to, message }, node);
         };
         let bytes = message.wire_bytes() as u32;
-        // Raft relies on etcd's transport to deliver a forwarded proposal at most once.
+        // A faulty link may duplicate or reorder what `send_unordered` sends. Raft tolerates that,
+        // except that it relies on etcd's transport to deliver a forwarded proposal at most once.
         if kind == MessageType::MsgProp {
             kernel.send(socket, Frame::Raft(message), bytes);
         } else {
@@ -108,7 +111,7 @@ impl Transport for Tap<'_> {
     }
 
     fn on_disk_event(&mut self, event: DiskEvent, node: &mut Context<'_>) {
-        // A snapshot is the only message that the disk sends.
+        // The message of a `DiskEvent::Send` is always a snapshot for a peer.
         if let DiskEvent::Send { to, message, .. } = &event {
             let index = self.probe.index;
             let kind = message.kind();

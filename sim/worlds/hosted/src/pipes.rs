@@ -22,11 +22,19 @@ struct Pipe {
     rest: Vec<Cargo>,
 }
 
+/// A host of the cluster in the other simulator.
+#[derive(Debug)]
+struct Host {
+    name: String,
+    /// The queue of dial requests for the host's relay task.
+    dials: UnboundedSender<Dial>,
+}
+
 /// The pipes between all hosts of the cluster.
 #[derive(Debug, Default)]
 pub struct Pipes {
-    /// Each host's name and the queue of dial requests for its relay task, by `HostId`.
-    hosts: Vec<(String, UnboundedSender<Dial>)>,
+    /// The hosts, by `HostId`.
+    hosts: Vec<Host>,
     /// The open pipes, by number.
     open: BTreeMap<u64, Pipe>,
     /// The number of the pipe that leads to each socket.
@@ -39,7 +47,7 @@ impl Pipes {
     /// Adds the kernel's next host. Returns the queue of dial requests for its relay task.
     pub fn add_host(&mut self, name: &str) -> UnboundedReceiver<Dial> {
         let (sender, dials) = unbounded_channel();
-        self.hosts.push((name.to_owned(), sender));
+        self.hosts.push(Host { name: name.to_owned(), dials: sender });
         dials
     }
 
@@ -77,10 +85,9 @@ impl Pipes {
         let Parcel { link: (from, to), socket, .. } = parcel;
         let pipe = self.opened;
         let (sender, bytes) = unbounded_channel();
-        let (_, dials) = &self.hosts[from.0];
-        let (host, _) = &self.hosts[to.0];
-        // The send fails if the application has crashed that host, which then sends nothing.
-        let _ = dials.send(Dial { pipe, host: host.clone(), bytes });
+        let host = self.hosts[to.0].name.clone();
+        // The send fails if the application has crashed the host `from`, which then sends nothing.
+        let _ = self.hosts[from.0].dials.send(Dial { pipe, host, bytes });
         self.open.insert(pipe, Pipe { socket: *socket, sender: Some(sender), rest: Vec::new() });
         self.numbers.insert(*socket, pipe);
         pipe

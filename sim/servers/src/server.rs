@@ -105,9 +105,9 @@ impl Server {
 pub fn identify(programs: &[&Path]) -> Result<Vec<Server>, ServerError> {
     let mut servers: Vec<Server> =
         programs.iter().map(|program| Server::identify(program)).collect::<Result<_, _>>()?;
-    let beside = servers.iter().find_map(|server| Some(server.release?.minor));
+    let etcd_minor = servers.iter().find_map(|server| Some(server.release?.minor));
     for server in servers.iter_mut().filter(|server| server.release.is_none()) {
-        server.compat = beside;
+        server.compat = etcd_minor;
     }
     Ok(servers)
 }

@@ -92,7 +92,7 @@ impl<S: Simulator> HostedWorld<S> {
                 (Some(answers), Some(bytes)) => drop(answers.send(bytes)),
                 _ => {
                     self.answers.remove(&socket);
-                    self.sockets.retain(|_, it| *it != socket);
+                    self.sockets.retain(|_, open| *open != socket);
                 }
             }
         }

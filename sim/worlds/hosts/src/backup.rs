@@ -51,7 +51,7 @@ impl Snapshots {
                 "no snapshot {name} was saved: save it first, and wait until that has succeeded"
             ))
         };
-        self.0.get(name).filter(|it| !it.file.is_empty()).cloned().ok_or_else(none)
+        self.0.get(name).filter(|snapshot| !snapshot.file.is_empty()).cloned().ok_or_else(none)
     }
 
     /// The content of the snapshot with this name; `None` if it cannot be read.
@@ -316,8 +316,13 @@ fn content_of(image: &DatabaseImage) -> Result<Imported, Box<dyn Error>> {
         is_guarded: image.auth_enabled()?,
         has_users: has_rows(bucket::AUTH_USERS) || has_rows(bucket::AUTH_ROLES),
         alarms: alarms_of(&image.alarms().collect::<Result<Vec<_>, _>>()?),
-        cluster_version: image.cluster_version()?.map(|it| format!("{}.{}", it.major, it.minor)),
-        downgrade: image.downgrade()?.filter(|it| it.enabled).map(|it| it.target),
+        cluster_version: image
+            .cluster_version()?
+            .map(|version| format!("{}.{}", version.major, version.minor)),
+        downgrade: image
+            .downgrade()?
+            .filter(|downgrade| downgrade.enabled)
+            .map(|downgrade| downgrade.target),
         leases: leases.collect::<Result<_, _>>()?,
         is_private: false,
     })

@@ -111,12 +111,13 @@ pub fn resolve(disk: &Disk, name: &str) -> String {
 fn follow_first_link(disk: &Disk, name: &str) -> Option<String> {
     name.match_indices('/').map(|(at, _)| at).chain([name.len()]).find_map(|end| {
         let (link, rest) = name.split_at(end);
-        let to = disk.with_attributes(disk.metadata(link).ok()?.inode, |it| it.target.clone());
+        let inode = disk.metadata(link).ok()?.inode;
+        let target = disk.with_attributes(inode, |attributes| attributes.target.clone());
         // The target is empty unless this is a link. A relative target starts from the link's
         // directory, which `..` selects. An absolute one starts from the root, where `..` is
         // ignored.
-        let from = if to.starts_with('/') { "" } else { link };
-        (!to.is_empty()).then(|| path(&format!("{from}/../{to}{rest}")))
+        let base = if target.starts_with('/') { "" } else { link };
+        (!target.is_empty()).then(|| path(&format!("{base}/../{target}{rest}")))
     })
 }
 

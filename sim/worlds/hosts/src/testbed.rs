@@ -107,9 +107,9 @@ impl Testbed {
 
     /// See `History::tcp_timeouts`.
     pub fn tcp_timeouts(&self) -> Vec<(Time, MemberIndex)> {
-        let of_clients = self.kernel.timed_out().iter().filter(|it| it.peer == CLIENTS);
+        let of_clients = self.kernel.timed_out().iter().filter(|timeout| timeout.peer == CLIENTS);
         let member = |host| self.names.indices().find(|member| host_of(*member) == host);
-        of_clients.filter_map(|it| Some((Time(it.at.0), member(it.host)?))).collect()
+        of_clients.filter_map(|timeout| Some((Time(timeout.at.0), member(timeout.host)?))).collect()
     }
 
     /// The virtual time.
@@ -129,7 +129,7 @@ impl Testbed {
         name: &MemberName,
         links: impl Fn(HostId) -> LinkQuality,
     ) -> Result<MemberIndex, WorldError> {
-        if let Some(taken) = self.names.index_where(|it| it == name) {
+        if let Some(taken) = self.names.index_where(|known| known == name) {
             return Err(self.error(taken, "is already the name of a member: choose another name"));
         }
         let member = MemberIndex(self.names.len());
@@ -174,7 +174,7 @@ impl Testbed {
     pub fn crashed(&mut self, member: MemberIndex) -> Exit {
         self.fact(("crash point", member));
         self.happened.push_back(WorldEvent::Crashed { member });
-        let has_lost_power = self.hosts[member].crash_point.take().is_some_and(|it| it.power);
+        let has_lost_power = self.hosts[member].crash_point.take().is_some_and(|point| point.power);
         killed(if has_lost_power { POWER_LOSS } else { SIGKILL })
     }
 
@@ -221,7 +221,8 @@ impl Testbed {
         // The errors are in the order in which `fails_next` reports them.
         let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
         let errors = errors.into_iter().zip(disk.fails_next());
-        let pending_errors = errors.filter_map(|(it, is_next)| is_next.then_some(it)).collect();
+        let pending_errors =
+            errors.filter_map(|(error, is_next)| is_next.then_some(error)).collect();
         DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
     }
 

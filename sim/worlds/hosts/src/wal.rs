@@ -79,7 +79,7 @@ impl WalReader {
     pub fn read(&mut self, disk: &Disk, dir: &str) -> Vec<Appended> {
         let mut appended = Vec::new();
         // A missing directory counts as the inode 0, so it differs from the one that was opened.
-        let directory = disk.metadata(dir).map_or(0, |it| it.inode);
+        let directory = disk.metadata(dir).map_or(0, |metadata| metadata.inode);
         if let Some(inodes) = &self.inodes
             && inodes.directory != directory
         {
@@ -116,7 +116,7 @@ impl WalReader {
         // The frame's padding is ignored, because the length determines it.
         let length = RecordFrame::decode(frame).length;
         let begins = self.offset + FRAME;
-        let bytes = disk.peek_inode(inode, begins, length).filter(|it| !it.is_empty())?;
+        let bytes = disk.peek_inode(inode, begins, length).filter(|bytes| !bytes.is_empty())?;
         let record = walpb::Record::decode(&*bytes).ok()?;
         // A `CRC` record has no data. It carries the running checksum over to a new segment.
         if record.r#type() != CRC

@@ -97,7 +97,8 @@ impl VirtualDisk {
     pub fn has_finished_its_commit(&self, dir: &Path) -> bool {
         let path = join(dir, damage::DATABASE);
         let Ok(bytes) = self.read_file(&path) else { return false };
-        rows::Database::find(&bytes).is_some_and(|it| self.last_write(&path) == Some(it.meta_at))
+        rows::Database::find(&bytes)
+            .is_some_and(|newest| self.last_write(&path) == Some(newest.meta_at))
     }
 
     /// Damages a file in `dir` and makes everything durable, like a damaged copy of the disk.

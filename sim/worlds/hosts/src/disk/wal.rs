@@ -14,10 +14,14 @@ impl VirtualDisk {
     pub fn tear_log_tail(&self, dir: &Path) -> Option<Damage> {
         let path = join(dir, &self.segments(dir).pop()?);
         let Extent { len, used } = self.extent(&path)?;
-        let last = used.checked_sub(1)? / SECTOR;
+        let last_sector = used.checked_sub(1)? / SECTOR;
         // Spare the first sector, which has the segment's header, unless it is the only one in use.
-        let offset = last.saturating_sub(self.draw(3)).max(1.min(last)) * SECTOR;
-        self.overwrite(&path, offset, &vec![0; (len.min((last + 1) * SECTOR) - offset) as usize]);
+        let lowest_sector = last_sector.min(1);
+        let first_sector = last_sector.saturating_sub(self.draw(3)).max(lowest_sector);
+        let offset = first_sector * SECTOR;
+        // The file may end within its last sector, and must not grow.
+        let end = len.min((last_sector + 1) * SECTOR);
+        self.overwrite(&path, offset, &vec![0; (end - offset) as usize]);
         Some(Damage { path, offset })
     }
 
@@ -64,7 +68,7 @@ impl VirtualDisk {
     /// The offset just after each record of a segment, before its padding. The records end at the
     /// first frame that is empty or that reaches beyond the file.
     fn record_ends(&self, path: &Path) -> impl Iterator<Item = u64> {
-        let len = self.extent(path).map_or(0, |it| it.len);
+        let len = self.extent(path).map_or(0, |extent| extent.len);
         let mut at = 0;
         std::iter::from_fn(move || {
             let mut frame = [0; FRAME as usize];

@@ -62,11 +62,11 @@ impl CpuCosts {
 /// Whether a statement makes sense only in a run that is measured.
 fn is_measuring(statement: &Statement) -> bool {
     match statement {
-        Statement::Workload(it) => {
-            it.kind == KV || matches!(it.settings.get("rate"), Some(Value::Ramp(..)))
+        Statement::Workload(workload) => {
+            workload.kind == KV || matches!(workload.settings.get("rate"), Some(Value::Ramp(..)))
         }
         Statement::Expect(expect) => matches!(expect, Expect::Performance(_)),
-        Statement::Option(it) => it.has("measure") || it.has("benchmark"),
+        Statement::Option(settings) => settings.has("measure") || settings.has("benchmark"),
         Statement::Do(action) => matches!(action, Action::Cores(..)),
         other => matches!(other, Statement::WarmUp(_)),
     }
@@ -80,8 +80,8 @@ fn changes_flags(statement: &Statement) -> bool {
 /// Whether a statement causes traffic that exists only as bytes: HTTP, or that of an application.
 fn needs_bytes(statement: &Statement) -> bool {
     let needs = statement_needs(statement, Vocabulary::default());
-    matches!(statement, Statement::Workload(it) if it.kind == MONITOR)
-        || needs.iter().any(|it| matches!(it, Capability::Apps | Capability::Http))
+    matches!(statement, Statement::Workload(workload) if workload.kind == MONITOR)
+        || needs.iter().any(|need| matches!(need, Capability::Apps | Capability::Http))
 }
 
 /// Reduces an option's values to one, chosen by the seed.

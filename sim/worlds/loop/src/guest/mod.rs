@@ -277,7 +277,8 @@ impl Detcd {
 
     /// Adds the jobs that a hung disk has kept from starting to the effects of that fault.
     pub fn count_hung_jobs(&self, kernel: &mut Kernel) {
-        let waiting = [Lane::Log, Lane::Database].into_iter().filter(|it| self.workers.waits(*it));
+        let waiting =
+            [Lane::Log, Lane::Database].into_iter().filter(|lane| self.workers.waits(*lane));
         let jobs = waiting.count() + self.node.core.queues.disk.awaited();
         kernel.count_on_host(host_of(self.index), FaultEffect::OperationHung, jobs);
     }

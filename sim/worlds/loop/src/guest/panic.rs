@@ -33,8 +33,9 @@ pub(crate) fn guard<T>(code: impl FnOnce() -> T) -> Result<T, String> {
     let result = panic::catch_unwind(AssertUnwindSafe(code));
     IS_GUARDED.set(false);
     result.map_err(|payload| {
-        let is_ours = LOCATION
-            .with_borrow(|location| SIMULATOR_SOURCES.iter().any(|it| location.contains(it)));
+        let is_ours = LOCATION.with_borrow(|location| {
+            SIMULATOR_SOURCES.iter().any(|source| location.contains(source))
+        });
         let description = describe(payload);
         assert!(!is_ours, "the simulation {description}");
         description

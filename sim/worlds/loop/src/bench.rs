@@ -18,7 +18,7 @@ use crate::{LoopWorld, Options};
 /// Cluster size.
 const MEMBERS: usize = 3;
 
-/// How long a benchmark waits for its cluster to become ready. It then begins in any case.
+/// How long a benchmark waits for its cluster to become ready, before it panics.
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
 /// Keys that clients use.
@@ -148,9 +148,8 @@ impl Benchmark {
     fn begin(name: &str, seed: u64) -> Benchmark {
         let mut world = LoopWorld::cluster(Options::new(seed), MEMBERS);
         let limit = world.now().after(READY_WITHIN);
-        while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready)
-            && world.now() < limit
-        {
+        while MemberIndex::below(MEMBERS).any(|member| !world.status(member).ready) {
+            assert!(world.now() < limit, "a cluster without faults becomes ready");
             world.advance(world.now().after(Duration::from_millis(100)));
         }
         Benchmark {

@@ -182,6 +182,11 @@ impl Ledger {
         self.host(member).log.durable_up_to(number);
     }
 
+    /// The log that a member last wrote to, unless its host's state was forgotten since.
+    pub fn log_id(&self, member: MemberIndex) -> Option<LogId> {
+        self.hosts.at(member)?.log_id
+    }
+
     /// A host's durable term and vote.
     pub fn durable_vote(&self, member: MemberIndex) -> Option<(u64, u64)> {
         Some(self.hosts.at(member)?.log.durable_vote)

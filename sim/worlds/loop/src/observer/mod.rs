@@ -95,12 +95,19 @@ impl Observer {
     }
 
     /// Notes that a member forces a new cluster from its entries up to index `kept`. If that
-    /// discards a committed entry, the time is recorded. Entries of other generations count too, if
-    /// their cluster had the same ID.
+    /// discards a committed entry, the time is recorded. The entries that count are those of the
+    /// cluster in which the member last ran.
     pub fn forced_new_cluster(&mut self, now: Time, member: MemberIndex, kept: u64) {
         let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
-        let mut committed = self.internals.committed.iter();
-        if committed.any(|entry| entry.cluster == last.cluster && entry.index > kept) {
+        // If the member has changed its generation since it last ran, the ledger has forgotten the
+        // earlier one. Then all generations count, because a missed loss would cause a false alarm.
+        let log_id = self.ledger.log_id(member);
+        let is_discarded = |entry: &Committed| {
+            entry.cluster == last.cluster
+                && log_id.is_none_or(|(generation, _)| generation == entry.generation)
+                && entry.index > kept
+        };
+        if self.internals.committed.iter().any(is_discarded) {
             self.internals.discarded.get_or_insert(now);
         }
     }

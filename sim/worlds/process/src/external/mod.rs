@@ -365,9 +365,19 @@ impl ExternalWorld {
         revision_watch.is_compacted |= message.compact_revision > 0;
     }
 
+    /// Notes that a write is about to be sent, so that the end of the run cleans up.
+    fn mark_dirty(&mut self) {
+        if !self.is_dirty {
+            self.is_dirty = true;
+            // Name the prefix before the first write, because a killed run cannot clean up.
+            eprintln!("writing below {}", self.namespace.prefix);
+        }
+    }
+
     /// Writes a last key, and waits until the watch has seen it, and so all of the run's revisions.
     /// The error says why it could not.
     fn catch_up(&mut self) -> Result<(), String> {
+        self.mark_dirty();
         let key = Blob::text(&format!("{}end", self.namespace.prefix));
         let last = self.call_with_retries(&Call::Put(Put::new(key, Blob::text("end"))), PATIENCE);
         let last = last.map_err(|error| {
@@ -541,10 +551,8 @@ impl Clients for ExternalWorld {
             self.waiting.push_back(WorldEvent::Failed(error));
             return;
         }
-        if !sent.is_read() && !self.is_dirty {
-            self.is_dirty = true;
-            // Name the prefix before the first write, because a killed run cannot clean up.
-            eprintln!("writing below {}", self.namespace.prefix);
+        if !sent.is_read() {
+            self.mark_dirty();
         }
         if let Call::LeaseGrant { id, .. } = sent
             && id != 0

@@ -128,7 +128,7 @@ impl ProcessWorld {
     fn inject_disk(&mut self, member: MemberIndex, fault: &DiskFault) -> Result<(), WorldError> {
         self.refuse_links()?;
         let member = &mut self.members[member];
-        let log = &member.wal_dir;
+        let wal_dir = &member.wal_dir;
         let has_damaged = match fault {
             DiskFault::SyncLatency(_) | DiskFault::Bandwidth(_) | DiskFault::Iops(_) => {
                 return member.host.hardware.disk_fault(fault).map_err(disk_limit_error);
@@ -145,15 +145,15 @@ impl ProcessWorld {
                     Err(self.unsupported(Capability::FullDisks))
                 };
             }
-            DiskFault::TearLogTail => damage::tear_tail(log),
-            DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(log),
-            DiskFault::Lose(missing) => damage::lose_segments(log, *missing),
+            DiskFault::TearLogTail => damage::tear_tail(wal_dir),
+            DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(wal_dir),
+            DiskFault::Lose(missing) => damage::lose_segments(wal_dir, *missing),
             DiskFault::FileDamage(kind) => damage::damage_file(&member.snap_dir, *kind),
-            DiskFault::Remember => return member.host.remember().map_err(io_error(log)),
+            DiskFault::Remember => return member.host.remember().map_err(io_error(wal_dir)),
             DiskFault::RollBack => member.host.roll_back(),
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
-        if has_damaged.map_err(io_error(log))? {
+        if has_damaged.map_err(io_error(wal_dir))? {
             member.effects.add(FaultEffect::Damage);
         }
         Ok(())

@@ -29,18 +29,18 @@ impl ProcessWorld {
         self.point_clients_at(member, value("listen-client-urls").expect("it has a default"));
         let data = Path::new(value("data-dir").expect("it has a default"));
         let wal = value("wal-dir").filter(|dir| !dir.is_empty()).map(PathBuf::from);
-        let started = &mut self.members[member];
+        let starting = &mut self.members[member];
         if launch.wipe {
-            started.host.wipe()?;
+            starting.host.wipe()?;
         }
         confine::create_log_directories(&flags)?;
-        started.host.start(&program, &arguments, confine::variables(launch)?)?;
-        evidence::add_once(&mut started.servers, &version);
-        started.wal_dir = wal.unwrap_or_else(|| data.join("member/wal"));
-        started.snap_dir = data.join("member/snap");
-        started.identity = None;
+        starting.host.start(&program, &arguments, confine::variables(launch)?)?;
+        evidence::add_once(&mut starting.servers, &version);
+        starting.wal_dir = wal.unwrap_or_else(|| data.join("member/wal"));
+        starting.snap_dir = data.join("member/snap");
+        starting.identity = None;
         if let Some(relays) = &self.relays {
-            relays.set_process(member, started.host.pid().expect("it has just started"));
+            relays.set_process(member, starting.host.pid().expect("it has just started"));
         }
         Ok(())
     }

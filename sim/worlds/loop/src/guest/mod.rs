@@ -259,7 +259,7 @@ impl Detcd {
             NodeAction::LogLine(line) => world.log(self.index, line),
             NodeAction::Ready => {
                 self.is_ready = true;
-                world.observer.ready(world.now(), self.index);
+                world.observer.became_ready(world.now(), self.index);
                 self.sockets.serve_backlog(world, &mut self.node, &mut self.typed, now);
             }
             NodeAction::Trace(_) => {}

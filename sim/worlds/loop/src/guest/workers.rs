@@ -271,7 +271,7 @@ impl Workers {
         let transition = self.transitions.note(lane, name);
         if let Some(name) = transition {
             let at = world.now();
-            world.observer.transition(DiskTransition { at, member: self.index, name });
+            world.observer.record_transition(DiskTransition { at, member: self.index, name });
         }
     }
 

@@ -90,7 +90,7 @@ impl LogSummary {
         if let Some(installed) = &summary.installed {
             self.clone_from(installed);
         }
-        if summary.last == 0 {
+        if !summary.has_entries() {
             return;
         }
         self.truncate(summary.first);
@@ -131,6 +131,10 @@ struct WriteSummary {
 }
 
 impl WriteSummary {
+    fn has_entries(&self) -> bool {
+        self.last != 0
+    }
+
     fn of(number: LogNumber, entries: &[LogEntry]) -> WriteSummary {
         let mut summary = WriteSummary { number: number.0, ..WriteSummary::default() };
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return summary };
@@ -262,7 +266,7 @@ impl WatchedLog {
             summary.vote = Some((state.term, state.vote));
             self.staged_term = state.term;
         }
-        if summary.last != 0 {
+        if summary.has_entries() {
             let last = self.staged.last;
             if summary.first <= last {
                 self.unreported.push(Written::Replaced {

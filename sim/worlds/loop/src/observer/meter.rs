@@ -1,8 +1,8 @@
 //! The world's own counts of traffic between a process and its clients: confirmed watchers, bytes
 //! in flight on streams, pending requests, and accepted writes.
 //!
-//! The member's own statistics are checked against these counts. Watch and snapshot streams have
-//! flow control windows; members ignore the window of lease keep-alive streams.
+//! The member's own statistics are checked against these counts. The meter follows the flow control
+//! windows of watch and snapshot streams. Of the other streams it keeps only the number.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -27,8 +27,8 @@ struct Flow {
 pub struct Meter {
     /// The open watch and snapshot streams.
     streams: BTreeMap<StreamId, Flow>,
-    /// The open streams without flow control.
-    windowless: BTreeSet<StreamId>,
+    /// The other open streams, whose windows the meter does not follow.
+    unmetered: BTreeSet<StreamId>,
     /// Pending client requests.
     requests: BTreeSet<RequestId>,
     /// The number of inputs so far.
@@ -67,7 +67,7 @@ impl Meter {
             }
             Input::Request { id, request, .. } => {
                 self.requests.insert(*id);
-                if is_write(request) {
+                if is_subject_to_apply_limit(request) {
                     let lag = raft.map_or(0, |raft| raft.commit.saturating_sub(raft.applied));
                     self.write = Some((*id, lag));
                 }
@@ -82,7 +82,7 @@ impl Meter {
                 self.streams.insert(*id, Flow { capacity, ..Flow::default() });
             }
             Input::StreamOpen { id, .. } => {
-                self.windowless.insert(*id);
+                self.unmetered.insert(*id);
             }
             Input::StreamWindow { id, bytes } => {
                 if let Some(flow) = self.streams.get_mut(id) {
@@ -114,11 +114,11 @@ impl Meter {
 
     fn close(&mut self, id: StreamId) {
         self.streams.remove(&id);
-        self.windowless.remove(&id);
+        self.unmetered.remove(&id);
     }
 
     /// Takes a response's bytes from its stream's window, and returns the stream. Returns `None` if
-    /// the stream is closed or has no flow control.
+    /// the stream is closed, or if the meter does not follow its window.
     fn charge(&mut self, id: StreamId, bytes: u64) -> Option<&mut Flow> {
         let flow = self.streams.get_mut(&id)?;
         // One step's responses for several watchers are sent together, so they may overshoot.
@@ -157,7 +157,7 @@ impl Meter {
     /// The current counts.
     pub fn reading(&self) -> Reading {
         Reading {
-            streams: (self.streams.len() + self.windowless.len()) as u64,
+            streams: (self.streams.len() + self.unmetered.len()) as u64,
             watchers: self.streams.values().map(|flow| flow.watchers).sum(),
             requests: self.requests.len() as u64,
             ..self.counts
@@ -166,7 +166,7 @@ impl Meter {
 }
 
 /// Whether a request is rejected when the apply lag is too high.
-fn is_write(request: &Request) -> bool {
+fn is_subject_to_apply_limit(request: &Request) -> bool {
     matches!(
         request,
         Request::Put(_)

@@ -342,17 +342,17 @@ impl Observer {
     }
 
     /// Records a transition between kinds of disk jobs.
-    pub fn transition(&mut self, transition: DiskTransition) {
+    pub fn record_transition(&mut self, transition: DiskTransition) {
         self.internals.transitions.push(transition);
     }
 
     /// Records that a leader begins to send a snapshot, or has ended.
-    pub fn transfer(&mut self, transfer: SnapshotTransfer) {
+    pub fn record_transfer(&mut self, transfer: SnapshotTransfer) {
         self.internals.transfers.push(transfer);
     }
 
     /// Records that a member became ready to serve clients.
-    pub fn ready(&mut self, at: Time, member: MemberIndex) {
+    pub fn became_ready(&mut self, at: Time, member: MemberIndex) {
         self.internals.ready.push(Ready { at, member });
     }
 

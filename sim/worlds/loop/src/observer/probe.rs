@@ -73,8 +73,8 @@ pub struct Probe {
     meter: Meter,
     /// When the process's resources were last measured.
     measured_at: Option<Time>,
-    /// The raft state last recorded.
-    recorded: Option<RaftView>,
+    /// The raft state after the last step.
+    last_view: Option<RaftView>,
     /// The applied index before which its state is not sampled again.
     next_sample: u64,
     /// The number of log entries kept for slow followers.
@@ -99,7 +99,7 @@ impl Probe {
             identity: None,
             meter: Meter::default(),
             measured_at: None,
-            recorded: None,
+            last_view: None,
             next_sample: 0,
             catchup_entries: config.snapshot_catchup_entries,
             compacts_early: config.compat >= CompatVersion::V3_6,
@@ -150,7 +150,7 @@ impl Probe {
         let now = world.testbed.kernel.now();
         trace::input(&mut world.testbed.kernel.trace, now, self.index, input);
         world.steps += 1;
-        self.meter.input(input, self.recorded);
+        self.meter.input(input, self.last_view);
         match input {
             Input::LogDurable(durable) => {
                 world.observer.ledger.durable(self.index, durable.number())
@@ -216,7 +216,7 @@ impl Probe {
             self.measure(world, seen, node, workers);
         }
         let Some(view) = raft_view(node.member) else { return Ok(()) };
-        let before = self.recorded.replace(view);
+        let before = self.last_view.replace(view);
         world.observer.ledger.record_step(seen, before, view);
         // A change of the applied index alone is not recorded here.
         if before.map(|before| RaftView { applied: view.applied, ..before }) != Some(view) {

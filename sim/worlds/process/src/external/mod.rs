@@ -102,6 +102,11 @@ enum WatchState {
     Due(Time),
 }
 
+/// Whether the world itself has sent an operation, and not the runner.
+fn is_own(op: OpId) -> bool {
+    op.0 >= OWN_OP_MIN
+}
+
 /// A number from the clock and the process ID, which another run is very unlikely to have.
 fn nonce() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).expect("the clock is past 1970");
@@ -312,9 +317,7 @@ impl ExternalWorld {
         while let Some(event) = self.clients.events.pop_front() {
             match event {
                 ClientEvent::Completed(op, outcome) => self.completed(op, outcome),
-                ClientEvent::Watched(op, message) if op.0 >= OWN_OP_MIN => {
-                    self.note_revisions(&message)
-                }
+                ClientEvent::Watched(op, message) if is_own(op) => self.note_revisions(&message),
                 ClientEvent::Watched(op, mut message) => {
                     fields::visit_message(&mut message, &mut |field| self.namespace.inward(field));
                     self.waiting.push_back(WorldEvent::Watched { op, message });
@@ -331,7 +334,7 @@ impl ExternalWorld {
         let is_login = self.logging_in.take_if(|login| *login == op).is_some();
         match &mut outcome {
             Outcome::Ok(reply) if is_login => self.take_token(reply),
-            Outcome::Ok(reply) if op.0 < OWN_OP_MIN => {
+            Outcome::Ok(reply) if !is_own(op) => {
                 if let Body::LeaseGrant { id, .. } = reply.body {
                     self.leases.insert(id);
                 }
@@ -349,7 +352,7 @@ impl ExternalWorld {
             && revision_watch.state == WatchState::Open(op)
         {
             revision_watch.state = WatchState::Due(now.after(PAUSE));
-        } else if op.0 >= OWN_OP_MIN {
+        } else if is_own(op) {
             self.answers.insert(op, outcome);
         } else {
             self.waiting.push_back(WorldEvent::Completed { op, outcome });
@@ -360,8 +363,9 @@ impl ExternalWorld {
     fn note_revisions(&mut self, message: &WatchMessage) {
         let Some(revision_watch) = &mut self.revision_watch else { return };
         revision_watch.revisions.extend(message.events.iter().map(|event| event.kv.mod_revision));
-        revision_watch.next =
-            revision_watch.next.max(revision_watch.revisions.last().map_or(0, |last| last + 1));
+        if let Some(last) = revision_watch.revisions.last() {
+            revision_watch.next = revision_watch.next.max(last + 1);
+        }
         revision_watch.is_compacted |= message.compact_revision > 0;
     }
 
@@ -466,11 +470,7 @@ impl World for ExternalWorld {
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
         let gap =
             if needs_watch && self.revision_watch.is_some() { self.catch_up().err() } else { None };
-        let mut own = self
-            .revision_watch
-            .take()
-            .map(|revision_watch| revision_watch.revisions)
-            .unwrap_or_default();
+        let mut own = self.revision_watch.take().map(|watch| watch.revisions).unwrap_or_default();
         let writes = history.operations.iter().filter(|operation| is_change(operation));
         own.extend(writes.filter_map(|write| Some(write.reply()?.header.revision)));
         let prefix = self.namespace.prefix.clone();

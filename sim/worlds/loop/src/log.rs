@@ -1,5 +1,5 @@
 //! Keeps the log lines of all processes and tools that have run on a host, at every log level. That
-//! is cheap, because members build the lines anyway. A driver's own lines are not in the trace.
+//! is cheap, because members build the lines anyway.
 
 use std::borrow::Cow;
 

@@ -101,6 +101,7 @@ impl LoopWorld {
     pub(super) fn handle_outside(&mut self, socket: SocketId, event: Event) {
         let connection = self.outside.connections.get_mut(&socket).expect("it is a program's");
         match event {
+            // The connection is established. `take` leaves `None`, so `write` now sends at once.
             Event::Writable(_) => {
                 for bytes in connection.take().unwrap_or_default() {
                     self.write(socket, bytes);

@@ -138,6 +138,7 @@ impl LoopWorld {
                 let restored = WorldEvent::Restored { member: index, result };
                 return self.shared.testbed.happened.push_back(restored);
             }
+            // A tool's code has already run, so it waits for nothing but its disk.
             (Process::Tool(_), _) => return,
             (Process::Detcd(detcd), event) => panic::guard(|| detcd.turn(&mut self.shared, event)),
         };

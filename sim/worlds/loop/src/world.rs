@@ -30,7 +30,8 @@ impl OnKernel for LoopWorld {
             return self.handle_outside(socket, event);
         }
         if let Some((member, unreadable)) = self.shared.testbed.dispatch_to_clients(event) {
-            // A member that sends bytes which a client cannot decode has a bug.
+            // A member that sends bytes which a client cannot decode has a bug, which is reported
+            // as its panic. If it has ended meanwhile, only the simulator is left to panic.
             assert!(self.detcd(member).is_some(), "before its end: {unreadable}");
             self.panicked(member, unreadable.to_string());
         }
@@ -65,6 +66,7 @@ impl OnKernel for LoopWorld {
     fn take_internals(&mut self) -> Internals {
         self.sample_all();
         let mut internals = self.shared.observer.take_recorded(self.shared.now());
+        // A member that has never learned its ID gets 0.
         internals.identities.resize(self.shared.testbed.names.len(), 0);
         internals
     }
@@ -97,6 +99,7 @@ impl Hosts for LoopWorld {
         let raft = running.and_then(raft_view);
         // As in etcd's Status response, the numbers are 0 while they are not known.
         MemberStatus {
+            // Only the log of a real server is searched for unfinished transfers.
             is_sending_snapshot: false,
             running: detcd.is_some(),
             ready: detcd.is_some_and(|it| it.is_ready && !it.is_stopping),

@@ -43,7 +43,7 @@ pub struct Addresses {
     /// The scheme of all URLs: `http` or `https`.
     pub scheme: &'static str,
     base: u16,
-    /// Addresses outside the block that were free when a member was first given them.
+    /// The addresses that `claim` has accepted. Members may listen at them since.
     claimed: BTreeSet<SocketAddr>,
     _reservation: UdpSocket,
 }

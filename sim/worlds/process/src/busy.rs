@@ -14,11 +14,12 @@ const INTERVAL: Duration = Duration::from_millis(500);
 pub(crate) struct Busy {
     /// The time and value of the last sample.
     last: Option<(Time, Duration)>,
+    /// The start and the end of each busy period.
     pub periods: Vec<(Time, Time)>,
 }
 
 impl Busy {
-    /// Takes a sample if one is due.
+    /// Takes a sample if one is due. `runnable` returns the thread's total so far.
     pub fn sample(&mut self, now: Time, runnable: impl FnOnce() -> Duration) {
         if self.last.is_some_and(|(at, _)| now < at.after(INTERVAL)) {
             return;

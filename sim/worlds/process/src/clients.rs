@@ -143,6 +143,7 @@ impl ClientHost {
         let limit = if clients.events.is_empty() {
             limit.min(clients.next_deadline().since(self.now()))
         } else {
+            // The caller has events to handle, so it must not be kept waiting.
             Duration::ZERO
         };
         // Wait on mio's descriptor directly, because mio would round the timeout up to whole

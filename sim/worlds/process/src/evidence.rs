@@ -80,12 +80,14 @@ fn events(log: &str, (started, ended): (Time, Time), began_unix_ns: i64) -> Vec<
     for line in log.lines().filter(|line| !line.trim().is_empty()) {
         let (time_of_day_ns, mut event) = parse_timed(line);
         if let Some(time_of_day_ns) = time_of_day_ns {
+            // Apart from whole days, this is the zone's offset plus the time since `last`.
             let ahead = time_of_day_ns - began_unix_ns - last.0 as i64;
             // The first line is logged right after the start, so the multiple of `ZONE_NS` nearest
             // to its offset is the time zone.
             let zone = *zone_ns.get_or_insert(ahead - signed_remainder(ahead, ZONE_NS));
             // Threads take the time before they write, so lines may be slightly out of order.
             let passed = signed_remainder(ahead - zone, DAY_NS).max(0) as u64;
+            // The wall clock may jump, but no line can be later than the end of its process.
             last = Time(last.0 + passed).min(ended);
             untimed_from = events.len() + 1;
         }

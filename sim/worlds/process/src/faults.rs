@@ -78,6 +78,7 @@ impl ProcessWorld {
         host.is_running().then_some(host)
     }
 
+    /// Reserves cores for a member's future processes, in place of those that it had.
     fn give_cores(&mut self, member: MemberIndex, cores: usize) -> Result<(), WorldError> {
         let all: usize = self.members.iter().map(|member| member.cores).sum();
         let member = &mut self.members[member];
@@ -120,6 +121,8 @@ impl ProcessWorld {
         };
         let copied = target.host.copy_disk(&source.host);
         copied.map_err(|error| WorldError::Harness(format!("cannot copy a disk: {error}")))?;
+        // The member's ID is on the disk, so the target takes it over. The source gives it up, so
+        // that a search for the ID finds the target.
         self.members[to].identity = self.members[from].identity.take();
         Ok(())
     }
@@ -146,6 +149,7 @@ impl ProcessWorld {
                 };
             }
             DiskFault::TearLogTail => damage::tear_tail(wal_dir),
+            // `Rot` may hit any record. This world draws no places, so it takes the middle one.
             DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(wal_dir),
             DiskFault::Lose(missing) => damage::lose_segments(wal_dir, *missing),
             DiskFault::FileDamage(kind) => damage::damage_file(&member.snap_dir, *kind),

@@ -42,7 +42,7 @@ pub struct Host {
     /// The speed of its disk, and its cores.
     pub hardware: Hardware,
     child: Option<Child>,
-    /// Signals go to the process group that the child leads.
+    /// The host runs an application, whose signals go to its whole process group.
     has_group: bool,
     pub is_paused: bool,
     /// The process was asked to stop.
@@ -95,7 +95,8 @@ impl Host {
     /// Fills the member's disk. Returns false if the member uses the machine's disk.
     pub(crate) fn fill_disk(&self) -> Result<bool, WorldError> {
         let Some(disk) = &self.small_disk else { return Ok(false) };
-        // The process is paused meanwhile, because concurrent writes would be lost.
+        // Filling frees the unwritten ranges of files, which would erase a concurrent write to such
+        // a range. So the process is paused meanwhile.
         let must_pause = self.is_running() && !self.is_paused;
         if must_pause {
             self.stop_threads()?;
@@ -310,6 +311,7 @@ impl Host {
     fn stop_threads(&self) -> Result<(), WorldError> {
         self.signal(Signal::STOP)?;
         let pid = Pid::from_child(self.child.as_ref().expect("it was just signalled"));
+        // `NOWAIT` leaves an exited process for `reap`.
         let changes = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
         waitid(WaitId::Pid(pid), changes).map_err(|error| {
             WorldError::Harness(format!(
@@ -330,9 +332,10 @@ impl Host {
     pub fn reap(&mut self) -> Option<Exit> {
         let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let pid = Pid::from_child(self.child.as_ref()?);
+        // The result is `None` while the process runs. `NOWAIT` leaves an ended one unreaped.
         waitid(WaitId::Pid(pid), ended).expect("only this host reaps its child")?;
-        // Kill the children that remain in its process group. That is safe before reaping, because
-        // the ID cannot be reused yet.
+        // Kill the children that remain in an application's process group. That is safe before
+        // reaping, because the ID cannot be reused yet.
         let _ = self.signal(Signal::KILL);
         let status = self.child.take()?.wait().expect("the child has exited");
         self.end_incarnation();

@@ -132,7 +132,8 @@ impl Workers {
         world.testbed.kernel.end_io(host, lane as usize);
     }
 
-    /// Gives the node the result of a job whose disk operations are complete.
+    /// Gives the node the result of a job whose disk operations are complete. `lane` is the number
+    /// that `run` has given to the kernel for the job's `Lane`.
     pub fn finish(&mut self, world: &mut Shared, lane: usize, node: &mut Node, now: Now) {
         let took = world.now().since(self.began[lane]);
         match std::mem::take(&mut self.states[lane]) {
@@ -196,6 +197,7 @@ impl Workers {
         if let Some(log) = &image.log
             && node.core.config().force_new_cluster
         {
+            // The forced cluster keeps what the WAL records as committed, or the database contains.
             let kept = log.hard_state.commit.max(index);
             world.observer.forced_new_cluster(world.now(), self.index, kept);
         }
@@ -260,7 +262,8 @@ impl Workers {
         for line in lines {
             world.log(self.index, line);
         }
-        // An ordinary write of the log is in the trace already, as the member's output.
+        // `LogJob::name` calls an ordinary write "log". Such a write is in the trace already, as
+        // the member's output.
         if name != "log" {
             world.testbed.fact((name, self.index));
         }
@@ -283,6 +286,7 @@ impl Workers {
         self.newest_snapshot = snapshots.last().copied().unwrap_or(0);
         self.files.snapshots = snapshots.len() as u64;
         self.files.segments = segments.len() as u64;
+        // A single segment never becomes obsolete, so no snapshot may reach this index.
         self.files.second_begins = segments.get(1).copied().unwrap_or(u64::MAX);
     }
 }

@@ -67,7 +67,7 @@ impl HostState {
 pub struct Ledger {
     facts: Vec<RaftFact>,
     hosts: Vec<HostState>,
-    /// The highest commit index of any member, by cluster.
+    /// The highest commit index of any member, by log.
     commits: BTreeMap<LogId, u64>,
 }
 
@@ -198,7 +198,7 @@ impl Ledger {
     }
 
     /// Records that a member acknowledged its log up to `index` to a leader. An acknowledgement
-    /// that goes no further than an earlier one is not recorded.
+    /// that goes no further than an earlier one, or that covers no entry, is not recorded.
     pub fn acknowledged(&mut self, seen: Seen, to: MemberId, term: u64, index: u64) {
         let log = &mut self.host(seen.member).log;
         if (term, index) <= log.acknowledged || index == 0 {
@@ -236,7 +236,8 @@ impl Ledger {
         }
     }
 
-    /// Records the log writes of a step that took the raft state from `before` to `view`.
+    /// Records the log writes of a step that took the raft state from `before` to `view`. `before`
+    /// is `None` at the first step in which a process has a raft state.
     pub fn record_step(&mut self, seen: Seen, before: Option<RaftView>, view: RaftView) {
         // The state found at startup is recorded first.
         if before.is_none() {

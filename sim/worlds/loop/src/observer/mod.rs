@@ -67,7 +67,7 @@ pub struct Observer {
     internals: Internals,
     /// The operation behind each proposal, by log and request ID, until the entry is committed.
     proposed: BTreeMap<(LogId, u64), OpId>,
-    /// The last index recorded as committed, by cluster.
+    /// The last index recorded as committed, by log.
     committed: BTreeMap<LogId, u64>,
     /// Per member, the newest unrecorded raft state, in which only log indices have advanced.
     deferred: Vec<Option<RaftState>>,
@@ -89,6 +89,7 @@ impl Observer {
         for member in self.deferred.indices() {
             self.flush_deferred(member, now);
         }
+        // A process reports its identity only once, so the identities stay for the next call.
         let identities = self.internals.identities.clone();
         self.internals.facts = self.ledger.take_recorded();
         std::mem::replace(&mut self.internals, Internals { identities, ..Internals::default() })
@@ -123,6 +124,7 @@ impl Observer {
         match note {
             Note::Applied { entry, revision, digest } => {
                 self.applied(seen, entry.index, entry.term, *revision, *digest);
+                // Entries are recorded in order, so any gap before this one is filled first.
                 self.commit_up_to(seen, entry.index - 1, member);
                 self.commit_entry(seen, entry);
             }

@@ -124,6 +124,7 @@ impl Probe {
             cluster,
             at: world.now(),
             member: self.index,
+            // The kernel's count includes the current process, but `Seen` counts from 0.
             incarnation: world.testbed.kernel.incarnation(host_of(self.index)) - 1,
             generation: world.observer.generation(self.index),
         })

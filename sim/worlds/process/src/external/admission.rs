@@ -23,6 +23,7 @@ fn why_not(statement: &Statement) -> Option<&'static str> {
         Statement::Cluster { flags, .. } if !flags.is_empty() => {
             Some("the members already run with their own flags: remove the flags from this line")
         }
+        // The members already run, so the world ignores a plain `start`.
         Statement::Do(Action::Start(start)) if !start.wipe && start.flags.is_empty() => None,
         Statement::Workload(workload) => why_not_workload(workload),
         Statement::Operation(operation) => match operation.request {

@@ -40,6 +40,7 @@ pub fn visit_call(call: &mut Call, visit: Visit<'_>) -> bool {
         | Call::LeaseKeepAlive { id }
         | Call::LeaseTimeToLive { id, .. } => visit(Lease(id)),
         Call::Status | Call::Authenticate { .. } => {}
+        // Reading the metrics changes nothing. Other paths are not known to be harmless.
         Call::Http { path } => return path == "/metrics",
         _ => return false,
     }

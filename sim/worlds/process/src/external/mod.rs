@@ -244,6 +244,7 @@ impl ExternalWorld {
         self.last_own.0 -= 1;
         let endpoint = self.last_own.0 as usize % self.cluster.endpoints.len();
         self.clients.invoke(&mut self.sockets, self.last_own, endpoint, call, TIMEOUT);
+        // `greet` needs the server's version, which only the full response has.
         if *call == Call::Status {
             self.clients.keep_response(self.last_own, call, Detail::Content);
         }
@@ -274,6 +275,7 @@ impl ExternalWorld {
                     _ => error,
                 });
             }
+            // A caller without patience tries the next endpoint at once.
             self.turn(patience.min(PAUSE));
         }
     }

@@ -33,11 +33,13 @@ impl Namespace {
     /// Translates a field of a request: keys get the prefix, and lease IDs get the salt.
     pub fn outward(&self, field: Field<'_>) {
         match field {
+            // In etcd's API, an empty end selects a single key, and `\0` all keys from there on.
             Field::End(end) if end.0.is_empty() => {}
             Field::End(end) if *end.0 == *b"\0" => *end = self.all().1,
             Field::Key(key) | Field::End(key) => {
                 *key = Blob([self.prefix.as_bytes(), &key.0].concat().into())
             }
+            // The ID 0 means no lease, or in a grant that the server chooses the ID.
             Field::Lease(id) if *id != 0 => *id ^= self.salt,
             Field::Lease(_) | Field::Revision(_) | Field::Since(_) => {}
         }
@@ -49,6 +51,7 @@ impl Namespace {
             Field::Key(key) if key.0.starts_with(self.prefix.as_bytes()) => {
                 *key = Blob(key.0[self.prefix.len()..].to_vec().into());
             }
+            // An XOR with the salt is its own inverse.
             Field::Lease(_) => self.outward(field),
             _ => {}
         }
@@ -61,11 +64,13 @@ impl Namespace {
 pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
     let own = Vec::from_iter(own.iter().copied());
     let visit = &mut |field: Field<'_>| match field {
-        // An empty cluster is at revision 1, and its first change gets revision 2. Lower values
-        // mean "not set", and stay.
+        // An empty cluster is at revision 1, and each change up to this revision adds one. Lower
+        // values mean "not set", and stay.
         Field::Revision(revision @ 1..) => {
             *revision = 1 + own.partition_point(|change| change <= revision) as i64
         }
+        // A bound becomes the new number of the first change at or after it. The first change of
+        // all gets revision 2, so a lower bound excludes nothing, and stays.
         Field::Since(bound @ 2..) => {
             *bound = 2 + own.partition_point(|change| change < bound) as i64
         }

@@ -47,14 +47,15 @@ impl Caller {
         self.socket.as_fd()
     }
 
-    /// Starts a call with a single framed message; returns its stream ID.
+    /// Starts a call whose request ends after one framed message; returns its stream ID.
     pub fn call(&mut self, method: &'static str, message: &[u8]) -> u32 {
         let stream = self.channel.call(method, Fields::new());
         self.channel.send(stream, message, true);
         stream
     }
 
-    /// Starts a watch on a stream of its own; returns its stream ID.
+    /// Starts a watch on a stream of its own; returns its stream ID. etcd keeps sending events
+    /// although the request has ended.
     pub fn watch(&mut self, create: WatchCreateRequest) -> u32 {
         let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
         self.call("/etcdserverpb.Watch/Watch", &framed(&request))

@@ -20,8 +20,8 @@ fn change_affinity(cores: &[usize], change: fn(&mut CpuSet, usize)) -> io::Resul
 }
 
 impl Cores {
-    /// Reserves the last `count` cores that are still free. `taken` is the number already reserved.
-    /// One must be left for the clients.
+    /// Reserves the last `count` cores that are still free. One must be left for the clients.
+    /// `taken` is the number already reserved, which only the error message needs.
     pub fn take(count: usize, taken: usize) -> io::Result<Cores> {
         let own = sched_getaffinity(None)?;
         let free = Vec::from_iter((0..CpuSet::MAX_CPU).filter(|core| own.is_set(*core)));

@@ -104,8 +104,8 @@ impl Hardware {
             + self.throttle.as_ref().map_or(0, Throttle::requests)
     }
 
-    /// Confines the host's future processes to `count` cores, after those that other hosts have
-    /// `taken`.
+    /// Confines the host's future processes to `count` cores of their own. `taken` is the number of
+    /// cores that other hosts have reserved, which only an error message needs.
     pub fn take_cores(&mut self, count: usize, taken: usize) -> io::Result<()> {
         // Give the old cores back first, so that they can be reserved again.
         self.cores = None;

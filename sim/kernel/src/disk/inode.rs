@@ -148,7 +148,9 @@ impl Inode {
         let ended = self.syncs.iter().filter(|sync| sync.end <= now);
         let Some(covered) = ended.map(|sync| sync.covered).max() else { return };
         self.journal.drain(..covered);
-        self.syncs.retain(|sync| sync.end > now);
+        // A sync in flight may cover less than one that has overtaken it in another lane. It then
+        // has nothing left to make durable, and is dropped with those that have ended.
+        self.syncs.retain(|sync| sync.covered > covered);
         for later in &mut self.syncs {
             later.covered -= covered;
         }
@@ -223,7 +225,7 @@ impl Inode {
     }
 
     /// Makes the changes that had ended by `at` durable. This is only for a power loss, after
-    /// `roll_back`: `prune_part` requires that no sync in flight covers less than a finished one.
+    /// `roll_back`, when no sync is in flight.
     pub fn write_back(&mut self, at: u64) {
         let expired = self.journal.iter().take_while(|change| change.end <= at).count();
         if self.syncs.iter().all(|sync| sync.covered < expired) {
@@ -419,5 +421,20 @@ mod tests {
         file.roll_back(25);
         file.set_len(200, 40, 50);
         assert_eq!(Vec::from_iter(file.volatile_ends()), [50]);
+    }
+
+    #[test]
+    fn a_long_journal_is_pruned_after_one_sync_has_overtaken_another() {
+        let mut file = Inode::default();
+        file.set_len(1, 0, 1);
+        file.sync(1, 100);
+        file.set_len(2, 1, 2);
+        file.sync(2, 4);
+        for _ in 0..JOURNAL_MAX {
+            file.set_len(3, 3, 4);
+        }
+        file.set_len(4, 5, 6);
+        assert_eq!(file.journal.len(), JOURNAL_MAX + 1);
+        assert_eq!(file.volatile_ends().count(), JOURNAL_MAX + 1);
     }
 }

@@ -451,14 +451,15 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Sends a message outside the order of its connection. It leaves when the machine's own
-    /// process is free, even if the sender is a sidecar.
+    /// Sends a message that later ones may overtake. It takes no room in the window, and arrives
+    /// at least `delay` nanoseconds after all segments that are in flight.
     fn send_aside(&mut self, id: SocketId, message: M, delay: u64) {
         let [socket, peer] = self.network.connections.expect_open(id);
         let from = socket.host;
         let to = peer.host;
+        let sender = socket.process;
         let earliest = socket.last_arrival;
-        let at = self.departure(from) + self.network.links.get_mut(from, to).draw_latency();
+        let at = self.departure(sender) + self.network.links.get_mut(from, to).draw_latency();
         let segment = Scheduled::Segment(id.peer(), Segment::Message(message, 0));
         self.queue.push(at.max(earliest) + delay, segment);
     }

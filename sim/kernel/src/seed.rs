@@ -126,7 +126,7 @@ impl Stream {
     /// A sibling stream: the same key with another ChaCha stream number. Siblings with different
     /// numbers stay independent of each other after a branch. An original stream has the number 0,
     /// so `number` must not be 0.
-    pub fn beside(&self, number: u64) -> Stream {
+    pub fn sibling(&self, number: u64) -> Stream {
         let mut other = self.clone();
         other.rng.set_stream(number);
         other
@@ -332,7 +332,7 @@ mod tests {
     fn siblings_still_differ_after_a_branch() {
         let streams = Streams::new(7);
         let stream = streams.stream("disk");
-        let [mut first, mut second] = [1, 2].map(|number| stream.beside(number));
+        let [mut first, mut second] = [1, 2].map(|number| stream.sibling(number));
         streams.branch(1, &[RandomSource::Disk]);
         assert_ne!(first.next_u64(), second.next_u64());
     }

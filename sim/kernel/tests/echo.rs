@@ -194,9 +194,9 @@ fn a_cut_of_the_way_back_stops_answers_and_handshakes_only() {
     world.kernel.heal(SERVER, CLIENT);
     // The SYN is repeated after 1 and 2 s.
     world.run(499);
-    assert!(!world.kernel.is_writable(world.socket));
+    assert!(!world.kernel.poll_writable(world.socket));
     world.run(2);
-    assert!(world.kernel.is_writable(world.socket));
+    assert!(world.kernel.poll_writable(world.socket));
 }
 
 #[test]
@@ -276,7 +276,7 @@ fn a_paused_process_fills_its_window_and_catches_up_in_order() {
     let mut world = World::new(1);
     world.kernel.pause(SERVER);
     let mut sent = Vec::new();
-    while world.kernel.is_writable(world.socket) {
+    while world.kernel.poll_writable(world.socket) {
         let chunk = vec![(sent.len() / 1_024) as u8; 1_024];
         sent.extend(&chunk);
         world.kernel.write(world.socket, chunk.into());
@@ -286,7 +286,7 @@ fn a_paused_process_fills_its_window_and_catches_up_in_order() {
     assert!(world.on_host(FaultEffect::EventHeld) >= 64);
     world.kernel.resume(SERVER);
     world.run(1_000);
-    assert!(world.echoed == sent && world.kernel.is_writable(world.socket));
+    assert!(world.echoed == sent && world.kernel.poll_writable(world.socket));
 }
 
 #[test]

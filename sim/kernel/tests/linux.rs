@@ -74,7 +74,7 @@ impl Pair {
     /// Writes as many of these bytes as the socket takes, and returns their number.
     fn write(&mut self, bytes: u64) -> u64 {
         let mut written = 0;
-        while written < bytes && self.kernel.is_writable(self.client) {
+        while written < bytes && self.kernel.poll_writable(self.client) {
             let piece = &PIECE[..PIECE.len().min((bytes - written) as usize)];
             self.kernel.write(self.client, piece.into());
             written += piece.len() as u64;

@@ -100,8 +100,8 @@ impl File {
     /// # Errors
     ///
     /// If a fault is injected.
-    pub fn read_beside(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
-        self.disk.run(|state| state.read_beside(self.node, offset, buffer))
+    pub fn read_unqueued(&self, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        self.disk.run(|state| state.read_unqueued(self.node, offset, buffer))
     }
 
     /// A pseudo-random number for deciding whether the page cache holds `offset`. It changes with

@@ -199,7 +199,7 @@ impl Disk {
         Time(lock(&self.state).queue.last_end(self.user * LANES + lane))
     }
 
-    /// Runs `work`, and returns how long its calls of `File::read_beside` wait for the device.
+    /// Runs `work`, and returns how long its calls of `File::read_unqueued` wait for the device.
     pub fn meter<T>(&self, work: impl FnOnce() -> T) -> (T, Duration) {
         lock(&self.state).metered_ns = Some(0);
         let result = work();
@@ -308,12 +308,14 @@ impl Disk {
     pub fn await_operation(&self, awaited: Option<(&'static [OperationKind], u32)>) {
         let user = &mut lock(&self.state).users[self.user];
         user.awaited = awaited.filter(|(_, count)| *count > 0);
-        user.seen = None;
+        user.awaited_times = None;
     }
 
     /// The start and end times of the awaited operation, once issued. It may still be delayed.
     pub fn awaited(&self) -> Option<(Time, Time)> {
-        lock(&self.state).users[self.user].seen.map(|(begins, ends)| (Time(begins), Time(ends)))
+        lock(&self.state).users[self.user]
+            .awaited_times
+            .map(|(begins, ends)| (Time(begins), Time(ends)))
     }
 
     /// Copies the content of `other`, including unsynced changes. Invalidates all handles. `other`
@@ -325,7 +327,7 @@ impl Disk {
     /// Like `copy_content_from`, but also makes the content durable.
     pub fn copy_durably_from(&self, other: &Disk) {
         self.copy_content_from(other);
-        lock(&self.state).copy_without(ROOT, &[]);
+        lock(&self.state).remove_and_persist(ROOT, &[]);
     }
 
     /// Replaces the disk by an empty one without faults. Invalidates all handles.
@@ -392,12 +394,12 @@ impl Disk {
         }
     }
 
-    /// Replaces the disk by a durable copy that lacks some files of `dir`, if that exists.
-    /// Invalidates all handles.
-    pub fn copy_without(&self, dir: &str, names: &[String]) {
+    /// Removes these names from `dir`, makes the whole disk durable, and invalidates all handles.
+    /// The result resembles an incomplete copy of the disk. Does nothing if `dir` is missing.
+    pub fn remove_and_persist(&self, dir: &str, names: &[String]) {
         let mut state = lock(&self.state);
         if let Ok(node) = state.names.find(dir) {
-            state.copy_without(node, names);
+            state.remove_and_persist(node, names);
         }
     }
 

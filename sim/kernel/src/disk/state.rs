@@ -34,7 +34,7 @@ pub(super) struct User {
     /// The kinds of operations that `Disk::await_operation` counts, and how many are still to come.
     pub awaited: Option<(&'static [Kind], u32)>,
     /// The start and end times of the awaited operation, once it has been issued.
-    pub seen: Option<(u64, u64)>,
+    pub awaited_times: Option<(u64, u64)>,
     /// The number of this user's operations other than file reads.
     pub changes: u64,
 }
@@ -84,7 +84,7 @@ pub(super) struct State {
     pub names: Names,
     /// See `Disk::enable_journal`.
     pub has_journal: bool,
-    /// How long calls of `File::read_beside` have taken. It is `None` outside `Disk::meter`.
+    /// How long calls of `File::read_unqueued` have taken. It is `None` outside `Disk::meter`.
     pub metered_ns: Option<u64>,
     /// The content with which new files share their pages.
     pub base: Bytes,
@@ -171,7 +171,7 @@ impl State {
         self.fault_counts.slowed += u64::from(self.queue.is_slowed(kind));
         let Slot { begun, end, delays } = self.queue.add(kind, content.len(), wait_ns);
         if let Some(shift) = delays {
-            self.shift(shift);
+            self.shift_outside_queue(shift);
         }
         let user = &mut self.users[self.queue.user()];
         user.changes += u64::from(kind != Kind::Read);
@@ -181,7 +181,7 @@ impl State {
             *left -= 1;
             if *left == 0 {
                 user.awaited = None;
-                user.seen = Some((begun, end));
+                user.awaited_times = Some((begun, end));
             }
         }
         let trace = operands.iter().copied().fold(mix(self.trace, code as u64), mix);
@@ -198,7 +198,7 @@ impl State {
     }
 
     /// Counts an injected I/O error, and returns it.
-    fn fail<T>(&mut self) -> io::Result<T> {
+    fn injected_error<T>(&mut self) -> io::Result<T> {
         self.fault_counts.failed += 1;
         Err(io::Error::other("input/output error"))
     }
@@ -403,7 +403,7 @@ impl State {
         let end = self.issue_on_name(Code::SyncDir, path);
         self.require_writable()?;
         if std::mem::take(&mut self.faults.next_sync) {
-            return self.fail();
+            return self.injected_error();
         }
         if self.faults.names_lie {
             self.fault_counts.faked += 1;
@@ -421,7 +421,7 @@ impl State {
 
     /// Reads without queueing or tracing an operation. Only within `Disk::meter` does the read take
     /// time, and can it get an injected error.
-    pub fn read_beside(
+    pub fn read_unqueued(
         &mut self,
         node: InodeNumber,
         offset: u64,
@@ -436,7 +436,7 @@ impl State {
     /// The result of a read of `size` bytes. It uses up a pending `ReadError`.
     fn end_read(&mut self, size: usize) -> io::Result<usize> {
         if std::mem::take(&mut self.faults.next_read) {
-            return self.fail();
+            return self.injected_error();
         }
         Ok(size)
     }
@@ -448,7 +448,7 @@ impl State {
         let end = self.issue(Code::Write, &[node as u64, offset], data);
         self.require_space()?;
         if std::mem::take(&mut self.faults.next_write) {
-            return self.fail();
+            return self.injected_error();
         }
         let delivery = self.take_delivery(node, offset);
         let now = self.queue.now();
@@ -495,7 +495,7 @@ impl State {
         if std::mem::take(&mut self.faults.next_sync) {
             let inode = self.files.get_mut(&node).expect("an open file is in the table");
             inode.fail_sync(now, end, &mut self.fault_rng);
-            return self.fail();
+            return self.injected_error();
         }
         if self.faults.syncs_lie {
             self.fault_counts.faked += 1;
@@ -582,7 +582,7 @@ impl State {
         // Each crash point has its own random stream, so that enumerating crash points covers every
         // kind of loss.
         let changes: u64 = self.users.iter().map(|user| user.changes).sum();
-        let mut rng = self.fault_rng.beside(changes + 1);
+        let mut rng = self.fault_rng.sibling(changes + 1);
         // Only `NamesOnly` gives names and data different styles of loss.
         let [names, data] = if std::mem::take(&mut self.faults.names_only) {
             [Survival::Everything, Survival::Nothing]
@@ -619,16 +619,16 @@ impl State {
 
     fn shift_all(&mut self, shift: Shift) {
         self.queue.shift(shift);
-        self.shift(shift);
+        self.shift_outside_queue(shift);
     }
 
     /// Moves the end times that are stored outside the queue.
-    fn shift(&mut self, shift: Shift) {
+    fn shift_outside_queue(&mut self, shift: Shift) {
         self.names.shift(shift);
         for file in self.files.values_mut() {
             file.shift(shift);
         }
-        for (begins, ends) in self.users.iter_mut().flat_map(|user| &mut user.seen) {
+        for (begins, ends) in self.users.iter_mut().flat_map(|user| &mut user.awaited_times) {
             // Also shift an operation that begins exactly at `since`.
             *begins += 1;
             shift.apply(begins);
@@ -672,7 +672,7 @@ impl State {
 
     /// Removes the `missing` names from `dir` and makes everything durable. No process may have
     /// this disk open.
-    pub fn copy_without(&mut self, dir: InodeNumber, missing: &[String]) {
+    pub fn remove_and_persist(&mut self, dir: InodeNumber, missing: &[String]) {
         let end = self.queue.free_at();
         for name in missing {
             self.names.set(dir, name, None, end);

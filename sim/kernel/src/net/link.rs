@@ -63,7 +63,7 @@ pub(super) struct Link {
     pub effects: EffectCounts,
     healthy: LinkQuality,
     /// The longest latency of the healthy link.
-    healthy_ns: u64,
+    healthy_latency_max_ns: u64,
     quality: LinkQuality,
     /// The bounds of `quality`, which every segment needs.
     latency_ns: RangeInclusive<u64>,
@@ -81,7 +81,7 @@ impl Link {
             is_cut: false,
             effects: EffectCounts::default(),
             healthy: quality.clone(),
-            healthy_ns: *quality.latency_ns().end(),
+            healthy_latency_max_ns: *quality.latency_ns().end(),
             latency_ns: quality.latency_ns(),
             quality,
             draws,
@@ -138,7 +138,7 @@ impl Link {
                 return None;
             }
         }
-        if at - now > self.healthy_ns {
+        if at - now > self.healthy_latency_max_ns {
             self.effects.add(FaultEffect::MessageSlowed);
         }
         Some(at)

@@ -157,7 +157,7 @@ impl Connection {
     /// Sends the encoded output, if the socket has room.
     fn flush(&mut self, kernel: &mut Kernel) {
         let Some(codec) = &mut self.codec else { return };
-        if !kernel.is_writable(self.socket) {
+        if !kernel.poll_writable(self.socket) {
             return;
         }
         let mut output = codec.take_output();

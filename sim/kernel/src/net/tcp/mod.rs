@@ -300,7 +300,7 @@ impl<M, T> Kernel<M, T> {
     /// Whether a connection is established and has room in its buffers. If not, `Event::Writable`
     /// follows once it does. Sending anyway is allowed: the send buffer is unlimited. Like a
     /// write that gets `EAGAIN`, this call is what asks for that event when the buffers are full.
-    pub fn is_writable(&mut self, id: SocketId) -> bool {
+    pub fn poll_writable(&mut self, id: SocketId) -> bool {
         let [socket, _] = self.network.connections.expect_open(id);
         socket.is_blocked = socket.is_full(&self.settings);
         socket.state == TcpState::Established && !socket.is_blocked

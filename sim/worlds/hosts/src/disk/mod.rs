@@ -121,7 +121,7 @@ impl VirtualDisk {
             }
             Change::Remove => lost.push(name),
         }
-        self.copy_without(dir, &lost);
+        self.remove_and_persist(dir, &lost);
         Some(Damage { path, offset })
     }
 }
@@ -177,7 +177,7 @@ impl VirtualFile {
 
 impl Reader for VirtualFile {
     fn read_exact_at(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
-        let is_whole = self.file.read_beside(offset, buffer)? == buffer.len();
+        let is_whole = self.file.read_unqueued(offset, buffer)? == buffer.len();
         if is_whole { Ok(()) } else { Err(io::ErrorKind::UnexpectedEof.into()) }
     }
 

@@ -56,7 +56,7 @@ impl VirtualDisk {
     pub fn lose_segments(&self, dir: &Path, missing: Missing) -> Vec<String> {
         let mut lost = self.segments(dir);
         missing.retain_in(&mut lost);
-        self.copy_without(dir, &lost);
+        self.remove_and_persist(dir, &lost);
         lost
     }
 

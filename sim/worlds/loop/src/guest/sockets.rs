@@ -243,7 +243,7 @@ impl Sockets {
                 }
                 return;
             }
-            if !kernel.is_writable(*id) {
+            if !kernel.poll_writable(*id) {
                 return;
             }
             let written = std::mem::take(output);

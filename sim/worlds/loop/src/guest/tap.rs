@@ -61,7 +61,7 @@ impl Tap<'_> {
         let socket = stream.and_then(|number| self.sockets.id(number));
         // Without a stream to bypass or room in its window, the production transport takes over. It
         // encodes the message, and then queues, posts or drops it.
-        let Some(socket) = socket.filter(|socket| kernel.is_writable(*socket)) else {
+        let Some(socket) = socket.filter(|socket| kernel.poll_writable(*socket)) else {
             let is_posted = kind == MessageType::MsgAppResp && self.wire.peers.posts_to(to, kind);
             self.probe.posted_acknowledgements += u64::from(is_posted);
             return self.wire.send(Output::Send { to, message }, node);

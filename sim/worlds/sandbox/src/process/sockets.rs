@@ -174,7 +174,7 @@ impl Process {
         match self.sockets.open.get_mut(&socket).expect("a guest sends on open sockets") {
             Socket::Connection(id) => {
                 kernel.write(*id, bytes);
-                if !kernel.is_writable(*id) {
+                if !kernel.poll_writable(*id) {
                     self.post(&protocol::Event::Full { socket });
                 }
             }

@@ -211,10 +211,15 @@ impl Disk {
         lock(&self.state).users[self.user].changes
     }
 
-    /// Whether the next read, the next write and the next sync will get an injected error.
-    pub fn fails_next(&self) -> [bool; 3] {
+    /// Whether the next operation of this kind will get an injected I/O error.
+    pub fn fails_next(&self, kind: OperationKind) -> bool {
         let faults = lock(&self.state).faults;
-        [faults.next_read, faults.next_write, faults.next_sync]
+        match kind {
+            OperationKind::Read => faults.next_read,
+            OperationKind::Write => faults.next_write,
+            OperationKind::Sync => faults.next_sync,
+            OperationKind::Metadata => false,
+        }
     }
 
     /// The number of file and directory syncs.

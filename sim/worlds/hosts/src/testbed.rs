@@ -7,7 +7,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use detsim_client::{Clients, Unreadable};
-use detsim_kernel::disk::DiskUsage;
+use detsim_kernel::disk::{DiskUsage, OperationKind};
 use detsim_kernel::seed::Stream;
 use detsim_kernel::{HostId, Monotonic, Settings, net};
 use detsim_language::ast::Origin;
@@ -218,11 +218,13 @@ impl Testbed {
     /// The state of a member's disk.
     pub fn disk_state(&self, member: MemberIndex) -> DiskState {
         let disk = self.kernel.disk(host_of(member));
-        // The errors are in the order in which `fails_next` reports them.
-        let errors = [DiskFault::ReadError, DiskFault::WriteError, DiskFault::SyncError];
-        let errors = errors.into_iter().zip(disk.fails_next());
-        let pending_errors =
-            errors.filter_map(|(error, is_next)| is_next.then_some(error)).collect();
+        let errors = [
+            (OperationKind::Read, DiskFault::ReadError),
+            (OperationKind::Write, DiskFault::WriteError),
+            (OperationKind::Sync, DiskFault::SyncError),
+        ];
+        let pending = errors.into_iter().filter(|(kind, _)| disk.fails_next(*kind));
+        let pending_errors = pending.map(|(_, error)| error).collect();
         DiskState { changes: disk.changes(), pending_errors, busy_until: Time(disk.busy_until().0) }
     }
 

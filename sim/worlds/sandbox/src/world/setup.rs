@@ -24,10 +24,11 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// An endpoint that uses TLS if `url` does, and then expects a certificate for the host name in
-    /// the URL `named`.
-    fn new(address: String, url: &str, named: &str) -> Endpoint {
-        // The server rejects a URL without a host, so an empty name is never used.
-        let authority = named.split('/').nth(2).unwrap_or_default();
+    /// `certified_url`.
+    fn new(address: String, url: &str, certified_url: &str) -> Endpoint {
+        // The server rejects a URL without a host, so an empty name is never used. A server's host
+        // has no IPv6 address, so the first colon ends the name.
+        let authority = certified_url.split('/').nth(2).unwrap_or_default();
         let host = authority.split(':').next().unwrap_or(authority);
         Endpoint { address, server_name: url.starts_with("https:").then(|| host.to_owned()) }
     }
@@ -52,22 +53,22 @@ impl SandboxWorld {
             all.iter().map(|certificate| pem(certificate, began_s).certificate).collect()
         };
         let End::Member(member) = end else {
-            let own = &mut self.certificates;
+            let clients = &mut self.certificates;
             match item {
                 Installed::Certificate { certificate, .. } => {
-                    own.identity = Some(pem(certificate, began_s))
+                    clients.identity = Some(pem(certificate, began_s))
                 }
-                Installed::Trust { authorities, .. } => own.trusted = bundle(authorities),
+                Installed::Trust { authorities, .. } => clients.trusted = bundle(authorities),
                 other => unreachable!("clients have no {other:?}"),
             }
-            self.testbed.connections.certificates = Some(Box::new(own.clone()));
-            let own = self.monitor_certificates();
+            self.testbed.connections.certificates = Some(Box::new(clients.clone()));
+            let for_monitors = self.monitor_certificates();
             let monitors = self
                 .members
                 .iter_mut()
                 .filter_map(|member| member.running.as_mut()?.monitor.as_mut());
             for monitor in monitors {
-                monitor.use_certificates(own.clone());
+                monitor.use_certificates(for_monitors.clone());
             }
             return;
         };
@@ -77,7 +78,7 @@ impl SandboxWorld {
             Installed::Endpoint(url) => {
                 self.dial_at(member, &Endpoint::new(address(url), url, url))
             }
-            Installed::File { path, text } => self.put(member, path, text.clone()),
+            Installed::File { path, text } => self.put_file(member, path, text.clone()),
             Installed::Trust { path, authorities } => {
                 self.put_pem(member, path, |file| file.authorities = bundle(authorities))
             }
@@ -94,15 +95,17 @@ impl SandboxWorld {
         tls::Client { trusted: String::new(), ..self.certificates.clone() }
     }
 
-    /// Replaces one of the parts in `pem_files`.
+    /// Replaces one part of a PEM file, and keeps the others: a certificate, its key and the
+    /// trusted authorities may share one file.
     fn put_pem(&mut self, member: MemberIndex, at: &str, replace: impl FnOnce(&mut PemFile)) {
         let file = self.members[member].pem_files.entry(path(at)).or_default();
         replace(file);
         let whole = format!("{}{}{}", file.certificate, file.key, file.authorities);
-        self.put(member, at, whole);
+        self.put_file(member, at, whole);
     }
 
-    fn put(&mut self, member: MemberIndex, at: &str, text: String) {
+    /// Gives a member a file for its later processes, and for the one that runs now.
+    fn put_file(&mut self, member: MemberIndex, at: &str, text: String) {
         let host = &mut self.members[member];
         host.files.insert(path(at), text.clone().into());
         if let Some(running) = &mut host.running {
@@ -113,25 +116,29 @@ impl SandboxWorld {
     /// The first address at which a member listens for clients. A loopback address is used only if
     /// there is no other, and the clients then act like a program on the member's host.
     pub(super) fn endpoint(&self, member: MemberIndex, launch: &Launch) -> Endpoint {
-        let own = format!("//{}:", self.testbed.kernel.addresses(host_of(member))[0]);
+        let own_host = format!("//{}:", self.testbed.kernel.addresses(host_of(member))[0]);
+        // Clients cannot dial the wildcard address, so the host's first address replaces it.
         let urls = |flag| {
             let urls = launch.flag(flag).unwrap_or_default().split(',');
-            urls.map(|url| url.trim().replace("//0.0.0.0:", &own)).collect::<Vec<String>>()
+            urls.map(|url| url.trim().replace("//0.0.0.0:", &own_host)).collect::<Vec<String>>()
         };
-        let local = |url: &str| {
+        let as_loopback = |url: &str| {
             address(url).parse().ok().filter(|address: &SocketAddrV4| address.ip().is_loopback())
         };
+        // `split` yields at least one item, so the list is never empty.
         let listening = urls("listen-client-urls");
-        let url = listening.iter().find(|url| local(url).is_none()).unwrap_or(&listening[0]);
+        let url = listening.iter().find(|url| as_loopback(url).is_none()).unwrap_or(&listening[0]);
         // The certificate must match an advertised HTTPS URL of the same kind, loopback or not.
         let is_alike = |other: &String| {
-            other.starts_with("https:") && local(other).is_some() == local(url).is_some()
+            other.starts_with("https:")
+                && as_loopback(other).is_some() == as_loopback(url).is_some()
         };
-        let named = urls("advertise-client-urls").into_iter().find(is_alike).unwrap_or(url.clone());
-        let address = match local(url) {
+        let certified_url =
+            urls("advertise-client-urls").into_iter().find(is_alike).unwrap_or(url.clone());
+        let address = match as_loopback(url) {
             Some(loopback) => on_loopback(loopback, host_of(member)),
             None => address(url),
         };
-        Endpoint::new(address, url, &named)
+        Endpoint::new(address, url, &certified_url)
     }
 }

@@ -32,7 +32,8 @@ fn is_sampled(place: impl Hash, one_in: u32, salt: u64) -> bool {
     hasher.finish().is_multiple_of(one_in.into())
 }
 
-/// A sample of some places in concurrent code, ascending.
+/// Samples one in `one_in` of the addresses that `places` lists for each concurrent function. The
+/// result is ascending.
 fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u64) -> Vec<u64> {
     let mut all = BTreeSet::new();
     for function in Code::of(program).functions.iter().filter(|function| function.is_concurrent) {
@@ -43,7 +44,8 @@ fn sample(program: &Path, places: fn(&Function) -> &[u64], one_in: u32, salt: u6
     all.into_iter().collect()
 }
 
-/// Fails unless one of the servers has all the functions and places that a stall names.
+/// Fails if none of the servers has all the functions and places that a stall names. The error is
+/// that of the last server. Without servers, there is nothing to check.
 pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError> {
     let results = servers.iter().map(|server| translate(stall, &server.program).map(drop));
     results.reduce(Result::or).unwrap_or(Ok(()))
@@ -53,10 +55,10 @@ pub(super) fn check(stall: &Stall, servers: &[Server]) -> Result<(), WorldError>
 /// program.
 fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
     let symbols = Symbols::of(program);
-    let require_any = |end: &str, addresses: Vec<u64>| {
+    let require_any = |suffix: &str, addresses: Vec<u64>| {
         if addresses.is_empty() {
             return Err(cannot(format!(
-                "stall in `{end}`: the server has no such Go function, or has inlined it; check \
+                "stall in `{suffix}`: the server has no such Go function, or has inlined it; check \
                  the name, or name a caller"
             )));
         }
@@ -78,8 +80,8 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             let is_chosen = |name: &str| is_etcds(name) && is_sampled(short(name), one_in, salt);
             Stalls { functions: functions(&is_chosen), ..stalls }
         }
-        StallSites::Named(ref end) => Stalls {
-            functions: require_any(end, functions(&|name| name.ends_with(end)))?,
+        StallSites::Named(ref suffix) => Stalls {
+            functions: require_any(suffix, functions(&|name| name.ends_with(suffix)))?,
             ..stalls
         },
         StallSites::Lines { one_in, salt } => Stalls {
@@ -103,24 +105,30 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
             }
             Stalls { instructions: all.into_iter().collect(), ..stalls }
         }
-        StallSites::Within(ref end) => {
+        StallSites::Within(ref suffix) => {
             let code = Code::of(program);
-            let named = code.functions.iter().filter(|function| function.is_within(end));
+            let named = code.functions.iter().filter(|function| function.is_within(suffix));
             let all = BTreeSet::from_iter(
                 named.flat_map(|function| function.steps.iter().chain(&function.unlocks)),
             );
-            let dotted = format!("{end}.");
+            let dotted = format!("{suffix}.");
             if all.is_empty() && code.functions.iter().any(|function| function.is_within(&dotted)) {
                 let hint = format!("for a package or a type, write `within={dotted}`");
-                return Err(cannot(format!("stall in `{end}`, which is not a function: {hint}")));
+                return Err(cannot(format!(
+                    "stall in `{suffix}`, which is not a function: {hint}"
+                )));
             }
-            Stalls { instructions: require_any(end, all.into_iter().copied().collect())?, ..stalls }
+            Stalls {
+                instructions: require_any(suffix, all.into_iter().copied().collect())?,
+                ..stalls
+            }
         }
     })
 }
 
 impl SandboxWorld {
-    /// Tells a member's server, if it runs, which stalls it has.
+    /// Tells a member's server, if it runs, which stalls it has. A process without a monitor is a
+    /// tool, and is not told.
     pub(super) fn apply_stall(&mut self, member: MemberIndex) -> Result<(), WorldError> {
         let host = &mut self.members[member];
         let Some(Running { process, monitor: Some(_), .. }) = &mut host.running else {
@@ -148,14 +156,16 @@ impl SandboxWorld {
         let host = &mut self.members[member];
         let program = &host.running.as_ref().expect("it has reported").process.program;
         let symbols = Symbols::of(program);
-        // Go's runtime and libraries say little about what the thread was doing.
-        let mut names: Vec<&str> = symbols.names(stack).collect();
-        names.drain(..names.iter().position(|name| is_etcds(name)).unwrap_or(0));
+        // Go's runtime and libraries say little about what the thread was doing, so their innermost
+        // frames are skipped, unless the stack has no others.
+        let frames: Vec<&str> = symbols.names(stack).collect();
+        let skipped = frames.iter().position(|name| is_etcds(name)).unwrap_or(0);
         // Three frames fit a line of the log.
-        let names: Vec<&str> = names.into_iter().take(3).map(short).collect();
+        let names: Vec<&str> = frames.into_iter().skip(skipped).take(3).map(short).collect();
         let mut place =
             if names.is_empty() { String::new() } else { format!(" in {}", names.join(" < ")) };
         let code = Code::of(program);
+        // A return address follows its call, so the byte before it belongs to the calling line.
         let line =
             stack.iter().find_map(|at| code.site_near(at.checked_sub(1)?, symbols.name(*at)?));
         if let Some(line) = line.map(Line::place) {
@@ -183,7 +193,8 @@ impl SandboxWorld {
         }
     }
 
-    /// Crashes a member whose thread still stalls, unless its crash point was replaced meanwhile.
+    /// Handles `Task::Crash`, which is due at the start or the end of the chosen stall. A crash
+    /// point whose count is not 0 has replaced the one that scheduled the task, so nothing happens.
     pub(super) fn crash_at_stall(&mut self, member: MemberIndex) {
         if let Some(CrashPoint { count: 0, power, .. }) = self.testbed.hosts[member].crash_point {
             if power {

@@ -23,6 +23,7 @@ fn main() {
     let variable = |name: &str| env::var(name).expect("Cargo sets it");
     let image = PathBuf::from(variable("OUT_DIR")).join("detsim-guest");
     if variable("CARGO_CFG_TARGET_ARCH") != "x86_64" || variable("CARGO_CFG_TARGET_OS") != "linux" {
+        // The guest kernel runs only on x86-64 Linux. An empty image lets the crate build anywhere.
         return std::fs::write(image, []).expect("the output directory is writable");
     }
     // Under `cargo clippy`, the wrapper is clippy's driver, so the guest kernel is linted too.

@@ -123,7 +123,8 @@ impl<M, T> Kernel<M, T> {
         if disk.is_hung() {
             return false;
         }
-        // On a slow processor, the previous process may have been ahead of time.
+        // A busy process issues its operations in the future, and the disk's time cannot go back.
+        // So a sidecar or a later process must not begin before the last operations were issued.
         disk.begin_in(lane, Time(self.departure(id)).max(disk.issue_time()));
         true
     }

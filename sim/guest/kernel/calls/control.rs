@@ -79,7 +79,7 @@ impl Kernel {
                 Err(EOPNOTSUPP.into())
             }
             // The second byte of a request is its type: `T` for terminals and `m` for tapes. The
-            // sandbox has neither.
+            // sandbox has neither. `FIOQSIZE` has the type `T` too, but concerns ordinary files.
             _ if request != FIOQSIZE && b"Tm".contains(&((request >> 8) as u8)) => {
                 Err(ENOTTY.into())
             }
@@ -125,6 +125,7 @@ impl Kernel {
         // Locks that belong to a process stay inside this guest, because etcd and bbolt use none.
         let on_host =
             if let Owner::Process(_) = wanted.owner { None } else { self.files.handle(id) };
+        // A sidecar asks the world for the lock, because the server may hold it.
         if let Some(handle) = on_host
             && self.program.is_sidecar
         {
@@ -137,6 +138,8 @@ impl Kernel {
                 Err(EAGAIN.into())
             };
         }
+        // A server (`is_minimal`) does not ask. It only announces its exclusive locks, so that its
+        // sidecars are refused them.
         if let Some(handle) = on_host
             && wanted.kind == F_WRLCK
             && self.program.is_minimal
@@ -152,6 +155,7 @@ impl Kernel {
     fn lock_on_host(&mut self, handle: u32, kind: u16, waits: bool) -> Outcome {
         /// A chosen period, which trades the delay of a waiter against its calls to the world.
         const POLL_NS: u64 = 10_000_000;
+        // `None` releases the lock.
         let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
         let lock = || FileOperation::Lock { handle, is_exclusive };
         match self.world.on_disk(&mut self.scheduler, lock) {

@@ -209,7 +209,8 @@ pub(super) struct Allowance {
 impl Allowance {
     /// Charges a writeback that is ready at `now`, and returns when it has passed the `limits`.
     pub fn admit(&mut self, now: u64, sent: Writeback, limits: &DiskModel) -> u64 {
-        // `sync_requests` already includes one request for the file's pages.
+        // `sync_requests` describes a sync of one small write, so it includes one request for the
+        // file's pages. `sent.requests` takes the place of that one.
         let iops_ns = time_for(sent.requests + limits.sync_requests() - 1, limits.iops);
         let bandwidth_ns = time_for(sent.bytes, limits.bandwidth);
         self.iops_ns += iops_ns;
@@ -218,14 +219,19 @@ impl Allowance {
         self.syncs += 1;
         match limits.throttle.unwrap_or_default() {
             Throttling::Smooth => {
+                // An idle volume saves up the IOPS of at most one slice, but no bandwidth.
                 self.paid_at = self.paid_at.max(now.saturating_sub(SLICE_NS)) + iops_ns;
                 self.written_at = self.written_at.max(now) + bandwidth_ns;
+                // The latency of the sync, which the caller adds, covers a small transfer already.
                 let included_ns = time_for(SMALL_SYNC_BYTES, limits.bandwidth);
                 now.max(self.paid_at).max(self.written_at.saturating_sub(included_ns))
             }
             Throttling::BlkThrottle => {
+                // The allowance of earlier slices has expired. Both limits apply at once, so the
+                // tighter one decides how much of a slice the writeback uses.
                 self.paid_at = self.paid_at.max(now - now % SLICE_NS) + iops_ns.max(bandwidth_ns);
                 // The writeback passes at the start of the slice in which its allowance is paid.
+                // Subtracting 1 keeps a writeback that exactly fills a slice within that slice.
                 now.max(self.paid_at.saturating_sub(1) / SLICE_NS * SLICE_NS)
             }
         }

@@ -155,7 +155,8 @@ impl State {
     }
 
     /// Queues and traces an operation, and returns its end time. For an open file, `operands` are
-    /// the inode and the position, and `content` is the data. Otherwise `content` is the path.
+    /// the inode and, except for a sync, an offset or a length, and `content` is the data.
+    /// Otherwise there are no operands, and `content` is the path.
     fn issue(&mut self, code: Code, operands: &[u64], content: &[u8]) -> u64 {
         let kind = code.kind();
         // Only syncs reach the device, so only they wait for its rate limits.
@@ -335,6 +336,7 @@ impl State {
         if from_parent == to_parent {
             return Ok(());
         }
+        // A directory cannot be moved into itself.
         if to.strip_prefix(from).is_some_and(|rest| rest.starts_with('/')) {
             return Err(ErrorKind::InvalidInput.into());
         }
@@ -580,7 +582,7 @@ impl State {
         let mut ends: Vec<u64> = self.names.volatile_ends().collect();
         ends.extend(self.files.values().flat_map(Inode::volatile_ends));
         // Each crash point has its own random stream, so that enumerating crash points covers every
-        // kind of loss.
+        // kind of loss. The number of changes identifies the point, and stream 0 is the original.
         let changes: u64 = self.users.iter().map(|user| user.changes).sum();
         let mut rng = self.fault_rng.sibling(changes + 1);
         // Only `NamesOnly` gives names and data different styles of loss.
@@ -629,7 +631,8 @@ impl State {
             file.shift(shift);
         }
         for (begins, ends) in self.users.iter_mut().flat_map(|user| &mut user.awaited_times) {
-            // Also shift an operation that begins exactly at `since`.
+            // `apply` is made for end times, and leaves a time that equals `since` alone. An
+            // operation that begins exactly then must move too, so its first nanosecond is shifted.
             *begins += 1;
             shift.apply(begins);
             *begins -= 1;

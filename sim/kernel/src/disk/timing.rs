@@ -108,13 +108,15 @@ pub(super) struct Queue {
     pub times: DiskTimes,
     /// How long syncs take, in place of `times` and `model`.
     pub sync_fault: Option<OperationTime>,
-    /// Bytes per second.
+    /// The limit that a fault puts on reads and writes, in bytes per second.
     pub bandwidth_fault: Option<u64>,
-    /// Requests per second.
+    /// The limit that a fault puts on syncs, in write requests per second.
     pub iops_fault: Option<u64>,
+    /// The speed without faults, if `Disk::set_model` has given one.
     pub model: Option<DiskModel>,
     allowance: Allowance,
-    /// The syncs that lanes have queued for later: when each is issued, and `allowance` before it.
+    /// The syncs that lanes have queued for later, in the order in which they were charged. Each
+    /// has the time at which it is issued, and the value of `allowance` before its charge.
     later_syncs: Vec<(u64, Allowance)>,
     rng: Stream,
     now: u64,
@@ -230,7 +232,7 @@ impl Queue {
     /// Charges the current lane's next sync to the limits on IOPS and bandwidth, and returns how
     /// many nanoseconds it waits for them. `writeback` is called only if the disk has a limit.
     pub fn charge_sync(&mut self, writeback: impl FnOnce() -> Writeback) -> u64 {
-        // `sync` is no limit, and copying it could allocate.
+        // `admit` does not read the model's `sync` time, and cloning it could allocate.
         let mut limits = self
             .model
             .as_ref()

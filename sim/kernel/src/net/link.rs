@@ -158,7 +158,8 @@ impl Link {
         }
     }
 
-    /// Draws whether a message is reordered, and if so returns its extra delay.
+    /// Draws whether a message is reordered, and if so returns its extra delay. The delay is two
+    /// more latencies, so that the messages that follow it closely are likely to arrive first.
     pub fn draw_detour(&mut self) -> Option<u64> {
         let is_overtaken =
             self.draw_effect(self.quality.reorder_per_10k, FaultEffect::MessageOvertaken);

@@ -29,6 +29,7 @@ const EPOCH_S: u64 = 1_735_689_600;
 /// turmoil, as the host of a cluster.
 pub struct Turmoil {
     sim: Sim,
+    /// The last step has reported that all of turmoil's clients have completed.
     is_finished: bool,
     /// A step has panicked, so every later step would panic too. With `--cfg tokio_unstable`, a
     /// panic in any task has this effect.

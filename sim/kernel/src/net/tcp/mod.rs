@@ -297,9 +297,9 @@ impl<M, T> Kernel<M, T> {
         &mut self.network.connections.expect_open(id)[0].token
     }
 
-    /// Whether a connection is established and has room in its buffers. If not, `Event::Writable`
-    /// follows once it does. Sending anyway is allowed: the send buffer is unlimited. Like a
-    /// write that gets `EAGAIN`, this call is what asks for that event when the buffers are full.
+    /// Whether a connection is established and has room in its buffers. If they are full, this asks
+    /// for an `Event::Writable` when they have room again, like a write that gets `EAGAIN`. Sending
+    /// anyway is allowed: the send buffer is unlimited.
     pub fn poll_writable(&mut self, id: SocketId) -> bool {
         let [socket, _] = self.network.connections.expect_open(id);
         socket.is_blocked = socket.is_full(&self.settings);
@@ -311,6 +311,8 @@ impl<M, T> Kernel<M, T> {
     pub fn is_healthy(&mut self, id: SocketId) -> bool {
         let [socket, peer] = self.network.connections.expect_open(id);
         let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;
+        // A loss on a link shows only as a delay of the segment. So an arrival that is a whole
+        // retransmission timeout away is taken for a loss, although a narrow link can cause it too.
         let flows = |socket: &Socket<M>| {
             socket.state == TcpState::Established
                 && socket.stalled_since.is_none()
@@ -400,6 +402,7 @@ impl<M, T> Kernel<M, T> {
 impl<M, T> Kernel<M, T> {
     /// Resets the connections between two hosts, at both ends at once.
     pub fn reset(&mut self, one: HostId, other: HostId) {
+        // The first call resets the ends at `other`, and counts each connection once.
         self.leave_half_open(one, other);
         self.drop_connections(one, other);
     }

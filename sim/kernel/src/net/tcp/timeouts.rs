@@ -11,8 +11,8 @@ const SECOND: u64 = 1_000_000_000;
 const RETRANSMISSION_MAX_NS: u64 = 120 * SECOND;
 /// The total time of the retransmissions that `tcp_retries2 = 15` allows.
 const RETRIES_NS: u64 = 924_600_000_000;
-/// The seconds after which a SYN is repeated, with the `tcp_syn_linear_timeouts` of Linux 6.5. At
-/// the last, the attempt fails.
+/// The times at which a SYN is repeated, in seconds since the first SYN, with the
+/// `tcp_syn_linear_timeouts` of Linux 6.5. At the last of them, the attempt fails instead.
 const SYN_RETRIES: [u64; 11] = [1, 2, 3, 4, 5, 7, 11, 19, 35, 67, 131];
 
 /// The socket options that end a connection whose peer is silent.
@@ -50,7 +50,8 @@ impl Timeouts {
     /// When a connection times out if the segment that it sent at the time `sent` is never
     /// acknowledged. `timeout_ns` is the path's retransmission timeout.
     pub(super) fn gives_up_at(&self, sent: u64, timeout_ns: u64) -> u64 {
-        // Linux counts from the first retransmission after the tail loss probe.
+        // Linux counts from the first retransmission. One timeout passes until the tail loss probe,
+        // and another until that retransmission.
         let first = sent + 2 * timeout_ns;
         match self.user_ns() {
             Some(user_ns) => first + user_ns,
@@ -72,6 +73,7 @@ impl Timeouts {
 pub(super) fn next_retransmission(sent: u64, now: u64, timeout_ns: u64) -> u64 {
     let mut at = sent;
     while at < now {
+        // Waiting as long as all earlier waits together is what doubles the timeout.
         at += (at - sent).max(timeout_ns).min(RETRANSMISSION_MAX_NS);
     }
     at

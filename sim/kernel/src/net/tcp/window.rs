@@ -106,7 +106,7 @@ impl Window {
     }
 
     /// Grows the buffers, which Linux keeps ahead of the congestion window as long as the receiver
-    /// reads.
+    /// reads. Each of the two buffers holds two windows. They never shrink.
     pub fn grow_buffers(&mut self) {
         self.buffers = (4 * self.congestion).clamp(self.buffers, BUFFER_BYTES_MAX);
     }

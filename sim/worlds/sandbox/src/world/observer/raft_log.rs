@@ -27,7 +27,8 @@ struct Entry {
 pub struct RaftLog {
     /// By term and index.
     entries: BTreeMap<(u64, u64), Entry>,
-    /// Two entries have the same term and index, as after a cluster has lost all of its disks.
+    /// Two entries with the same term and index have different data, as after a cluster has lost
+    /// all of its disks. Log matching then no longer holds.
     is_forked: bool,
 }
 
@@ -43,7 +44,8 @@ impl RaftLog {
         self.is_forked |= known.data != data;
     }
 
-    /// The log from index 1 on; `None` if it has a gap or has forked.
+    /// The log from index 1 on; `None` if it is empty, has a gap or has forked. `generation` and
+    /// the ID `cluster` only label the entries.
     pub fn into_chain(mut self, generation: usize, cluster: u64) -> Option<Vec<Committed>> {
         if self.is_forked {
             return None;

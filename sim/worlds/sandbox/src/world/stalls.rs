@@ -118,10 +118,8 @@ fn translate(stall: &Stall, program: &Path) -> Result<Stalls, WorldError> {
                     "stall in `{suffix}`, which is not a function: {hint}"
                 )));
             }
-            Stalls {
-                instructions: require_any(suffix, all.into_iter().copied().collect())?,
-                ..stalls
-            }
+            let instructions = require_any(suffix, all.into_iter().copied().collect())?;
+            Stalls { instructions, ..stalls }
         }
     })
 }

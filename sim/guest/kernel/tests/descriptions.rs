@@ -8,7 +8,7 @@ use crate::parts::pollers::{Event, Target};
 use crate::parts::readiness::PollCalls;
 use crate::parts::sockets::Message;
 use crate::parts::timers::Timers;
-use crate::{Guest, buffer};
+use crate::{Guest, address, buffer};
 
 const EPOLL: DescriptionId = 1;
 const TARGET: Target = Target { id: 2, descriptor: 5 };
@@ -165,4 +165,21 @@ fn closing_a_socket_with_unread_bytes_resets_its_peer() {
     for stop in [ECONNRESET.into(), Stop::Action(Action::BrokenPipe)] {
         assert_eq!(sockets.send(sender, buffer(&mut 0_u8), 0, None), Err(stop));
     }
+}
+
+/// Opens a Unix stream socket in the current process, and returns its descriptor.
+fn open_socket(guest: &mut Guest) -> u64 {
+    let id = guest.sockets().open(AF_UNIX, SOCK_STREAM, 0).unwrap();
+    let table = &mut guest.processes.current_mut().descriptors;
+    table.add(Descriptor { id, closes_on_exec: false }, 0, 9).unwrap()
+}
+
+#[test]
+fn connecting_through_a_link_into_dev_fails_instead_of_retrying() {
+    let mut guest = Guest::new();
+    let descriptor = open_socket(&mut guest);
+    guest.scheduler.call().path = Some("/dev/log".into());
+    let mut name = *b"\x01\x00/link\x00";
+    let outcome = guest.sockets().connect(descriptor, address(&mut name), 8);
+    assert!(matches!(outcome, Err(Stop::Action(Action::Refuse { errno: ENOENT, .. }))));
 }

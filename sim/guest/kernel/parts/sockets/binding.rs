@@ -124,6 +124,11 @@ impl SocketCalls<'_> {
         let found = match self.path_of(name) {
             // The host has no syslog daemon.
             Some(path) if path.starts_with("/dev/log") => return Err(ENOENT.into()),
+            // This is a retry, after the world has followed a link out of its own files. Asking
+            // again would only get the same answer.
+            Some(_) if self.scheduler.call().path.is_some() => {
+                return refuse("reach a socket through a link into /dev or /proc", ENOENT);
+            }
             Some(path) => {
                 let stat = || FileOperation::Stat { path, follows: true };
                 let inode =

@@ -123,7 +123,7 @@ impl SocketCalls<'_> {
         let kind = self.socket(id).kind;
         let found = match self.path_of(name) {
             // The host has no syslog daemon.
-            Some(path) if path.starts_with("/dev/log") => return Err(ENOENT.into()),
+            Some(path) if path == "/dev/log" => return Err(ENOENT.into()),
             // This is a retry, after the world has followed a link out of its own files. Asking
             // again would only get the same answer.
             Some(_) if self.scheduler.call().path.is_some() => {

@@ -183,3 +183,10 @@ fn connecting_through_a_link_into_dev_fails_instead_of_retrying() {
     let outcome = guest.sockets().connect(descriptor, address(&mut name), 8);
     assert!(matches!(outcome, Err(Stop::Action(Action::Refuse { errno: ENOENT, .. }))));
 }
+
+#[test]
+fn shutdown_rejects_an_unknown_direction() {
+    let mut guest = Guest::new();
+    let descriptor = open_socket(&mut guest);
+    assert_eq!(guest.sockets().shutdown(descriptor, 3), Err(EINVAL.into()));
+}

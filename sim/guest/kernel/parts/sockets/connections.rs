@@ -10,6 +10,7 @@ use crate::protocol::{Address, Call};
 
 const SHUT_RD: u32 = 0;
 const SHUT_WR: u32 = 1;
+const SHUT_RDWR: u32 = 2;
 
 /// How an attempt to connect has ended.
 pub enum Connection {
@@ -173,9 +174,11 @@ impl SocketCalls<'_> {
         done(self.tell_timeouts(id))
     }
 
-    /// Serves `shutdown`. Any `how` other than SHUT_RD and SHUT_WR counts as SHUT_RDWR.
     pub fn shutdown(&mut self, descriptor: u64, how: u32) -> Outcome {
         let id = self.hold_socket(descriptor)?;
+        if how > SHUT_RDWR {
+            return Err(EINVAL.into());
+        }
         let socket = self.socket_mut(id);
         if !socket.is_connected && !socket.is_listener() {
             return Err(ENOTCONN.into());

@@ -29,7 +29,7 @@ impl Kernel {
 
     pub fn epoll_wait(&mut self, epoll: u64, to: u64, room: u64, timeout: Option<u64>) -> Outcome {
         let epoll = self.hold(epoll)?;
-        self.poll_calls().epoll_wait(epoll, to, room as u32, timeout)
+        self.poll_calls().epoll_wait(epoll, to, room as i32, timeout)
     }
 
     /// Serves `select` and `pselect6`. They differ in the `format` of the timeout.

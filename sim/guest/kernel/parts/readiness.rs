@@ -75,15 +75,15 @@ impl PollCalls<'_> {
         &mut self,
         epoll: DescriptionId,
         to: u64,
-        room: u32,
+        room: i32,
         timeout: Option<u64>,
     ) -> Outcome {
-        if room == 0 || !self.pollers.is_epoll(epoll) {
+        if room <= 0 || !self.pollers.is_epoll(epoll) {
             return Err(EINVAL.into());
         }
         let mut count = 0;
         for _ in 0..self.pollers.queue_length(epoll) {
-            if count == u64::from(room) {
+            if count == room as u64 {
                 break;
             }
             let ready = self.readiness(self.pollers.first_queued(epoll));

@@ -107,6 +107,7 @@ fn epoll_rejects_an_unknown_operation_and_a_wait_without_room() {
     };
     assert_eq!(calls.epoll_ctl(epoll, 4, timer, 0), Err(EINVAL.into()));
     assert_eq!(calls.epoll_wait(id, 0, 0, None), Err(EINVAL.into()));
+    assert_eq!(calls.epoll_wait(id, 0, -1, None), Err(EINVAL.into()));
 }
 
 #[test]

@@ -78,3 +78,15 @@ fn a_stopped_child_does_not_run_and_is_reported_on_request() {
     assert_eq!(guest.processes.wait4(CHILD, 0, WNOHANG, 0), Ok(0));
     assert_eq!(guest.processes.wait4(CHILD, 0, WUNTRACED, 0), Ok(CHILD));
 }
+
+#[test]
+fn waitid_does_not_read_an_id_as_a_selector_of_wait4() {
+    const P_PID: u64 = 1;
+    const P_PGID: u64 = 2;
+    const WEXITED: u64 = 4;
+    let mut guest = with_child();
+    for (kind, id, errno) in [(P_PID, 0, EINVAL), (P_PID, u64::MAX, EINVAL), (P_PGID, 1, ECHILD)] {
+        let outcome = guest.processes.waitid([kind, id, 0, WEXITED | WNOHANG, 0, 0]);
+        assert_eq!(outcome, Err(errno.into()));
+    }
+}

@@ -371,10 +371,12 @@ impl Processes {
 
     pub fn waitid(&mut self, [kind, id, to, options, usage, _]: [u64; 6]) -> Outcome {
         // The kinds are P_ALL, P_PID and P_PGID.
-        let selector = match kind as u32 {
-            0 => -1,
-            1 => id as i32,
-            2 => (id as i32).wrapping_neg(),
+        let selector = match (kind as u32, id as i32) {
+            (0, _) => -1,
+            (1, id @ 1..) => id,
+            // No child is in init's group, whose negated ID would select all children.
+            (2, 1) => return Err(ECHILD.into()),
+            (2, id @ 0..) => -id,
             _ => return Err(EINVAL.into()),
         };
         let found = self.await_child(selector, options)?;

@@ -94,19 +94,10 @@ impl Kernel {
     }
 
     fn poll_calls(&mut self) -> PollCalls<'_> {
-        let is_minimal = self.program.is_minimal;
+        let is_server = self.program.is_server;
         let Kernel { pollers, scheduler, descriptions, pipes, processes, sockets, timers, .. } =
             self;
-        PollCalls {
-            pollers,
-            scheduler,
-            descriptions,
-            pipes,
-            processes,
-            sockets,
-            timers,
-            is_minimal,
-        }
+        PollCalls { pollers, scheduler, descriptions, pipes, processes, sockets, timers, is_server }
     }
 
     fn segment_calls(&mut self) -> SegmentCalls<'_> {

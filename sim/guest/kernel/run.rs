@@ -107,7 +107,7 @@ impl Kernel {
     fn emulate(&mut self, instruction: u64) -> bool {
         // A counter of 1 GHz, which has run for a time that depends on the seed.
         let ticks = self.scheduler.clock().monotonic() + self.entropy.ticks_at_boot;
-        let cpuid = |leaf| cpu::cpuid(leaf, self.cpu.features, !self.program.is_minimal);
+        let cpuid = |leaf| cpu::cpuid(leaf, self.cpu.features, !self.program.is_server);
         system::emulate(instruction, &mut self.scheduler.current().frame.general, ticks, cpuid)
     }
 

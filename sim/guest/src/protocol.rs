@@ -229,7 +229,7 @@ messages! {
         pub executable: Executable,
         /// Whether the guest is a server. Its host then has only IPv4 and no `/proc`, and all its
         /// connections go through the world.
-        pub is_minimal: bool,
+        pub is_server: bool,
         /// Whether the process shares its host with a server.
         pub is_sidecar: bool,
         /// The ID of its user and its group.

@@ -142,7 +142,7 @@ impl Kernel {
         // sidecars are refused them.
         if let Some(handle) = on_host
             && wanted.kind == F_WRLCK
-            && self.program.is_minimal
+            && self.program.is_server
         {
             self.tell(&Call::Locked { handle });
         }

@@ -27,7 +27,7 @@ pub struct PollCalls<'a> {
     pub processes: &'a Processes,
     pub sockets: &'a Sockets,
     pub timers: &'a Timers,
-    pub is_minimal: bool,
+    pub is_server: bool,
 }
 
 impl PollCalls<'_> {
@@ -49,7 +49,7 @@ impl PollCalls<'_> {
         match self.descriptions[id].object {
             // An application's output behaves like a pipe. Files and other devices cannot be
             // watched.
-            Object::Device(Device::Output(_)) if !self.is_minimal => {}
+            Object::Device(Device::Output(_)) if !self.is_server => {}
             Object::Device(_) | Object::File | Object::Node(_) => return Err(EPERM.into()),
             _ => {}
         }

@@ -103,7 +103,7 @@ fn epoll_rejects_an_unknown_operation_and_a_wait_without_room() {
         processes: &guest.processes,
         sockets: &guest.sockets,
         timers: &Timers::default(),
-        is_minimal: false,
+        is_server: false,
     };
     assert_eq!(calls.epoll_ctl(epoll, 4, timer, 0), Err(EINVAL.into()));
     assert_eq!(calls.epoll_wait(id, 0, 0, None), Err(EINVAL.into()));
@@ -170,9 +170,9 @@ fn closing_a_socket_with_unread_bytes_resets_its_peer() {
 
 /// Opens a Unix stream socket in the current process, and returns its descriptor.
 fn open_socket(guest: &mut Guest) -> u64 {
-    let id = guest.sockets().open(AF_UNIX, SOCK_STREAM, 0).unwrap();
+    let id = guest.sockets().open(AF_UNIX, SOCK_STREAM, 0).expect("the type is supported");
     let table = &mut guest.processes.current_mut().descriptors;
-    table.add(Descriptor { id, closes_on_exec: false }, 0, 9).unwrap()
+    table.add(Descriptor { id, closes_on_exec: false }, 0, 9).expect("the table has room")
 }
 
 #[test]

@@ -24,9 +24,9 @@ impl FileCalls<'_> {
     pub fn read(&mut self, id: DescriptionId, to: Buffers, at: Option<u64>) -> Outcome {
         let offset = self.lock_offset(id, at)?;
         let (handle, inode) = self.handle_and_inode(id)?;
-        let inode = self.files.inode(inode);
+        let inode = self.files.inode_mut(inode);
         // An application may share its disk with a server, which makes files longer.
-        let length = if self.program.is_minimal { inode.status.length } else { u64::MAX };
+        let length = if self.program.is_server { inode.status.length } else { u64::MAX };
         let wanted = to.length().min(length.saturating_sub(offset));
         let count = match &inode.page_cache {
             _ if wanted == 0 => 0,
@@ -59,11 +59,11 @@ impl FileCalls<'_> {
         let write = || FileOperation::Write { handle, offset, bytes: from.to_vec(), syncs };
         let end = match (handle, offset) {
             _ if count == 0 => return Ok(0),
-            (LOCAL, AT_END) => self.files.inode(inode).status.length + count,
+            (LOCAL, AT_END) => self.files.inode_mut(inode).status.length + count,
             (LOCAL, _) => offset + count,
             _ => self.world.on_disk(self.scheduler, write)?.end,
         };
-        self.files.inode(inode).note_write(from, count, end);
+        self.files.inode_mut(inode).note_write(from, count, end);
         if at.is_none() {
             self.files.open[id].offset = end;
         }
@@ -113,7 +113,7 @@ impl FileCalls<'_> {
         if handle == LOCAL {
             return Ok(0);
         }
-        self.files.inode(inode).write_back(self.world, self.scheduler.now());
+        self.files.inode_mut(inode).write_back(self.world, self.scheduler.now());
         self.await_sync(FileOperation::Sync { handle })
     }
 
@@ -167,21 +167,21 @@ impl FileCalls<'_> {
         {
             return Err(EACCES.into());
         }
-        while self.files.inode(number).page_cache.is_none() {
-            let offset = self.files.inode(number).loaded_bytes();
+        while self.files.inode_mut(number).page_cache.is_none() {
+            let offset = self.files.inode_mut(number).loaded_bytes();
             let loaded = self.world.on_disk(self.scheduler, || match offset {
                 0 => FileOperation::Load { handle },
                 offset => FileOperation::LoadFrom { handle, offset },
             })?;
-            self.files.inode(number).load(loaded);
+            self.files.inode_mut(number).load(loaded);
         }
         if can_store && self.files.misses_stores(number) {
-            self.files.inode(number).track_stores();
+            self.files.inode_mut(number).track_stores();
             // An empty write-back tells the world that this file will have others.
             let announcement = Call::WriteBack { inode: number, offset: 0, bytes: Vec::new() };
             self.world.tell(self.scheduler.now(), &announcement);
         }
-        let inode = self.files.inode(number);
+        let inode = self.files.inode_mut(number);
         if inode.mappers.insert(id) {
             self.descriptions.add_reference(id);
         }

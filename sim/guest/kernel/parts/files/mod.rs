@@ -94,7 +94,7 @@ impl Files {
     ) {
         let status = Status { inode: self.new_number(), length: content.len() as u64, ..status };
         self.open(id, Reply { path, ..Reply::default() }, status, 0);
-        self.inode(status.inode).page_cache = Some(host::File::holding(content));
+        self.inode_mut(status.inode).page_cache = Some(host::File::holding(content));
     }
 
     pub fn close(&mut self, id: DescriptionId) {
@@ -136,7 +136,7 @@ impl Files {
         }
     }
 
-    fn inode(&mut self, number: u64) -> &mut Inode {
+    fn inode_mut(&mut self, number: u64) -> &mut Inode {
         self.inodes.get_mut(&number).expect("it is open")
     }
 }
@@ -181,7 +181,7 @@ impl Files {
     }
 
     pub fn replace_page_cache(&mut self, inode: u64, cache: host::File) {
-        self.inode(inode).page_cache = Some(cache);
+        self.inode_mut(inode).page_cache = Some(cache);
     }
 
     pub fn write_back_all(&mut self, world: &mut World, now: u64) {

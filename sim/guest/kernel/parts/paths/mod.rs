@@ -115,9 +115,7 @@ impl PathCalls<'_> {
         // does not need that: it is alone with its files, and ignores their times.
         let id = match special {
             Special::Link(target) => return Ok(Found { target, ..known }),
-            Special::Open(id)
-                if !self.program.is_minimal && status.inode < status::GUEST_INODES =>
-            {
+            Special::Open(id) if !self.program.is_server && status.inode < status::GUEST_INODES => {
                 id
             }
             _ => return Ok(known),

@@ -90,7 +90,7 @@ impl PathCalls<'_> {
             ["dev", "shm", ..] => return Ok((path, None)),
             ["dev", "tty"] => return Err(ENXIO.into()),
             ["dev", ..] => {}
-            ["proc", ..] if !self.program.is_minimal => {}
+            ["proc", ..] if !self.program.is_server => {}
             _ => return Ok((path, None)),
         }
         let follows = flags & AT_SYMLINK_NOFOLLOW == 0;

@@ -23,7 +23,7 @@ impl SocketCalls<'_> {
         };
         if let Name::Ip(address) = name {
             // A server may bind any address.
-            if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_minimal) {
+            if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_server) {
                 return Err(EADDRNOTAVAIL.into());
             }
             if address.port != 0 && self.socket(id).kind == SOCK_STREAM {

@@ -133,7 +133,7 @@ impl SocketCalls<'_> {
         // the world.
         let target = match name {
             Name::Unix(_) => Some(self.find_named(id, &name)?),
-            Name::Ip(_) if self.program.is_minimal && !has_datagrams => None,
+            Name::Ip(_) if self.program.is_server && !has_datagrams => None,
             Name::Ip(to) => {
                 // The local address is fixed now, because it depends on the peer's.
                 self.socket_mut(id).local =

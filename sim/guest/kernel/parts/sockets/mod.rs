@@ -252,7 +252,7 @@ const fn ephemeral(socket: u32) -> u16 {
 /// Opening and closing. The caller owns the reference to a new description.
 impl SocketCalls<'_> {
     pub fn open(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
-        if self.program.is_minimal && family as u16 != AF_INET {
+        if self.program.is_server && family as u16 != AF_INET {
             return Err(EAFNOSUPPORT.into());
         }
         self.create(family, flags, protocol)
@@ -412,7 +412,7 @@ impl SocketCalls<'_> {
     const fn source_for(&self, ip: u32) -> u32 {
         match ip {
             LOOPBACK_6 => ip,
-            _ if is_loopback(ip) && !self.program.is_minimal => LOOPBACK,
+            _ if is_loopback(ip) && !self.program.is_server => LOOPBACK,
             _ => self.program.ip,
         }
     }

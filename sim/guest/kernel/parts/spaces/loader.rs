@@ -240,7 +240,7 @@ impl Space {
         ];
         // Only applications get AT_SECURE, and AT_EXECFN, which points to `argv[0]`. Adding them
         // for servers would move their stacks, and so change the runs of saved plans.
-        let more: &[_] = if guest.is_minimal { &[] } else { &[[23, 0], [31, words[1]]] };
+        let more: &[_] = if guest.is_server { &[] } else { &[[23, 0], [31, words[1]]] };
         self.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.auxiliary);
         let pointer = (top - 8 * words.len() as u64) / 16 * 16;

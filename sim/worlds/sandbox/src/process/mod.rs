@@ -168,7 +168,7 @@ impl Command {
             self.userland.iter().flat_map(Userland::environment).filter(|default| !is_set(default));
         let program = Program {
             executable,
-            is_minimal: self.userland.is_none(),
+            is_server: self.userland.is_none(),
             is_sidecar: files.tree.is_sidecar(),
             user: files.tree.user(),
             directory: format!("/{directory}"),
@@ -277,7 +277,7 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let (files, booted) = command.for_guest(kernel, host)?;
         let program = PathBuf::from(&booted.executable.real_path);
-        let may_have_fewer_cpus = !booted.is_minimal && booted.cpus > 1;
+        let may_have_fewer_cpus = !booted.is_server && booted.cpus > 1;
         let ready = kernel.now() + command.delay;
         let Command { checkpoints, is_tapped, coverage, processor, .. } = command;
         let mut guest = Guest::start(checkpoints)?;

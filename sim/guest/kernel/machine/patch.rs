@@ -29,16 +29,6 @@ pub struct Patches {
     hooked: BTreeSet<u64>,
 }
 
-impl Default for Patches {
-    /// Maps the memory for the stubs, in place of any earlier ones.
-    fn default() -> Patches {
-        let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
-        host::change_memory(sys::MMAP, [STUBS.start, STUBS.end - STUBS.start, PROT_RWX, flags])
-            .expect("the host allows writable code");
-        Patches { next: STUBS.start + PAGE, seen: BTreeSet::new(), hooked: BTreeSet::new() }
-    }
-}
-
 /// A jump with this opcode, as it is encoded at the address `at`.
 fn jump(opcode: &[u8], at: u64, to: u64) -> Vec<u8> {
     let distance = to.wrapping_sub(at + opcode.len() as u64 + 4) as u32;
@@ -67,6 +57,14 @@ pub fn intercept(at: u64, protection: u64) {
 }
 
 impl Patches {
+    /// Maps the memory for the stubs, in place of any earlier ones.
+    pub fn map_stubs() -> Patches {
+        let flags = MAP_PRIVATE | MAP_ANONYMOUS | MAP_FIXED;
+        host::change_memory(sys::MMAP, [STUBS.start, STUBS.end - STUBS.start, PROT_RWX, flags])
+            .expect("the host allows writable code");
+        Patches { next: STUBS.start + PAGE, seen: BTreeSet::new(), hooked: BTreeSet::new() }
+    }
+
     fn emit(&mut self, code: &[u8]) {
         assert!(self.next + code.len() as u64 <= STUBS.end, "there is room for all stubs");
         user::bytes(self.next, code.len() as u64).copy_from_slice(code);

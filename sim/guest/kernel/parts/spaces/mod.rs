@@ -33,7 +33,7 @@ pub struct Spaces {
     may_have_unused: bool,
 }
 
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct Space {
     /// The ID of its real process, once there are several.
     real_process: u64,
@@ -48,7 +48,7 @@ pub struct Space {
 impl Spaces {
     /// Adds the address space of the first process, and returns its index.
     pub fn add_first(&mut self) -> usize {
-        self.all.add(Space::default())
+        self.all.add(Space::map_empty())
     }
 
     pub fn get(&self, index: usize) -> Option<&Space> {
@@ -107,6 +107,18 @@ impl Spaces {
 }
 
 impl Space {
+    /// An address space without a program. It maps fresh memory for stubs in this real process.
+    fn map_empty() -> Space {
+        Space {
+            real_process: 0,
+            memory: Memory::default(),
+            patches: Patches::map_stubs(),
+            auxiliary: Vec::new(),
+            is_go: false,
+            generated: GeneratedCode::default(),
+        }
+    }
+
     pub fn memory(&self) -> &Memory {
         &self.memory
     }
@@ -131,7 +143,7 @@ impl Space {
     /// Unmaps everything.
     pub fn clear(&mut self) {
         self.memory.unmap_all();
-        *self = Space { real_process: self.real_process, ..Space::default() };
+        *self = Space { real_process: self.real_process, ..Space::map_empty() };
     }
 
     /// The steps of `mmap` that come before it looks at its descriptor.

@@ -59,14 +59,15 @@ pub fn futex(
 pub fn clear_at_exit(scheduler: &mut Scheduler, spaces: &Spaces) {
     let address = scheduler.current().exit_futex;
     user::write_optional(address, 0_u32);
-    scheduler.wake(channel_of(spaces, address, WAKE), 1);
+    // Linux wakes this futex as a shared one, without the flag `PRIVATE`.
+    scheduler.wake(channel_of(spaces, address, 0), 1);
 }
 
 /// Identifies a futex by its inode and offset if it is in a shared mapping, and otherwise by its
 /// address space and address. The index of the space is inverted, so that it cannot equal an inode
 /// number.
-fn channel_of(spaces: &Spaces, address: u64, operation: u64) -> Channel {
-    let is_private = operation & PRIVATE != 0;
+fn channel_of(spaces: &Spaces, address: u64, flags: u64) -> Channel {
+    let is_private = flags & PRIVATE != 0;
     let shared = if is_private { None } else { spaces.current().memory().shared_place(address) };
     Channel::Futex(shared.unwrap_or((!(spaces.current_index() as u64), address)))
 }

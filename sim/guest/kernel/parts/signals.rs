@@ -89,8 +89,8 @@ impl Queue {
 
     /// Takes the first pending signal with the lowest number in a set.
     pub fn take(&mut self, set: u64) -> Option<Signal> {
-        let number = u64::from((self.as_set() & set).trailing_zeros()) + 1;
-        let index = self.0.iter().position(|signal| signal.number == number)?;
+        let wanted = self.0.iter().enumerate().filter(|(_, signal)| set & bit(signal.number) != 0);
+        let (index, _) = wanted.min_by_key(|(_, signal)| signal.number)?;
         Some(self.0.remove(index))
     }
 }

@@ -294,7 +294,8 @@ impl Kernel {
             GETRLIMIT => self.processes.prlimit(0, a, 0, b),
             SETRLIMIT => self.processes.prlimit(0, a, b, 0),
             PRLIMIT64 => self.processes.prlimit(a, b, c, d),
-            // The raw call returns 20 minus the nice value, so that it is never negative.
+            // The raw call returns 20 minus the nice value, so that it is never negative. Both
+            // calls ignore their target, and use the current process's value, which has no effect.
             GETPRIORITY => Ok((20 - process.settings.nice) as u64),
             SETPRIORITY => done(process.settings.nice = (c as i32).clamp(-20, 19)),
             GETRUSAGE => done(user::write(b, NO_USAGE)),

@@ -68,7 +68,8 @@ fn has_wrfsbase() -> bool {
     let Ok(vector) = host::File::open("/proc/self/auxv").map(|file| file.read_all()) else {
         return false;
     };
-    // Each entry is a key and a value of 8 bytes. AT_HWCAP2 is 26, and HWCAP2_FSGSBASE is 2.
+    // Each entry is a key and a value of 8 little-endian bytes, and all keys fit into their first
+    // byte. AT_HWCAP2 is 26, and HWCAP2_FSGSBASE is 2.
     vector.as_chunks::<16>().0.iter().any(|pair| pair[0] == 26 && pair[8] & 2 != 0)
 }
 
@@ -77,6 +78,7 @@ fn has_wrfsbase() -> bool {
 pub fn cpuid(leaf: u32, features: u32, has_clflush: bool) -> [u32; 4] {
     let [b, d, c] = [*b"Auth", *b"enti", *b"cAMD"].map(u32::from_le_bytes);
     match leaf {
+        // This leaf and 0x8000_0000 give the highest leaf of their range, and the vendor.
         0 => [1, b, c, d],
         // The family 10h, and lines of 64 bytes for CLFLUSH.
         1 => [0x0010_0f00, 0x0800, features, FEATURES_EDX | if has_clflush { CLFLUSH } else { 0 }],

@@ -163,7 +163,8 @@ extern "C" fn on_fork() -> *mut Frame {
     resume(Kernel::run)
 }
 
-/// Runs the kernel until a thread of this address space can go on.
+/// Runs the kernel, beginning with the step `first`, until a thread of this address space can go
+/// on. Returns that thread's frame.
 fn resume(first: impl FnOnce(&mut Kernel) -> Next) -> *mut Frame {
     // SAFETY: `on_start` has initialized `STATE`. Each reference ends before the program or another
     // process runs, so no other reference exists.
@@ -228,7 +229,7 @@ extern "C" fn on_signal(signal: u32, info: &[u64; 3], context: &mut [u64; 23]) {
     }
 }
 
-/// An instruction of classic BPF.
+/// An instruction of classic BPF. A comparison skips the next `if_true` or `if_false` instructions.
 const fn bpf(code: u64, if_true: u64, if_false: u64, constant: u64) -> u64 {
     code | if_true << 16 | if_false << 24 | constant << 32
 }
@@ -240,10 +241,13 @@ static FILTER: [u64; 7] = {
     let equal = 0x15;
     let at_least = 0x35;
     let ret = 0x06;
+    // These are the offsets of the halves of `instruction_pointer` in `struct seccomp_data`.
     let pointer_low = 8;
     let pointer_high = 12;
     let allow = 0x7fff_0000;
     let trap = 0x3_0000;
+    // Each comparison skips to the last instruction if the pointer is outside `KERNEL`, which lies
+    // below 4 GiB.
     [
         bpf(load, 0, 0, pointer_high),
         bpf(equal, 0, 4, 0),
@@ -255,7 +259,8 @@ static FILTER: [u64; 7] = {
     ]
 };
 
-/// Asks the host to trap these instructions outside the kernel. Returns those that it cannot trap.
+/// Asks the host to trap a set of the bits `CPUID`, `RDTSC` and `SYSCALL`. Only system calls from
+/// the kernel's own code are exempt. Returns the set of instructions that the host cannot trap.
 pub fn trap(instructions: u32) -> u32 {
     let filter = [FILTER.len() as u64, FILTER.as_ptr() as u64];
     let requests = [

@@ -100,7 +100,8 @@ impl Patches {
     /// stub. That works for the sequences that Go and glibc emit, and other sites keep trapping.
     /// Returns the address at which the thread resumes.
     pub fn divert_system_call(&mut self, end: u64, number: u64) -> u64 {
-        // Unwinders recognize a return from a signal by its bytes.
+        // Code above the stubs may be out of reach of a 32-bit jump. A return from a signal keeps
+        // its bytes, because unwinders recognize it by them.
         if end >= STUBS.start || number == sys::RT_SIGRETURN || !self.seen.insert(end) {
             return end;
         }
@@ -122,7 +123,8 @@ impl Patches {
             divert(end - 2 - load.len() as u64, stub);
             end
         } else if let [0x48, 0x3d, ..] = after {
-            // cmp rax, constant
+            // cmp rax, constant. The jump overwrites the start of that instruction, so this assumes
+            // that no other code jumps to it. The thread resumes at its copy in the stub.
             self.emit_entry(CALL, stub + ENTRY_BYTES);
             self.emit(&after);
             self.emit_jump(&[JMP], end + 6);
@@ -143,13 +145,14 @@ impl Patches {
             return true;
         }
         // A function that is counted begins with a jump to a copy of its check.
-        let site = match user::read::<[u8; 5]>(at) {
+        let target = match user::read::<[u8; 5]>(at) {
             [JMP, distance @ ..] => {
                 (at + 5).wrapping_add_signed(i32::from_le_bytes(distance).into())
             }
             _ => at,
         };
-        let site = if STUBS.contains(&site) { site } else { at };
+        // A jump that leads anywhere else is the program's own.
+        let site = if STUBS.contains(&target) { target } else { at };
         let is_patched = self.after_stack_check(site, |patches, end| {
             // The function's address is stored just before the resume address, for
             // `hooked_function`.

@@ -131,6 +131,9 @@ fn panic(info: &core::panic::PanicInfo<'_>) -> ! {
 // These are in assembly, because the compiler would turn Rust loops into calls of these very
 // functions. The precompiled `core` and `alloc` refer to the last two symbols, which are never
 // reached.
+//
+// `memmove` is `memcpy` unless the destination begins inside the source. In that case it copies
+// backwards, first by words (label 2) and then by bytes (label 3).
 global_asm!(
     ".globl memcpy, memmove, memset, memcmp, bcmp, strlen, rust_eh_personality, _Unwind_Resume",
     "memmove: mov rax, rdi; sub rax, rsi; cmp rax, rdx; jae memcpy",

@@ -53,7 +53,8 @@ impl Default for Memory {
 }
 
 impl Memory {
-    /// Maps the first thread's stack, and returns its lowest address.
+    /// Maps the first thread's stack, and returns its lowest address. The loader calls this before
+    /// anything else is placed in `MAPPINGS`, and the files of `/proc` rely on that address.
     pub fn map_stack(&mut self) -> u64 {
         let mapped = self.map([0, STACK_BYTES, PROT_RW, MAP_PRIVATE | MAP_ANONYMOUS, 0, 0], None);
         mapped.expect("there is room for a stack")
@@ -93,8 +94,9 @@ impl Memory {
         Ok(shared)
     }
 
-    /// Moves and resizes a mapping, in place of whatever is at `to`. The old range must lie within
-    /// one region.
+    /// Moves and resizes a mapping, in place of whatever is at `to`. `from` must be mapped. If the
+    /// old range has several regions, the first describes the result, because Linux resizes only
+    /// pages that it has merged into one mapping.
     pub fn move_mapping(
         &mut self,
         (from, length): (u64, u64),
@@ -182,6 +184,7 @@ impl Memory {
             let protection = ["---", "r--", "-w-", "rw-", "--x", "r-x", "-wx", "rwx"]
                 [region.protection as usize & 7];
             let sharing = if region.is_shared { 's' } else { 'p' };
+            // The stack is the first of the mappings (see `map_stack`).
             let name = if region.end == MAPPINGS.start + STACK_BYTES { "[stack]" } else { "" };
             format!(
                 "{start:08x}-{:08x} {protection}{sharing} 00000000 00:00 0 {name}\n",
@@ -259,6 +262,7 @@ fn touched_pages(
     pagemap: Option<&host::File>,
 ) -> impl Iterator<Item = u64> {
     let is_anonymous = start >= LIBRARIES.end && region.inode.is_none();
+    // The page map has 8 bytes for each page. A page whose entry is not read counts as touched.
     let mut entries = alloc::vec![[0xff; 8]; ((region.end - start) / PAGE) as usize];
     if is_anonymous && let Some(pagemap) = pagemap {
         pagemap.read_at(start / PAGE * 8, entries.as_flattened_mut());

@@ -53,8 +53,8 @@ pub struct Pending {
     pub is_woken: bool,
     /// The world's reply, which the next retry takes.
     pub reply: Option<Box<Reply>>,
-    /// The state that the call keeps across retries. For most calls, it is the number of bytes
-    /// transferred so far.
+    /// The number of bytes that the call has transferred so far. `clone` transfers none, and keeps
+    /// its stage here instead (see `Kernel::clone_task`).
     pub progress: u64,
     /// The description that it works on, which stays open even if its descriptor is closed.
     pub held: Option<DescriptionId>,
@@ -277,8 +277,9 @@ impl Scheduler {
         Some(thread)
     }
 
-    /// Advances time until a thread can run or a timer expires. If that is after this turn, it
-    /// returns when the next turn is needed instead.
+    /// Advances time until a thread can run or a timer expires, and returns `None`. If that would
+    /// be after this turn, it leaves the clock alone, and returns the time of the next turn.
+    /// `timer_deadline` is the monotonic time of the first timer. No thread may be runnable.
     pub fn idle(&mut self, timer_deadline: u64) -> Option<NextTurn> {
         let waiting = || self.threads.iter().filter(|thread| !thread.is_stopped);
         let ready = waiting().map(|thread| thread.ready).fold(NEVER, u64::min);

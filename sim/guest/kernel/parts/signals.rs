@@ -241,11 +241,13 @@ impl ThreadSignals {
     ) -> bool {
         let stack = self.encode_stack(frame.general[RSP]);
         let top = match stack {
+            // The flags 0 mean that the thread has an alternate stack, and is not on it yet.
             [start, 0, size] if flags & SA_ONSTACK != 0 => start + size,
             // The frame goes below the 128 bytes of the red zone.
             _ => frame.general[RSP].wrapping_sub(128),
         };
         let context = top.wrapping_sub(CONTEXT_BYTES) / 16 * 16;
+        // The handler's return address takes the 8 bytes below the context.
         if !memory.is_writable(context.wrapping_sub(8)) || !memory.is_writable(top.wrapping_sub(1))
         {
             return false;
@@ -289,7 +291,8 @@ impl ThreadSignals {
         frame.control = [MXCSR, FPSTATE].map(|at| user::read::<u16>(context + at).into());
         self.set_mask(user::read(context + MASK));
         let [at, number]: [u64; 2] = user::read(context + RESTART);
-        // The call is not restarted if the handler has changed the instruction pointer.
+        // `at` is 0 if there is no call to restart. Nor is a call restarted if the handler has
+        // changed the instruction pointer.
         (at == frame.general[RIP]).then_some(number)
     }
 }

@@ -25,7 +25,8 @@ impl FileCalls<'_> {
         let offset = self.lock_offset(id, at)?;
         let (handle, inode) = self.handle_and_inode(id)?;
         let inode = self.files.inode_mut(inode);
-        // An application may share its disk with a server, which makes files longer.
+        // A server knows the lengths of its files. An application may share its disk with a server
+        // that extends them, so its reads are not cut at the length that it knows.
         let length = if self.program.is_server { inode.status.length } else { u64::MAX };
         let wanted = to.length().min(length.saturating_sub(offset));
         let count = match &inode.page_cache {
@@ -103,6 +104,8 @@ impl FileCalls<'_> {
         self.sync_file(id)
     }
 
+    /// Syncs a mapped file through any description by which it was mapped. Shared memory without
+    /// a file has none, and needs no sync.
     pub fn sync_mapped(&mut self, inode: u64) -> Outcome {
         let mapper = self.files.inodes.get(&inode).and_then(|inode| inode.mappers.first().copied());
         mapper.map_or(Ok(0), |id| self.sync_file(id))
@@ -167,6 +170,7 @@ impl FileCalls<'_> {
         {
             return Err(EACCES.into());
         }
+        // Each retry of the call takes one part of the file, and then blocks to ask for the next.
         while self.files.inode_mut(number).page_cache.is_none() {
             let offset = self.files.inode_mut(number).loaded_bytes();
             let loaded = self.world.on_disk(self.scheduler, || match offset {

@@ -59,7 +59,8 @@ impl Files {
         GUEST_INODES | self.made
     }
 
-    /// Adds the file that the world has opened with these flags.
+    /// Adds the file that the world has opened with these flags. If the reply has a `target`, that
+    /// file of the real machine serves as the page cache.
     pub fn open(&mut self, id: DescriptionId, reply: Reply, status: Status, flags: u64) {
         let Reply { handle, path, target, sites, .. } = reply;
         let open_real_file = || {
@@ -152,7 +153,8 @@ impl Files {
         &self.inodes[&inode].sites
     }
 
-    /// Whether stores through a shared mapping would never reach the disk.
+    /// Whether the file is on the disk, but `Inode::track_stores` has not been called for it, so
+    /// that stores through a shared mapping would never be written back.
     pub fn misses_stores(&self, inode: u64) -> bool {
         self.inodes.get(&inode).is_some_and(|inode| !inode.is_local && inode.disk_hashes.is_none())
     }

@@ -299,6 +299,7 @@ fn comm(process: &Process) -> String {
 
 /// The content of `/proc/PID/stat`. All counters and times are zero, and the start time is fixed.
 fn stat(process: &Process, state: &str, threads: usize) -> String {
+    // This is the last word of the first stack (see `Memory::map_stack`).
     let stack = MAPPINGS.start + STACK_BYTES - 8;
     let zeros = |count| " 0".repeat(count);
     // The session is followed by the terminal and its foreground group, which do not exist.

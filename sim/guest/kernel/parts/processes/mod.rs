@@ -126,6 +126,7 @@ impl Process {
         self.user
     }
 
+    /// Whether the process has exited with a code other than 0. Death by a signal does not count.
     pub fn has_failed(&self) -> bool {
         matches!(self.end, Some(Change::Exited(1..)))
     }

@@ -78,13 +78,15 @@ impl SocketCalls<'_> {
         Ok(if address.ip == 0 { Address { ip, ..address } } else { address })
     }
 
-    /// Fails with EADDRINUSE if the socket's address conflicts with that of another socket.
+    /// Fails with EADDRINUSE if the socket's address conflicts with that of another socket. Two
+    /// sockets may share an address if both have SO_REUSEADDR, and the other one does not listen.
     pub(super) fn require_free(&self, id: DescriptionId) -> Outcome {
         let own = self.socket(id);
         let shares = |other: &Socket| {
             own.options.reuses_address() && other.options.reuses_address() && !other.is_listener()
         };
         let rivals = self.sockets.all.select(|other| other.overlaps(own) && !shares(other));
+        // A bound socket overlaps itself, which is no conflict.
         if rivals.iter().all(|rival| *rival == id) {
             Ok(0)
         } else if own.options.reuses_port() {

@@ -109,8 +109,11 @@ impl SocketCalls<'_> {
                 let failed = core::mem::replace(socket, socket.fresh_copy());
                 Ok(Connection::Failed(errno, self.disconnect(id, failed)))
             }
+            // An earlier call has reported the success, or the socket never had to connect.
             None if !socket.is_connecting => Err(EISCONN.into()),
+            // The attempt has failed, and another call has already taken its error.
             None if socket.is_ended && !socket.is_connected => Err(ECONNREFUSED.into()),
+            // As on Linux, non-blocking TCP does not succeed at once, even on the same host.
             None if is_new && !may_block && socket.family != AF_UNIX => Err(EINPROGRESS.into()),
             None if socket.is_connected => {
                 socket.is_connecting = false;
@@ -147,11 +150,13 @@ impl SocketCalls<'_> {
         let peer = match (target, &name) {
             // A UDP socket only remembers the address. Each datagram finds its own receiver.
             (None, _) if has_datagrams => Peer::None,
+            // A Unix datagram socket is tied to the socket that has the name now.
             (Some(_), _) if has_datagrams => Peer::Local(target),
             (Some(listener), _) if self.socket(listener).is_listener() => {
                 let from = self.socket(id).local.clone();
                 Peer::Local(Some(self.enqueue(listener, Peer::Local(Some(id)), name.clone(), from)))
             }
+            // The world's network has only IPv4, so nothing there can listen on `::1`.
             (None, &Name::Ip(address)) if address.ip != LOOPBACK_6 => {
                 let socket = self.sockets.register(id);
                 let ip = self.program.ip;

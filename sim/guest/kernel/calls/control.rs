@@ -138,7 +138,7 @@ impl Kernel {
                 Err(EAGAIN.into())
             };
         }
-        // A server (`is_minimal`) does not ask. It only announces its exclusive locks, so that its
+        // A server (`is_server`) does not ask. It only announces its exclusive locks, so that its
         // sidecars are refused them.
         if let Some(handle) = on_host
             && wanted.kind == F_WRLCK

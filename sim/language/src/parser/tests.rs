@@ -435,6 +435,13 @@ fn watches_stay_open_under_a_name() {
 }
 
 #[test]
+fn a_name_that_is_not_one_word_keeps_its_quotes() {
+    same("save \"a b\"\nrestore n1 from=\"a b\"");
+    same("watch k as=\"a b\"");
+    same("authority \"a b\"");
+}
+
+#[test]
 fn snapshots_are_saved_damaged_and_restored() {
     same("save monday via=n1 timeout=30s; expect fail \"not capable\"\nbackup monday corrupt");
     same("save monday\nsave tuesday\nbackup monday status; expect revision=4 count=2 hash=tuesday");

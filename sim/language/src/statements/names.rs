@@ -2,7 +2,7 @@
 
 use super::disks::DISK_FAULT;
 use crate::ast::{Revision, Target};
-use crate::lexer::is_identifier;
+use crate::lexer::{TokenKind, is_identifier, lex};
 use crate::syntax::*;
 use crate::value::{value_for, word_for, words};
 
@@ -45,7 +45,9 @@ pub const MEMBER: Custom<String> =
 /// The name of a snapshot that an earlier line has saved or imported.
 pub const SAVED: Custom<String> =
     name(|parser| parser.word_of("a saved snapshot", &parser.backups.clone()));
-pub const NEW_SNAPSHOT: Word<String> = plain("a name for the snapshot");
+/// The name under which a snapshot is saved or imported.
+pub const NEW_SNAPSHOT: Custom<String> =
+    name(|parser| plain::<String>("a name for the snapshot").parse(parser));
 /// The name of a watch that an earlier line has opened.
 pub const WATCH: Custom<String> = name(|parser| match parser.watches.clone() {
     none if none.is_empty() => invalid(parser.column(), "open a watch first: `watch k as=w`"),
@@ -81,10 +83,17 @@ pub const BINDING: Custom<String> = name(|parser| {
     if is_bound { MEMBER.parse(parser) } else { declare(parser, |parser| &mut parser.bound) }
 });
 
-/// A word that is printed as it was read, but never in quotes. A declared name that needs quotes
-/// therefore does not read back.
+/// The syntax of a name that `parse` reads. The name is printed in quotes only if it would not read
+/// back as one word. Other text is quoted more often, but `backup` and `watch-cancel` accept only a
+/// name without quotes.
 pub const fn name(parse: Parse<String>) -> Custom<String> {
-    custom(parse, |name| format!(" {name}"))
+    custom(parse, |name| {
+        let word = TokenKind::Word(name.clone());
+        match lex(name) {
+            Ok(line) if line.tokens.iter().any(|token| token.kind == word) => format!(" {name}"),
+            _ => QUOTED.print(name),
+        }
+    })
 }
 
 fn revision(parser: &mut Parser) -> Parsed<Revision> {

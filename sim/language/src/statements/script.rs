@@ -207,8 +207,11 @@ syntax! {
 
     // This entry only prints. `parser::repeats` parses a template, once for each round.
     Repeat::Template { text, rounds } =
-        [{text: name(|_| Err(Failure::Mismatch))} {rounds: unwritten::<Vec<Statement>>()}];
+        [{text: VERBATIM} {rounds: unwritten::<Vec<Statement>>()}];
 }
+
+/// Prints a text as it is, and matches no line.
+const VERBATIM: Custom<String> = custom(|_| Err(Failure::Mismatch), |text| format!(" {text}"));
 
 syntax! {
     const ORIGIN: Origin;

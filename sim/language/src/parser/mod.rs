@@ -81,10 +81,11 @@ fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
 /// The variables for the addresses of all applications in a script's text. They are collected
 /// before parsing, so a variable may precede the `app` that declares it.
 fn app_hosts(script: &str) -> Vec<String> {
-    let names = script.lines().filter_map(|line| line.trim_start().strip_prefix("app "));
-    names
-        .filter_map(|rest| Some(format!("${{{}.host}}", rest.split_whitespace().next()?)))
-        .collect()
+    let variable = |line: &str| match Vec::from_iter(line.split_whitespace())[..] {
+        ["app", name, ..] => Some(format!("${{{name}.host}}")),
+        _ => None,
+    };
+    script.lines().filter_map(variable).collect()
 }
 
 impl Reader {

@@ -442,6 +442,12 @@ fn a_name_that_is_not_one_word_keeps_its_quotes() {
 }
 
 #[test]
+fn an_application_is_known_above_its_line_if_a_tab_follows_the_keyword() {
+    let text = "cluster n1\napp a1 cmd=\"x ${a2.host}\"\napp\ta2 cmd=x\n";
+    assert_eq!(parse("test", text, VOCABULARY).err(), None);
+}
+
+#[test]
 fn snapshots_are_saved_damaged_and_restored() {
     same("save monday via=n1 timeout=30s; expect fail \"not capable\"\nbackup monday corrupt");
     same("save monday\nsave tuesday\nbackup monday status; expect revision=4 count=2 hash=tuesday");

@@ -26,7 +26,7 @@ use crate::capability::Capability;
 use crate::{Script, SyntaxError, Vocabulary, needs, parse, refuse_idle};
 
 /// How many invalid combinations a seed may hit before it falls back to the first alternative of
-/// every choice.
+/// every choice. The limit ends the search in a file whose combinations are nearly all invalid.
 const DRAWS_MAX: usize = 100;
 
 /// A scenario file with choices. It prints as its canonical text.
@@ -41,11 +41,15 @@ pub struct Template {
 /// Identifies the choice for which a random number is needed.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Decision {
-    /// The choice at this line and column. Column 0 is the line's `?` or `either`.
-    At(u32, u32),
+    /// Whether the `?` line with this number is included (alternative 0) or left out.
+    Optional(u32),
+    /// The branch of the `either` in the line with this number.
+    Either(u32),
+    /// The `{a|b}` that begins at this position.
+    Braces { line: u32, column: u32 },
     /// The cluster's `size=`.
     Size,
-    /// The number is discarded. It only keeps later choices stable: see `Template::choose`.
+    /// The number is discarded. It only keeps later choices stable: see `expand_group`.
     Unused,
 }
 
@@ -122,7 +126,7 @@ impl Template {
         let streams = Streams::new(seed);
         let mut choices = streams.stream("choices");
         let mut sizes = streams.stream("choices/size");
-        self.draw(&mut |decision, count| {
+        self.draw_runnable(&mut |decision, count| {
             let stream = if decision == Decision::Size { &mut sizes } else { &mut choices };
             stream.below(count as u64) as usize
         })
@@ -146,6 +150,7 @@ impl Template {
                 .iter()
                 .filter(|line| is_cluster(&line.text))
                 .flat_map(|line| line.text.split_whitespace());
+            // The names follow `cluster`, and end at the first setting or at the comment.
             let members = words.skip(1).take_while(|word| !word.contains(['=', '#']));
             sizes.push(members.count());
         }
@@ -166,10 +171,11 @@ impl Template {
             let mut pick = |decision, count: usize| match decision {
                 Decision::Size => size % count,
                 // If a group is repeated, only its first round takes part in the coverage of pairs.
-                Decision::At(line, column) if !made.contains(&decision) => {
+                Decision::Optional(_) | Decision::Either(_) | Decision::Braces { .. }
+                    if !made.contains(&decision) =>
+                {
                     made.insert(decision);
-                    let mark = self.source.lines[line as usize - 1].mark;
-                    let is_forced = row == 0 && column == 0 && mark == Mark::Optional;
+                    let is_forced = row == 0 && matches!(decision, Decision::Optional(_));
                     let first = numbering.first_of(decision, count);
                     let allowed = first..first + if is_forced { 1 } else { count };
                     // All alternatives have the same weight.
@@ -178,7 +184,7 @@ impl Template {
                 _ => random.below(count as u64) as usize,
             };
             if row == nth {
-                return self.draw(&mut pick);
+                return self.draw_runnable(&mut pick);
             }
             self.expand(&mut pick);
             pairs.next_row();
@@ -188,22 +194,24 @@ impl Template {
 
     /// Makes all choices. Alternatives that are valid alone may be invalid together, and the
     /// choices are then made again. After `DRAWS_MAX` attempts, the result is the first sample.
-    fn draw(&self, pick: Pick<'_>) -> Script {
+    fn draw_runnable(&self, pick: Pick<'_>) -> Script {
         for _ in 0..DRAWS_MAX {
-            if let Ok(script) = self.script(pick)
+            if let Ok(script) = self.expand_and_parse(pick)
                 && self.admits(&script)
             {
                 return script;
             }
         }
-        self.script(&mut |_, _| 0).expect("`read` has parsed this as the first sample")
+        self.expand_and_parse(&mut |_, _| 0).expect("`read` has parsed this as the first sample")
     }
 
     /// Whether a combination of alternatives that parses may also be run.
     fn admits(&self, script: &Script) -> bool {
-        // Callers rely on `needs` to learn whether a file can start programs.
+        // Callers rely on `needs` to learn whether a file can start programs, so a combination
+        // must not form an `app` line that no sample has.
         let hides_app = !self.needs.contains(&Capability::Apps)
             && needs(script, self.vocabulary).any(|need| need.capability == Capability::Apps);
+        // A profile is only a part of a scenario, so its statements may seem to have no effect.
         !hides_app && (self.profile().is_some() || refuse_idle("", script, self.vocabulary).is_ok())
     }
 
@@ -215,7 +223,7 @@ impl Template {
         let mut seen = BTreeSet::from([Decision::Unused]);
         let mut pending = VecDeque::from([BTreeMap::new()]);
         while let Some(fixed) = pending.pop_front() {
-            samples.push(self.script(&mut |decision, count| {
+            samples.push(self.expand_and_parse(&mut |decision, count| {
                 if seen.insert(decision) {
                     let with = |index| fixed.clone().into_iter().chain([(decision, index)]);
                     pending.extend((1..count).map(|index| with(index).collect()));
@@ -227,7 +235,7 @@ impl Template {
     }
 
     /// Makes all choices and parses the result. Lines and errors get their positions in the file.
-    fn script(&self, pick: Pick<'_>) -> Result<Script, Vec<SyntaxError>> {
+    fn expand_and_parse(&self, pick: Pick<'_>) -> Result<Script, Vec<SyntaxError>> {
         let lines = self.expand(pick);
         let text: String = lines.iter().flat_map(|line| [&line.text, "\n"]).collect();
         let locate = |mut error: SyntaxError| {
@@ -258,7 +266,7 @@ impl Template {
             let first = &self.source.lines[group[0].start];
             let rounds = if let Mark::Times(count) = first.mark { count } else { 1 };
             for _ in 0..rounds {
-                let mut lines = self.choose(group, pick);
+                let mut lines = self.expand_group(group, pick);
                 for line in &mut lines {
                     if needs_members && is_cluster(&line.text) {
                         members = resize_cluster(&mut line.text, pick);
@@ -286,16 +294,17 @@ impl Template {
 
     /// Makes a group's choices. It draws the same numbers with and without `?`, so that adding a
     /// `?` to a statement other than `cluster` changes no other choice of a seed.
-    fn choose(&self, group: &Group, pick: Pick<'_>) -> Vec<Chosen> {
+    fn expand_group(&self, group: &Group, pick: Pick<'_>) -> Vec<Chosen> {
         let first = &self.source.lines[group[0].start];
-        let own = Decision::At(first.number, 0);
         let mut is_left_out = false;
         if first.mark == Mark::Optional {
-            is_left_out = pick(own, 2) == 1;
+            is_left_out = pick(Decision::Optional(first.number), 2) == 1;
         } else if !first.pieces.is_empty() && !is_cluster(&first.text) {
             pick(Decision::Unused, 2);
         }
-        let branch = if first.mark == Mark::Either { pick(own, group.len()) } else { 0 };
+        // Only the group of an `either` has more than one branch.
+        let either = Decision::Either(first.number);
+        let branch = if first.mark == Mark::Either { pick(either, group.len()) } else { 0 };
         // The lines are expanded even if they are left out, so that their choices are drawn.
         let mut lines = Vec::new();
         for line in &self.source.lines[group[branch].clone()] {
@@ -317,7 +326,8 @@ impl Chosen {
                     self.columns.push(*column);
                 }
                 Piece::Choice(column, alternatives) => {
-                    let index = pick(Decision::At(self.number, *column), alternatives.len());
+                    let decision = Decision::Braces { line: self.number, column: *column };
+                    let index = pick(decision, alternatives.len());
                     self.add(&alternatives[index], pick);
                 }
             }
@@ -362,6 +372,7 @@ impl fmt::Display for Template {
         let mut lines = Vec::new();
         let mut depth = 0_usize;
         for line in &self.source.lines {
+            // The parsed `cluster` line may have lost members to `resize_cluster`.
             let is_fixed = line.is_literal() && !is_cluster(&line.text);
             let statement = parsed.get(&line.number).filter(|_| is_fixed);
             let text = statement.map_or_else(|| line.text.clone(), ToString::to_string);

@@ -8,8 +8,9 @@ use detsim_kernel::seed::{Draw, Stream};
 /// Counts which alternatives have occurred together. Callers number all alternatives of all
 /// choices, from 0.
 pub struct Pairs {
-    /// `met[high][low]` counts the rows that have both of these alternatives, where `low <= high`.
-    met: Vec<Vec<u32>>,
+    /// `together[high][low]` counts the rows that have both of these alternatives, where
+    /// `low <= high`.
+    together: Vec<Vec<u32>>,
     /// The alternatives that the current row has so far.
     row: Vec<usize>,
     /// Breaks ties.
@@ -19,7 +20,7 @@ pub struct Pairs {
 impl Pairs {
     /// Begins a series without any row.
     pub fn new(stream: Stream) -> Pairs {
-        Pairs { met: Vec::new(), row: Vec::new(), stream }
+        Pairs { together: Vec::new(), row: Vec::new(), stream }
     }
 
     /// Ends the current row.
@@ -43,31 +44,34 @@ impl Pairs {
         let mut shuffled = alternatives.to_vec();
         self.stream.shuffle(&mut shuffled);
         // Uses per turn, in thousandths so that the division keeps small differences.
-        let level = |count: u32, turns: u32| count * 1_000 / turns;
-        let least = alternatives.iter().map(|&(one, turns)| level(self.count(one), turns)).min();
+        let usage = |count: u32, turns: u32| count * 1_000 / turns;
+        let least = alternatives.iter().map(|&(one, turns)| usage(self.count(one), turns)).min();
+        let least = least.expect("there is an alternative");
         // The lowest rank wins. An unused alternative comes first, then one that is within its
-        // share, then the one that repeats the fewest pairs, and then the one used least.
+        // share, and then the one that repeats the fewest pairs. The last criterion is how often
+        // the alternative and its pairs with this row have occurred, per turn.
         let rank = |&(candidate, turns): &(usize, u32)| {
             let count = self.count(candidate);
-            let known = self.row.iter().map(|other| self.both(candidate, *other));
+            let pair_counts = self.row.iter().map(|other| self.both(candidate, *other));
             // To cover a new pair, an alternative may be chosen once more than its weight allows.
-            let is_ahead = Some(level(count.saturating_sub(1), turns)) > least;
-            let old_pairs = known.clone().filter(|rows| *rows > 0).count();
-            (count > 0, is_ahead, old_pairs, level(known.sum::<u32>() + count, turns))
+            let is_ahead = usage(count.saturating_sub(1), turns) > least;
+            let old_pairs = pair_counts.clone().filter(|rows| *rows > 0).count();
+            (count > 0, is_ahead, old_pairs, usage(pair_counts.sum::<u32>() + count, turns))
         };
         let (chosen, _) = shuffled.into_iter().min_by_key(rank).expect("there is an alternative");
         self.row.push(chosen);
         for &other in &self.row {
             let low = chosen.min(other);
             let high = chosen.max(other);
-            self.met.extend((self.met.len()..=high).map(|new| vec![0; new + 1]));
-            self.met[high][low] += 1;
+            // The triangular table grows until it has a line for `high`.
+            self.together.extend((self.together.len()..=high).map(|new| vec![0; new + 1]));
+            self.together[high][low] += 1;
         }
         chosen
     }
 
     /// How many rows have both alternatives.
     fn both(&self, one: usize, other: usize) -> u32 {
-        self.met.get(one.max(other)).map_or(0, |counts| counts[one.min(other)])
+        self.together.get(one.max(other)).map_or(0, |counts| counts[one.min(other)])
     }
 }

@@ -2,14 +2,13 @@
 //! translate them to the names of the server's release. That probes the binary, because patch
 //! releases add flags and `--help` omits some.
 
-use detsim_language::flags::{self, SERVER};
+use detsim_language::flags::{self, COMPAT_VERSION, SERVER};
 pub use detsim_settings::Flags;
 use detsim_world::Launch;
 
 use crate::ServerError::Unsupported;
 use crate::{Server, ServerError, ask, choose};
 
-const COMPAT: &str = "compat-version";
 const FEATURE_GATES: &str = "feature-gates";
 /// The prefix of a flag's name until the flag becomes stable.
 const EXPERIMENTAL: &str = "experimental-";
@@ -86,16 +85,17 @@ impl Server {
     /// Fails if `compat-version` names another version of etcd, or if flags are translated and this
     /// release has no equivalent of one, or its binary cannot be run.
     pub fn flags(&self, launch: &Launch) -> Result<Flags, ServerError> {
-        let mut given = self.versioned(&launch.flags)?;
+        let mut given = self.resolve_compat_version(&launch.flags)?;
+        // `server=` selects the binary, and variables belong in the environment.
         given.retain(|(name, _)| name != SERVER && !flags::is_variable(name));
         if !launch.is_translated {
             return Ok(given);
         }
-        let compat = given.iter().find(|(name, _)| name == COMPAT);
+        let compat = given.iter().find(|(name, _)| name == COMPAT_VERSION);
         let spelling = Spelling { server: self, compat: compat.cloned() };
         let mut spelled = Flags::new();
         for (name, value) in &given {
-            match spelling.of(name, value) {
+            match spelling.translate_flag(name, value) {
                 Ok(flags) => spelled.extend(flags),
                 // Pass on a flag that no release has, so that the server itself rejects it.
                 Err(Unsupported(_)) if !is_known(name) => {
@@ -107,26 +107,35 @@ impl Server {
         Ok(with_one_list_of_gates(spelled))
     }
 
-    /// Whether the server knows a flag, and for `feature-gates` the gates in its value.
+    /// Whether the server knows a flag, and for `feature-gates` the gates in its value. A detcd
+    /// is asked without `compat-version`, so it answers for its default version of etcd.
     ///
     /// # Errors
     ///
     /// Fails if the program cannot be run.
     pub fn has_flag(&self, name: &str, value: &str) -> Result<bool, ServerError> {
+        // Only the name matters, and an empty value lets all values share one cached answer.
         let value = if name == FEATURE_GATES { value } else { "" };
         Spelling { server: self, compat: None }.accepts(name, value)
     }
 
     /// Handles `compat-version`, which only detcd has. For detcd, it adds the default version. For
     /// etcd, it removes the flag, and fails if the flag names another version.
-    pub(crate) fn versioned(&self, flags: &[(String, String)]) -> Result<Flags, ServerError> {
+    pub(crate) fn resolve_compat_version(
+        &self,
+        flags: &[(String, String)],
+    ) -> Result<Flags, ServerError> {
         let mut flags = flags.to_vec();
+        // Only etcd has a release, so a server without one is detcd.
         let Some(release) = self.release else {
-            add_defaults(&mut flags, self.compat.map(|minor| (COMPAT, format!("3.{minor}"))));
+            add_defaults(
+                &mut flags,
+                self.compat.map(|minor| (COMPAT_VERSION, format!("3.{minor}"))),
+            );
             return Ok(flags);
         };
         let own = format!("3.{}", release.minor);
-        for (_, version) in flags.extract_if(.., |(name, _)| name == COMPAT) {
+        for (_, version) in flags.extract_if(.., |(name, _)| name == COMPAT_VERSION) {
             if version != own {
                 return Err(Unsupported(format!("run etcd {own} as version {version}")));
             }
@@ -144,11 +153,11 @@ struct Spelling<'a> {
 
 impl Spelling<'_> {
     /// Translates a flag of any release into the equivalent flags of this server.
-    fn of(&self, name: &str, value: &str) -> Result<Flags, ServerError> {
+    fn translate_flag(&self, name: &str, value: &str) -> Result<Flags, ServerError> {
         if name == FEATURE_GATES {
             let gates = value.split(',').filter(|gate| !gate.is_empty());
             let gates = gates.map(|gate| gate.split_once('=').unwrap_or((gate, "true")));
-            return gates.map(|(gate, value)| self.gate(gate, value)).collect();
+            return gates.map(|(gate, value)| self.translate_gate(gate, value)).collect();
         }
         let stable = name.strip_prefix(EXPERIMENTAL).unwrap_or(name);
         for spelled in [name, stable, &format!("{EXPERIMENTAL}{stable}")] {
@@ -157,13 +166,13 @@ impl Spelling<'_> {
             }
         }
         match GATES.iter().find(|(_, flag)| *flag == name) {
-            Some((gate, _)) => Ok(vec![self.gate(gate, value)?]),
+            Some((gate, _)) => Ok(vec![self.translate_gate(gate, value)?]),
             None => Err(self.lacks(&format!("flag --{name}"))),
         }
     }
 
     /// Sets a feature gate or, for a server without that gate, the flag that the gate replaced.
-    fn gate(&self, gate: &str, value: &str) -> Result<(String, String), ServerError> {
+    fn translate_gate(&self, gate: &str, value: &str) -> Result<(String, String), ServerError> {
         if self.accepts(FEATURE_GATES, &format!("{gate}=true"))? {
             return Ok((FEATURE_GATES.to_owned(), format!("{gate}={value}")));
         }
@@ -196,7 +205,7 @@ fn is_known(name: &str) -> bool {
     flags::names().any(|known| known == stable) || GATES.iter().any(|(_, flag)| *flag == name)
 }
 
-/// Merges all `feature-gates` flags into the first one.
+/// Merges all `feature-gates` flags into the first one. The translation yields one for each gate.
 fn with_one_list_of_gates(flags: Flags) -> Flags {
     let mut joined = Flags::new();
     for (name, value) in flags {

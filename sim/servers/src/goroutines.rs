@@ -8,14 +8,18 @@ use detsim_record::{Goroutines, Stack};
 type Frame = (String, String);
 
 /// Groups a host's goroutines by state and stack. The likeliest causes of a hang come first: those
-/// in etcd's code, and among them those that run, or wait for a lock or a system call. Frames of
-/// Go's runtime are left out, and so are goroutines that have no others.
+/// in etcd's code, among them those that run, or wait for a lock or a system call, and then those
+/// in etcd's core packages. Frames of Go's runtime are left out, and so are goroutines that have no
+/// others.
 pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
     let mut counts: BTreeMap<(String, Vec<Frame>), u64> = BTreeMap::new();
+    // Go names the panic or the signal before the first goroutine, and that part is skipped.
     for stack in dump.split("\ngoroutine ").skip(1).filter_map(goroutine) {
         *counts.entry(stack).or_default() += 1;
     }
     let group = |((state, frames), count): ((String, Vec<Frame>), u64)| {
+        // The place is the innermost frame in etcd, or else the innermost of all, without
+        // directories: `mvcc.(*store).Compact kvstore.go:212`. No group is without frames.
         let (function, line) = frames.iter().find(|frame| is_in_etcd(frame)).unwrap_or(&frames[0]);
         let place = [function, line].map(|path| path.rsplit('/').next().unwrap_or(path)).join(" ");
         Goroutines { host: host.to_owned(), count, state, frames, place }
@@ -27,18 +31,20 @@ pub fn parse(host: &str, dump: &str) -> Vec<Goroutines> {
 
 /// A sort key that is lowest for the likeliest causes of a hang. Earlier criteria weigh more.
 fn rank(group: &Goroutines) -> [bool; 3] {
-    // `runn` matches both `running` and `runnable`.
-    let is_held =
-        ["Mutex", "semacquire", "syscall", "runn"].iter().any(|how| group.state.contains(how));
-    let is_central =
+    // Idle goroutines wait in states such as `select` and `chan receive`. `Mutex` is a part of
+    // several states, such as `sync.Mutex.Lock` and `sync.RWMutex.RLock`.
+    let busy_states = ["Mutex", "semacquire", "syscall", "running", "runnable"];
+    let is_busy = busy_states.iter().any(|state| group.state.contains(state));
+    let is_in_core =
         ["etcdserver.", "mvcc.", "lease."].iter().any(|package| group.place.starts_with(package));
-    [!group.frames.iter().any(is_in_etcd), !is_held, !is_central]
+    [!group.frames.iter().any(is_in_etcd), !is_busy, !is_in_core]
 }
 
 /// Returns the function names of each distinct stack in a process's output. Frames that only
 /// recover from a panic in order to log it, as etcd's scheduler does, are left out.
 pub fn stacks(output: &str) -> Vec<Stack> {
     let functions = |group: Goroutines| {
+        // The innermost frame is the first, so the deferred functions precede `panic`.
         let start = group
             .frames
             .iter()
@@ -61,6 +67,7 @@ fn goroutine(paragraph: &str) -> Option<(String, Vec<Frame>)> {
     // A frame has two lines: the call, and then its place in the source after a tab.
     let frame = |pair: &[&str]| {
         let function = pair[0].rsplit_once('(')?.0;
+        // The place may be followed by an offset in the function, and by register values.
         let line = pair[1].strip_prefix('\t')?.split(" +0x").next()?.split(" fp=").next()?;
         (!function.starts_with("runtime.")).then(|| (function.to_owned(), line.to_owned()))
     };

@@ -20,7 +20,7 @@ pub fn restore_arguments(
     file: &Path,
     restore: &Restore,
 ) -> Result<Vec<String>, ServerError> {
-    let flags = server.versioned(&restore.flags)?;
+    let flags = server.resolve_compat_version(&restore.flags)?;
     for (name, _) in &flags {
         // The tool parses its flags before it prints its help, so this command restores nothing.
         // A flag that exists may reject the empty value, but with another message.

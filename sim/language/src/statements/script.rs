@@ -217,12 +217,18 @@ syntax! {
     const ORIGIN: Origin;
     Origin::File(file) = [{file: Set("file", TEXT)}];
     Origin::Generated { bytes, value_bytes } = [
-        {bytes: Check(SIZE, |bytes| *bytes <= 2 << 30, "`preload` generates at most 2GB")}
-        {value_bytes: Or(Check(Set("size", SIZE), |bytes| (1..=1 << 20).contains(bytes),
+        {bytes: Check(SIZE, |bytes| *bytes <= PRELOADED_BYTES_MAX,
+            "`preload` generates at most 2GB")}
+        {value_bytes: Or(Check(Set("size", SIZE), |bytes| (1..=VALUE_BYTES_MAX).contains(bytes),
             "`size=` is the size of one value, and must be from 1 to 1MB"),
             PRELOADED_VALUE_BYTES)}];
 }
 
+/// The largest database that `preload` generates. It is built in memory, and this size is also
+/// etcd's default quota.
+const PRELOADED_BYTES_MAX: u64 = 2 << 30;
+/// The largest `size=` in `preload`. It stays below etcd's default limit of 1.5MB per request.
+const VALUE_BYTES_MAX: u64 = 1 << 20;
 /// The default of `size=` in `preload`.
 const PRELOADED_VALUE_BYTES: u64 = 4 << 10;
 
@@ -284,7 +290,8 @@ fn needs_of_options(options: &Settings) -> impl Iterator<Item = Capability> {
     needs.into_iter().flatten()
 }
 
-/// The members in the `cluster` line.
+/// The members in the `cluster` line. Parsing them sets `Parser::has_cluster` even if they are
+/// invalid, so that the lines below do not also complain of a missing cluster.
 const INITIAL: Custom<Vec<String>> = custom(
     |parser| {
         if parser.has_cluster {
@@ -352,7 +359,8 @@ const CHECKERS: Custom<Vec<String>> = custom(
     |checkers| if checkers.is_empty() { " all".to_owned() } else { Many(CHECKER).print(checkers) },
 );
 
-/// The name of an imported snapshot. If no setting follows, the name is a misspelt saved snapshot.
+/// The name of an imported snapshot. It matches only if a setting follows, so that the error for
+/// `backup mondy status` suggests a saved snapshot instead of asking for `file=`.
 const IMPORTED: Custom<String> = name(|parser| {
     let is_import = matches!(parser.rest().nth(1), Some(TokenKind::Setting { .. }));
     if is_import { NEW_SNAPSHOT.parse(parser) } else { Err(Failure::Mismatch) }

@@ -50,7 +50,8 @@ pub const ADDRESSES: &str = "${addresses}";
 /// The directory with `ca.pem`, `certificate.pem` and `key.pem`, in a run with TLS.
 pub const CERTIFICATES: &str = "${certificates}";
 
-/// Replaces each placeholder in a text with its value, in order.
+/// Replaces each placeholder in a text with its value. `placeholders` has pairs such as
+/// `("${name}", "a1")`, and later pairs also apply to the values that earlier ones inserted.
 pub fn replace(text: &str, placeholders: &[(String, String)]) -> String {
     placeholders.iter().fold(text.to_owned(), |text, (name, value)| text.replace(name, value))
 }
@@ -65,7 +66,8 @@ pub struct Command {
 }
 
 /// Splits a command as a POSIX shell does, without any expansion. `None` if a quote is not closed,
-/// or there is no program.
+/// or there is no program. Every leading word of the form `NAME=VALUE` sets a variable. Unlike in a
+/// shell, that also holds if the name is quoted or begins with a digit.
 pub fn split(command: &str) -> Option<Command> {
     let assignment = |word: &String| {
         let (name, value) = word.split_once('=')?;

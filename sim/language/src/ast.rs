@@ -1,7 +1,7 @@
 //! The syntax tree of a scenario or plan, line by line, including comments.
 //!
-//! The original formatting is not kept: printing a script gives its canonical text. Long because it
-//! has every statement.
+//! The original formatting is not kept: printing a script gives its canonical text. This file is
+//! long because it defines every statement.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -454,8 +454,11 @@ pub enum Action {
     Partition(Sides, MessageClass),
     /// Heals these links, or all faults with `None`.
     Heal(Option<Sides>),
+    /// Resets the TCP connections between the sides.
     Reset(Sides),
+    /// Drops the connections between the sides, without notifying the side `from`.
     HalfOpen(Sides),
+    /// Sets the latency, the loss and other qualities of links.
     Link(Sides, Settings),
     Disk(Targets, DiskFault),
     Clock(Targets, ClockFault),
@@ -464,7 +467,7 @@ pub enum Action {
         from: Target,
         to: Target,
     },
-    /// Sets the duration of each step; zero restores the default.
+    /// Sets the processor time that a member needs to handle one input; zero restores the default.
     Processor(Targets, Duration),
     /// Gives hosts a number of cores.
     Cores(Targets, u32),
@@ -617,6 +620,7 @@ pub enum Request {
         value: String,
         /// Repeats the value up to this many bytes; 0 leaves it unchanged.
         size: u64,
+        /// The id of the lease to which the key is attached, or 0 for none.
         lease: i64,
         prev_kv: bool,
     },
@@ -707,10 +711,11 @@ pub enum Request {
         /// The path, with its query string.
         path: String,
     },
+    /// Reads the hash of a member's keys up to a revision, where 0 stands for the newest.
     Hash {
         revision: Revision,
     },
-    /// `hash database`.
+    /// Reads the hash of a member's whole database.
     HashDatabase,
     AlarmList,
     AlarmRaise(AlarmOf),

@@ -30,7 +30,7 @@ pub enum Fault {
     Resume(MemberIndex),
     /// Arms a kill at a future event; `None` clears it.
     CrashPoint(MemberIndex, Option<CrashPoint>),
-    /// Sets the processor time of each step; zero restores the default.
+    /// Sets the processor time that a member needs to handle one input; zero restores the default.
     Processor(MemberIndex, Duration),
     /// Delays single threads from now on, also those of the member's later processes; `None` ends
     /// it.
@@ -367,7 +367,7 @@ impl CrashTrigger {
         }
     }
 
-    /// Whether the event is a disk operation.
+    /// Whether the event is a disk operation. Exactly those events need `CrashPoints`.
     pub fn is_on_disk(self) -> bool {
         self.capability() == Capability::CrashPoints
     }
@@ -391,8 +391,8 @@ pub struct CrashPoint {
     pub back: Option<Duration>,
 }
 
-/// This text enters trace hashes. It mentions `names_only` only if that is set, so that plans from
-/// before that field existed keep their hashes.
+/// This text enters trace hashes, which must stay the same for existing plans. It therefore
+/// mentions `names_only` only if that is set.
 impl std::fmt::Debug for CrashPoint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let mut fields = f.debug_struct("CrashPoint");

@@ -14,6 +14,7 @@ use crate::syntax::Syntax;
 const START: &str = r"(?<![^\s;=,{|])";
 /// Matches at the end of a word, of a setting's value, or of an alternative.
 const END: &str = r"(?![^\s;,}|])";
+/// Matches a number with an optional unit of time, share, rate, size or clock drift.
 const NUMBER: &str = r"[+-]?\d+(?:\.\d+)?(?:ns|us|ms|s|m|h|d|%|/s|[KMG]B|ppm)?";
 /// Matches the marks of random choices before a statement: `?`, `20x`, `either`, `or`, `and` and
 /// `{`.
@@ -40,11 +41,13 @@ pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
         "scopeName": "source.detsim",
         "fileTypes": ["scenario", "plan"],
         "patterns": [
+            // As in the lexer, a `#` begins a comment only where a token can begin.
             rule("comment.line.number-sign", r#"(?<![^\s;"])#.*"#),
             {
                 "name": "string.quoted.double.detsim", "begin": "\"", "end": "\"|$",
                 "patterns": [rule("constant.character.escape", r"\\."), variable],
             },
+            // The groups are the marks of choices, `at`, its time, and the statement's keyword.
             {
                 "match": format!(r"({PREFIX})(?:(at)\s+({NUMBER})\s+)?({keyword})"),
                 "captures": {
@@ -53,6 +56,7 @@ pub fn textmate_grammar(vocabulary: Vocabulary) -> Value {
             },
             rule("keyword.control", r";\s*expect\b"),
             variable,
+            // A `|` between spaces separates the sides of a link. Any other belongs to a choice.
             rule("keyword.operator", r"(?<=\S\s)(?:->|!=|[|=<>()])(?=\s|$)"),
             rule("keyword.operator.choice", "[{|}]"),
             rule("entity.other.attribute-name", &format!("{START}[A-Za-z][A-Za-z0-9-]*(?==)")),

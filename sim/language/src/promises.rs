@@ -68,13 +68,15 @@ pub const PROMISES: &[(&str, Check)] = &[
     ),
 ];
 
-/// The flags among `PROMISES` that only a real process acts on.
+/// The flags that a simulated detcd ignores, whatever the options of the run. They are only some of
+/// the flags with [`Check::Process`], which only says where a flag's effect is tested.
 const PROCESS_FLAGS: &str = "auto-tls cert-file cipher-suites client-cert-auth discovery-srv \
     discovery-srv-name key-file listen-client-http-urls listen-metrics-urls log-format log-level \
     log-outputs memory-mlock peer-auto-tls peer-cert-file peer-client-cert-auth peer-key-file \
     tls-max-version tls-min-version";
 
-/// The flags that act on the bytes of a client's connection.
+/// The flags that act on the bytes of a client's connection. A simulated detcd ignores them unless
+/// its connections carry encoded bytes.
 const WIRE_FLAGS: &str = "cors grpc-keepalive-interval grpc-keepalive-min-time \
     grpc-keepalive-timeout host-whitelist max-concurrent-streams";
 

@@ -51,7 +51,8 @@ pub fn value_for<T: Clone>(table: &[(&str, T)], word: &str) -> Option<T> {
     table.iter().find(|(known, _)| *known == word).map(|(_, value)| value.clone())
 }
 
-/// Looks up a value's keyword; empty if it has none.
+/// Looks up a value's keyword. A value that the table lacks is written without any word, so the
+/// result is then empty.
 pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
     table.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }
@@ -401,7 +402,9 @@ pub fn show_size(bytes: u64) -> String {
     unit.map_or_else(|| bytes.to_string(), |(name, unit)| format!("{}{name}", bytes / unit))
 }
 
-/// Text in script syntax: quoted unless it is one plain word.
+/// Text in script syntax: quoted unless it is one plain word. Outside quotes, `#` would begin a
+/// comment, `;` would end the word, `->` is the arrow of a link, and `|` separates the sides of a
+/// link or the alternatives of a choice.
 pub fn quoted_if_needed(text: &str) -> String {
     let plain = !text.is_empty()
         && !text.starts_with('#')

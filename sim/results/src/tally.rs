@@ -72,6 +72,7 @@ impl<T> Counted<T> {
 impl<T: fmt::Display> fmt::Display for Counted<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Counted { item, runs, scenario, seed } = self;
+        // The seed alone identifies a generated scenario.
         let scenario = if scenario == GENERATED { String::new() } else { format!("{scenario} ") };
         write!(f, "{item} ({}, first {scenario}with seed {seed})", counted(runs, "runs"))
     }
@@ -91,7 +92,9 @@ fn by_item<'a, T: Ord>(
     groups
 }
 
-/// The remarks of one scenario's runs, the most frequent first.
+/// The most frequent remarks of one scenario's runs, in descending order. If there are more than
+/// `REMARKS_MAX`, a last entry says how many are left out, and counts the runs that have any of
+/// those.
 pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
     let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
     all.sort_by_key(|(_, runs)| Reverse(runs.len()));
@@ -100,6 +103,7 @@ pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
     let others = runs.iter().copied().filter(|run| run.remarks.iter().any(is_left_out));
     let more = format!("`detsim replay` shows {}", counted(rest.len(), "more remarks"));
     let shown = shown.iter().filter_map(|(remark, runs)| Counted::of((*remark).clone(), runs));
+    // If nothing is left out, `others` is empty, and so there is no last entry.
     shown.chain(Counted::of(more, &Vec::from_iter(others))).collect()
 }
 
@@ -120,6 +124,7 @@ impl Tally {
             tally.accepts.extend(run.accepts.iter().cloned());
             tally.avoided.extend(run.avoided.iter().cloned());
         }
+        // `DefectMet` is ordered by `is_accepted` first, so the bugs that failed a run come first.
         let defects = by_item(&runs, |run| run.defects.as_slice()).into_iter();
         tally.defects =
             defects.filter_map(|(defect, runs)| Counted::of(defect.clone(), &runs)).collect();

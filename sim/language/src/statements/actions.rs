@@ -31,6 +31,8 @@ syntax! {
     "kill leader" or "crash": "kills a process with SIGKILL"
     Action::Kill(targets) = ["kill" {targets: TARGETS}];
 
+    // An application can be killed at a disk operation, but only a member sends Raft messages or
+    // can be stalled.
     "kill-at n1 after=sync count=3": "kills a process after its third disk sync from now"
     Action::KillAt(targets, Some(point)) = ["kill-at" {targets: TARGETS} {point: CRASH_POINT}],
         needs [point.occasion.capability()],
@@ -119,10 +121,12 @@ syntax! {
     Action::Renew(targets, how) = ["renew" {targets: TARGETS} {how: RENEW}],
         needs [HostSetup], members targets;
 
+    // This entry matches only after `at`. On its own line, a request is a `Statement::Operation`.
     Action::Ask(operation) = [{operation: NOT_AWAITED}],
         needs (REQUEST.needs)(&operation.request), members members_of(operation);
 }
 
+// Applications can be started too, but they take no flags of etcd.
 syntax! {
     pub const START: StartAction;
     StartAction { targets, wipe, flags } =
@@ -156,14 +160,16 @@ syntax! {
     Address::Nobody = ["nobody"];
 }
 
+/// A name that needs a DNS lookup. `host_name` reads URLs, so the name is wrapped in one, whose
+/// port is ignored.
 const HOST_NAME: Word<String> = Word(
     "a host name like `p1.test`",
     |text| host_name(&format!("http://{text}:0")),
     String::clone,
 );
 
-/// The sandbox describes a program's cores by a mask of one word. The error for `cores=` repeats
-/// this number.
+/// The most cores that a host may have, because the sandbox describes a program's cores by a CPU
+/// mask of 64 bits. The error message for `cores=` repeats this number.
 pub const CORES_MAX: u32 = 64;
 
 /// The message classes by keyword.
@@ -256,6 +262,7 @@ const PPM: Word<i32> = Word(
     |ppm| format!("{ppm:+}ppm"),
 );
 
+/// The signed jump of a wall clock, in milliseconds.
 const JUMP: Word<i64> = Word(
     "a duration in whole milliseconds, like `+5s` or `-200ms`",
     |text| {
@@ -306,4 +313,5 @@ fn is_place(text: &str) -> bool {
         .is_some_and(|(file, line)| !file.is_empty() && line.parse::<u32>().is_ok())
 }
 
+/// Selects which sample of a program's places may stall: see [`StallSites`].
 const SALT: OrShown<Set<Word<u64>>> = OrShown(Set("salt", NUMBER), 0);

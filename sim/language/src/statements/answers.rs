@@ -144,6 +144,7 @@ fn metric_comparison(text: &str) -> Option<Comparison> {
 /// other matchers are refused.
 fn selector(text: &str) -> Option<String> {
     let text = text.replace('"', "").replace(", ", ",");
+    // A bare name is treated like `name{}`.
     let (name, labels) = text.split_once('{').unwrap_or((&text, "}"));
     let is_name = |text: &str| is_identifier(text, "_:");
     let is_label = |text: &str| {
@@ -159,11 +160,13 @@ const NOT_FIELDS: [&str; 7] = ["value", "count", "keys", "events", "revision", "
 /// A comparison of a field: `db-size<1MB`, `kvs.0.version=2` or `version != "3.5.0"`.
 const FIELD: Custom<Comparison> = custom(field, |comparison| {
     let sign = word_for(&Relation::SIGNS, &comparison.relation);
+    // Without quotes, such an operand would read as a part of the operator.
     let operand = if comparison.operand.starts_with(SIGN) { QUOTED } else { TEXT };
     format!(" {}{sign}{}", comparison.subject, operand.text(&comparison.operand))
 });
 
-/// Parses the comparison of a field, and checks that some response has that field.
+/// Parses the comparison of a field, and checks that each part of its path is a field of some
+/// response. Whether this request's response has the whole path shows only in the run.
 fn field(parser: &mut Parser) -> Parsed<Comparison> {
     let column = parser.column();
     let names = || FIELDS.split(' ');
@@ -214,9 +217,11 @@ fn read_comparison<'a>(tokens: impl Iterator<Item = &'a TokenKind>) -> Option<(C
         text += &word;
         let Some((subject, rest)) = text.find(SIGN).map(|at| text.split_at(at)) else { continue };
         let (relation, operand) = Relation::split(rest)?;
+        // This rejects operators that the language lacks, such as `==` and `<>`.
         if operand.starts_with(SIGN) && !is_quoted {
             return None;
         }
+        // Only quotes can make an empty operand. Otherwise the operand is in the next token.
         if is_quoted || !operand.is_empty() {
             let subject = kebab_case(subject);
             let operand = operand.to_owned();

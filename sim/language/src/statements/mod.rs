@@ -30,7 +30,8 @@ pub(crate) fn forms() -> impl Iterator<Item = &'static Form> {
 }
 
 /// Returns the keyword and the place of the form whose keyword is next, without taking that word.
-/// If the word is another tool's keyword, the error suggests the equivalent statement.
+/// It replaces an obsolete keyword in the parser's line by the current one. If the word is another
+/// tool's keyword, the error suggests the equivalent statement.
 pub(crate) fn find_form(
     parser: &mut Parser,
     what: &str,

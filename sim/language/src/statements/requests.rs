@@ -213,13 +213,16 @@ const ID: Word<i64> = plain("a lease's id");
 const REV: Set<Custom<Revision>> = Set("rev", REVISION);
 /// Revision 0 stands for the newest one.
 const NEWEST: Revision = Revision { after: None, offset: 0 };
+/// As in etcd's API, the id 0 stands for no lease.
 const LEASE: Or<Set<Word<i64>>> = Or(Set("lease", INTEGER), 0);
+/// The lease that holds a lock, or takes part in an election.
 const HOLDER: Check<Or<Set<Word<i64>>>> =
     Check(LEASE, |id| *id != 0, "this request needs a lease: add `lease=7`, after `lease-grant 7`");
 const PASSWORD: OrShown<Set<Word<String>>> = OrShown(Set("password", TEXT), String::new());
 const URLS: Then<Set<Word<String>>> =
     Then(Set("urls", TEXT), |parser, urls| check_variables(parser, urls));
-/// It is read like a key, but printed like the value of a setting.
+/// The end of a permission's range. Unlike a key, it needs no quotes if it contains `=`, because
+/// it is the value of a setting.
 const RANGE_END: Set<Word<Blob>> = Set(
     "to",
     Word(
@@ -228,6 +231,8 @@ const RANGE_END: Set<Word<Blob>> = Set(
         |end| TEXT.text(&String::from_utf8_lossy(&end.0).into()),
     ),
 );
+/// The path of `http`. Every path of the JSON gateway and of the lock and election services begins
+/// with `/v3`. Those carry calls of etcd's API, which scripts write as statements of their own.
 const PATH: Check<Word<String>> = Check(
     free("a path, such as /metrics"),
     |path| {
@@ -298,6 +303,9 @@ pub fn members_of(operation: &Operation) -> impl Iterator<Item = &Target> {
     operation.via.iter().chain((REQUEST.members)(&operation.request))
 }
 
+/// Parses an [`OPERATION`], and declares the name that `as=` gives to its revision. It takes no
+/// token unless the keyword of a request is next, so that the error for another statement is not
+/// about that statement's `via=` or `timeout=`.
 fn operation(parser: &mut Parser) -> Parsed<Operation> {
     if !REQUEST.forms.iter().any(|form| form.keyword == parser.peek_word()) {
         return Err(Failure::Mismatch);
@@ -309,6 +317,7 @@ fn operation(parser: &mut Parser) -> Parsed<Operation> {
     let name = if is_watch { None } else { take_anywhere(parser, &REVISION_NAME)? };
     let column = parser.column();
     let request = REQUEST.parse(parser)?;
+    // The name is declared only now, so that a request cannot refer to its own revision.
     parser.revisions.extend(name.clone());
     let uses_open_watch =
         matches!(request, Request::WatchEvents { .. } | Request::WatchCancel { .. });
@@ -423,6 +432,7 @@ impl<T> Syntax for Clause<T> {
     }
 }
 
+/// The properties of a key that a transaction can compare.
 const FIELDS: [&str; 5] = ["value", "version", "create", "mod", "lease"];
 const OPERATOR: OneOf<Operator> = OneOf(
     "an operator",

@@ -119,6 +119,7 @@ syntax! {
     Statement::At(after, action) = ["at" {after: DURATION} {action: SCHEDULED}],
         needs (ACTION.needs)(action), members (ACTION.members)(action);
 
+    // `streams=` is the share of reads that call `RangeStream`. It is zero unless it is given.
     "workload mixed clients=4" or "load" "clients": "starts clients; see `detsim list workloads`"
     Statement::Workload(workload) = ["workload" {workload: WORKLOAD}],
         needs (workload.settings.number("streams") > Some(0)).then_some(RangeStream);

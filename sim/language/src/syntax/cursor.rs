@@ -133,6 +133,7 @@ impl Parser {
         }
         let (expected, valid) = self.expected();
         let found = self.peek().map(TokenKind::show).unwrap_or_default();
+        // In a setting, only the name can be a misspelt word.
         let word = found.split('=').next().filter(|word| !word.is_empty());
         let suggestion = word.and_then(|word| nearest(word, valid));
         (self.column(), Problem::Unexpected { expected, found, suggestion })
@@ -206,6 +207,7 @@ impl Parser {
                 best = parsed;
                 best_rest = replace(&mut self.cursor.rest, start.clone());
             } else if self.cursor.rest.len() < start.len() {
+                // Most alternatives read nothing, and then the tokens need not be copied back.
                 self.cursor.rest.clone_from(&start);
             }
         }
@@ -219,6 +221,7 @@ impl Parser {
         if self.cursor.semicolon.is_some_and(|column| column < self.column()) {
             return 1;
         }
+        // In a transaction, these words end a request, and later settings belong to the next one.
         let continues_request = |token: &&TokenKind| match token {
             TokenKind::Word(word) => !["and", "else", ")"].contains(&word.as_str()),
             other => **other != TokenKind::Semicolon,

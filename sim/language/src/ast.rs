@@ -254,9 +254,10 @@ impl Statement {
             Statement::Cluster { flags, .. }
             | Statement::Member { flags, .. }
             | Statement::Configure(_, Configuration::Flags(flags)) => flags,
-            Statement::Do(Action::Start(start) | Action::Restart(start))
-            | Statement::At(_, Action::Start(start) | Action::Restart(start)) => &start.flags,
-            _ => &[],
+            _ => match self.action() {
+                Some(Action::Start(start) | Action::Restart(start)) => &start.flags,
+                _ => &[],
+            },
         }
     }
 }

@@ -127,10 +127,12 @@ pub fn keys_of(file: &Value) -> Flags {
 /// Appends the keys below `key`, which is empty for the whole file.
 fn flatten(key: &str, value: &Value, keys: &mut Flags) {
     let plain = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    // In a file, a duration without a unit is in nanoseconds. Two keys are plain milliseconds.
+    // In a file, a duration without a unit is in nanoseconds. Raft's two timers and those of the v2
+    // proxy have similar names, but are plain numbers of milliseconds.
     let is_duration =
         ["-interval", "-time", "-timeout", "-duration"].iter().any(|suffix| key.ends_with(suffix));
-    let is_in_nanos = is_duration && !matches!(key, "heartbeat-interval" | "election-timeout");
+    let is_in_millis =
+        matches!(key, "heartbeat-interval" | "election-timeout") || key.starts_with("proxy-");
     let text = match value {
         Value::Null => return,
         Value::Object(section) => {
@@ -141,7 +143,7 @@ fn flatten(key: &str, value: &Value, keys: &mut Flags) {
             return;
         }
         Value::Array(items) => items.iter().map(plain).collect::<Vec<String>>().join(","),
-        Value::Number(nanos) if is_in_nanos => format!("{nanos}ns"),
+        Value::Number(nanos) if is_duration && !is_in_millis => format!("{nanos}ns"),
         other => plain(other),
     };
     keys.push((key.to_owned(), text));
@@ -182,6 +184,14 @@ mod tests {
         assert_eq!(check("ETCD_NAME=a ETCD_WAL_DIR= GOGC=5", "", false).unwrap(), "name=a GOGC=5");
         let defaults = "name=a data-dir=a.etcd initial-cluster=a=http://localhost:2380";
         assert_eq!(check("ETCD_NAME=a", "", true).unwrap(), defaults);
+    }
+
+    #[test]
+    fn milliseconds_in_a_file_get_no_unit() {
+        for key in ["election-timeout", "proxy-dial-timeout", "proxy-refresh-interval"] {
+            let file = serde_json::json!({ key: 1000 });
+            assert_eq!(keys_of(&file), [(key.to_owned(), "1000".to_owned())]);
+        }
     }
 
     #[test]

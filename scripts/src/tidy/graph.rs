@@ -23,13 +23,13 @@ struct Row {
     edges: Vec<Edge>,
 }
 
-/// The parts of a `Cargo.toml`, or of one of its `[target]` tables, that the graph depends on.
+/// The parts of a `Cargo.toml`, or of its `[workspace]` or `[target]` tables, that tidy reads.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
-struct Manifest {
+pub(super) struct Manifest {
     package: toml::Table,
-    workspace: Option<Value>,
-    dependencies: Dependencies,
+    pub workspace: Option<Box<Manifest>>,
+    pub dependencies: Dependencies,
     build_dependencies: Dependencies,
     dev_dependencies: Dependencies,
     target: BTreeMap<String, Manifest>,

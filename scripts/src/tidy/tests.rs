@@ -66,6 +66,13 @@ fn a_comment_is_not_a_dependency() {
 }
 
 #[test]
+fn a_dependency_in_a_table_of_its_own_needs_a_reason() {
+    let manifest = "=== Cargo.toml\n[workspace.dependencies.slow]\nversion = \"1\"\n";
+    let findings = check(&tree(manifest));
+    assert_eq!(Vec::from_iter(findings.iter().map(|finding| finding.rule)), ["dependency"]);
+}
+
+#[test]
 fn a_carriage_return_is_a_trailing_blank() {
     let mut tree = Tree::default();
     tree.add("README.md", b"# Title\r\n".to_vec());

@@ -44,10 +44,12 @@ pub fn filters(tree: &Tree, jobs: &str) -> Vec<String> {
     tests.map(|test| test.filter).collect()
 }
 
-/// Whether a step of this job runs the job's ignored tests.
+/// Whether a step of this job runs the job's ignored tests. It does so by calling the prelude's
+/// function `ignored`, whose first argument is a comma-separated list of jobs.
 fn runs_its_tests(table: &Table, name: &str) -> bool {
     let steps = table.jobs.iter().filter(|job| job.name == name).flat_map(|job| &job.steps);
-    let mut lists = steps.filter_map(|step| step.split_once("ignored ")?.1.split(' ').next());
+    let mut lists = steps
+        .filter_map(|step| step.split_whitespace().skip_while(|word| *word != "ignored").nth(1));
     lists.any(|jobs| jobs.split(',').any(|job| job == name))
 }
 

@@ -48,6 +48,13 @@ fn a_job_selects_its_own_ignored_tests() {
 }
 
 #[test]
+fn cargos_option_does_not_select_the_ignored_tests_of_a_job() {
+    let fixture = include_str!("fixture.txt");
+    let with_option = fixture.replace("\"ignored runs\"", "\"tests -- --ignored runs\"");
+    assert!(check(&tree(&with_option)).len() > check(&tree(fixture)).len());
+}
+
+#[test]
 fn a_tidy_tree_has_no_findings() {
     let tidy = "=== server/core/src/lib.rs\n//! A library.\n\n/// One.\npub fn one() -> u8 {\n    1\n}\n\
                 === README.md\n# Title\n\n```\n# no title\n```\n";

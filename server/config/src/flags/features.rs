@@ -26,40 +26,46 @@ const BETA: Stage = Stage { name: "BETA", all: "AllBeta", is_on_by_default: true
 struct Gate {
     name: &'static str,
     stage: Stage,
+    /// The first etcd version that has this gate.
     first: CompatVersion,
-    /// The `experimental-` flag that this gate replaces; empty if there is none.
-    forerunner: &'static str,
+    /// The `experimental-` flag that this gate replaces, if there is one.
+    forerunner: Option<&'static str>,
 }
 
 const fn gate(
     name: &'static str,
     stage: Stage,
     first: CompatVersion,
-    forerunner: &'static str,
+    forerunner: Option<&'static str>,
 ) -> Gate {
     Gate { name, stage, first, forerunner }
 }
 
 const GATES: [Gate; 9] = [
-    gate("CompactHashCheck", ALPHA, V3_6, "experimental-compact-hash-check-enabled"),
-    gate("FastLeaseKeepAlive", BETA, V3_7, ""),
-    gate("InitialCorruptCheck", ALPHA, V3_6, "experimental-initial-corrupt-check"),
-    gate("LeaseCheckpoint", ALPHA, V3_6, "experimental-enable-lease-checkpoint"),
-    gate("LeaseCheckpointPersist", ALPHA, V3_6, "experimental-enable-lease-checkpoint-persist"),
-    gate("PriorityRequest", ALPHA, V3_7, ""),
-    gate("SetMemberLocalAddr", ALPHA, V3_6, ""),
-    gate("StopGRPCServiceOnDefrag", ALPHA, V3_6, "experimental-stop-grpc-service-on-defrag"),
+    gate("CompactHashCheck", ALPHA, V3_6, Some("experimental-compact-hash-check-enabled")),
+    gate("FastLeaseKeepAlive", BETA, V3_7, None),
+    gate("InitialCorruptCheck", ALPHA, V3_6, Some("experimental-initial-corrupt-check")),
+    gate("LeaseCheckpoint", ALPHA, V3_6, Some("experimental-enable-lease-checkpoint")),
+    gate(
+        "LeaseCheckpointPersist",
+        ALPHA,
+        V3_6,
+        Some("experimental-enable-lease-checkpoint-persist"),
+    ),
+    gate("PriorityRequest", ALPHA, V3_7, None),
+    gate("SetMemberLocalAddr", ALPHA, V3_6, None),
+    gate("StopGRPCServiceOnDefrag", ALPHA, V3_6, Some("experimental-stop-grpc-service-on-defrag")),
     gate(
         "TxnModeWriteWithSharedBuffer",
         BETA,
         V3_6,
-        "experimental-txn-mode-write-with-shared-buffer",
+        Some("experimental-txn-mode-write-with-shared-buffer"),
     ),
 ];
 
 /// The gate that replaces a flag.
 pub(super) fn gate_replacing(flag: &str) -> Option<&'static str> {
-    GATES.iter().find(|gate| gate.forerunner == flag).map(|gate| gate.name)
+    GATES.iter().find(|gate| gate.forerunner == Some(flag)).map(|gate| gate.name)
 }
 
 impl Config {
@@ -159,9 +165,9 @@ impl Features {
     pub(super) fn apply_experimental_flags(&mut self, settings: &Settings) -> Result<(), String> {
         let gates = settings.text("feature-gates");
         for Gate { name, forerunner, .. } in &GATES {
+            let Some(forerunner) = forerunner else { continue };
             // 3.5 has no `--feature-gates`, so there even the flag's default applies.
-            let has_only_flag = self.compat == V3_5 && !forerunner.is_empty();
-            if !has_only_flag && !settings.is_explicit(forerunner) {
+            if self.compat != V3_5 && !settings.is_explicit(forerunner) {
                 continue;
             }
             let on = settings.is_on(forerunner);

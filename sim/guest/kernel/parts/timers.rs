@@ -41,6 +41,15 @@ pub enum Expiry {
     Silent,
 }
 
+/// A timer's state as a program sets and reads it, in nanoseconds.
+#[derive(Clone, Copy)]
+struct Setting {
+    /// The time between two expirations, or 0 if the timer expires only once.
+    interval: u64,
+    /// The time until the next expiration, or 0 if the timer is disarmed.
+    left: u64,
+}
+
 struct Timer {
     id: TimerId,
     clock_id: u64,
@@ -67,12 +76,11 @@ impl Timer {
         self.expiry
     }
 
-    /// Sets a timer's interval and its time left, if they are given. Returns the old ones. A time
-    /// left of 0 means that the timer is disarmed.
-    fn exchange(&mut self, now: u64, new: Option<[u64; 2]>) -> [u64; 2] {
+    /// Applies the `new` setting, if one is given. Returns the old one.
+    fn exchange(&mut self, now: u64, new: Option<Setting>) -> Setting {
         let left = if self.deadline == NEVER { 0 } else { self.deadline.saturating_sub(now) };
-        let old = [self.interval, left];
-        if let Some([interval, left]) = new {
+        let old = Setting { interval: self.interval, left };
+        if let Some(Setting { interval, left }) = new {
             self.interval = interval;
             self.deadline = if left == 0 { NEVER } else { now.saturating_add(left) };
             self.expirations = 0;
@@ -109,20 +117,24 @@ impl Timers {
         let format =
             if let TimerId::Interval(..) = id { TimeFormat::Timeval } else { TimeFormat::Timespec };
         let index = self.find(id)?;
+        // The structure has two times, each with its seconds and a fraction of a second.
         let given: Option<[[u64; 2]; 2]> = user::read_optional(new);
         if given.iter().flatten().any(|[_, fraction]| format.decode([0, *fraction]) >= SECOND) {
             return Err(EINVAL.into());
         }
-        let mut given = given.map(|times| times.map(|time| format.decode(time)));
+        let mut setting = given.map(|[interval, left]| Setting {
+            interval: format.decode(interval),
+            left: format.decode(left),
+        });
         // An absolute time becomes a relative one of at least 1 ns, because 0 would disarm the
         // timer.
         if flags & TIMER_ABSTIME != 0
-            && let Some([_, time @ (1..)]) = &mut given
+            && let Some(Setting { left: time @ (1..), .. }) = &mut setting
         {
             *time = time.saturating_sub(clock.reading(self.0[index].clock_id)).max(1);
         }
-        let before = self.0[index].exchange(clock.monotonic(), given);
-        done(user::write_optional(old, before.map(|span| format.encode(span))))
+        let Setting { interval, left } = self.0[index].exchange(clock.monotonic(), setting);
+        done(user::write_optional(old, [interval, left].map(|span| format.encode(span))))
     }
 
     pub fn setitimer(
@@ -140,8 +152,8 @@ impl Timers {
     pub fn alarm(&mut self, clock: &Clock, process: usize, seconds: u32) -> Outcome {
         let id = self.interval_timer(process, ITIMER_REAL);
         let index = self.find(id)?;
-        let [_, left] =
-            self.0[index].exchange(clock.monotonic(), Some([0, u64::from(seconds) * SECOND]));
+        let once = Setting { interval: 0, left: u64::from(seconds) * SECOND };
+        let left = self.0[index].exchange(clock.monotonic(), Some(once)).left;
         // Linux rounds to the nearest second, but never reports 0 for an alarm that was pending.
         Ok(((left + SECOND / 2) / SECOND).max(left.min(1)))
     }
@@ -193,6 +205,7 @@ impl Timers {
         self.0.retain(|timer| timer.id != TimerId::File(id));
     }
 
+    /// As on Linux, `execve` deletes a process's POSIX timers, and keeps its interval timers.
     pub fn remove_at_exec(&mut self, process: usize) {
         self.0.retain(|timer| !matches!(timer.id, TimerId::Posix(owner, _) if owner == process));
     }

@@ -30,7 +30,8 @@ impl Judge {
         }
     }
 
-    fn end(&mut self, part: &str, ended: Result<()>) {
+    /// Counts a failure if an unexpected error has ended a part of the test.
+    fn expect_finished(&mut self, part: &str, ended: Result<()>) {
         if let Err(error) = ended {
             self.failures += 1;
             println!("WRONG  {part} ended by {error}");
@@ -64,17 +65,17 @@ async fn main() -> ExitCode {
     };
     let mut judge = Judge { failures: 0 };
     let ended = keys(&mut judge, &mut client).await;
-    judge.end("keys", ended);
+    judge.expect_finished("keys", ended);
     let ended = watches(&mut judge, &mut client).await;
-    judge.end("watches", ended);
+    judge.expect_finished("watches", ended);
     let ended = leases(&mut judge, &mut client).await;
-    judge.end("leases", ended);
+    judge.expect_finished("leases", ended);
     let ended = locks(&mut judge, &mut client).await;
-    judge.end("locks", ended);
+    judge.expect_finished("locks", ended);
     let ended = restart(&mut judge, &mut client, process_file).await;
-    judge.end("restart", ended);
+    judge.expect_finished("restart", ended);
     let ended = users(&mut judge, &mut client, endpoint).await;
-    judge.end("users", ended);
+    judge.expect_finished("users", ended);
     if judge.failures == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
@@ -103,6 +104,7 @@ async fn keys(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let future = client.get("a", Some(GetOptions::new().with_revision(1_000_000))).await;
     let text = "etcdserver: mvcc: required revision is a future revision";
     judge.expect("a future revision", status_of(future), status("OutOfRange", text));
+    // By default, tonic refuses to decode a message of more than 4 MiB.
     for key in ["large/1", "large/2", "large/3", "large/4", "large/5"] {
         client.put(key, vec![0; 1 << 20], None).await?;
     }
@@ -114,11 +116,11 @@ async fn keys(judge: &mut Judge, client: &mut Client) -> Result<()> {
     Ok(())
 }
 
-/// The next events of a watch as text, and the revision of the compaction that ended it. The
-/// revision is 0 if there was no compaction, and -1 if the stream has closed.
-async fn next(watch: &mut WatchStream) -> Result<(Vec<String>, i64)> {
+/// The next events of a watch as text, and the revision of the compaction that ended it, which
+/// etcd reports as 0 if there was none. Returns `None` if the stream has closed.
+async fn next_response(watch: &mut WatchStream) -> Result<Option<(Vec<String>, i64)>> {
     loop {
-        let Some(answer) = watch.message().await? else { return Ok((Vec::new(), -1)) };
+        let Some(answer) = watch.message().await? else { return Ok(None) };
         if answer.created() {
             continue;
         }
@@ -126,7 +128,7 @@ async fn next(watch: &mut WatchStream) -> Result<(Vec<String>, i64)> {
             let value = event.kv().map(|kv| String::from_utf8_lossy(kv.value()).into_owned());
             format!("{:?} {}", event.event_type(), value.unwrap_or_default())
         });
-        return Ok((events.collect(), answer.compact_revision()));
+        return Ok(Some((events.collect(), answer.compact_revision())));
     }
 }
 
@@ -136,12 +138,25 @@ async fn watches(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let old = || Some(WatchOptions::new().with_start_revision(first));
     let mut watch = client.watch("w", old()).await?;
     let events = vec!["Put 1".to_owned(), "Delete ".to_owned()];
-    judge.expect("a watch from an old revision", next(&mut watch).await?, (events, 0));
+    judge.expect(
+        "a watch from an old revision",
+        next_response(&mut watch).await?,
+        Some((events, 0)),
+    );
     client.put("w", "2", None).await?;
-    judge.expect("its next event", next(&mut watch).await?, (vec!["Put 2".to_owned()], 0));
+    judge.expect(
+        "its next event",
+        next_response(&mut watch).await?,
+        Some((vec!["Put 2".to_owned()], 0)),
+    );
+    // The deletion and the second put took one revision each, so this is the latest revision.
     client.compact(first + 2, None).await?;
     let mut lost = client.watch("w", old()).await?;
-    judge.expect("a watch below the compaction", next(&mut lost).await?, (Vec::new(), first + 2));
+    judge.expect(
+        "a watch below the compaction",
+        next_response(&mut lost).await?,
+        Some((Vec::new(), first + 2)),
+    );
     Ok(())
 }
 
@@ -169,9 +184,9 @@ async fn leases(judge: &mut Judge, client: &mut Client) -> Result<()> {
 
 async fn locks(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let lock = client.lock("jobs", None).await?;
-    // A waiter acquires the lock when the holder's lease expires.
     let short = client.lease_grant(2, None).await?.id();
     client.unlock(lock.key()).await?;
+    // Nobody unlocks this time, so the next call acquires the lock when the short lease expires.
     client.lock("jobs", Some(LockOptions::new().with_lease(short))).await?;
     let second = client.lock("jobs", None).await?;
     judge.expect("a lock whose holder is gone", second.key().starts_with(b"jobs/"), true);
@@ -192,7 +207,11 @@ async fn restart(judge: &mut Judge, client: &mut Client, process_file: &str) -> 
     let mut watch = client.watch("r", None).await?;
     let process = std::fs::read_to_string(process_file).map_err(Error::IoError)?;
     Command::new("kill").args(["-9", process.trim()]).status().map_err(Error::IoError)?;
-    judge.expect("a watch when the server is killed", next(&mut watch).await.is_err(), true);
+    judge.expect(
+        "a watch when the server is killed",
+        next_response(&mut watch).await.is_err(),
+        true,
+    );
     // The server gets 30 s to come back.
     let mut tries = 0;
     while client.get("r", None).await.is_err() && tries < 300 {

@@ -111,12 +111,14 @@ impl Subject<'_> {
             }),
             Situation::CompactedWatch => self.has_compacted_watch(),
             Situation::LeaderlessMember => {
-                // Raft draws each election timeout from up to twice the configured one.
-                let election = 2 * Duration::from_millis(history.settings.election_timeout_ms);
+                // Raft draws each election timeout from up to twice the configured one. So an
+                // isolated member has surely lost its leader after this long.
+                let timeout_max = 2 * Duration::from_millis(history.settings.election_timeout_ms);
                 calls.any(|call| {
                     self.isolations(call.member).any(|isolation| {
-                        isolation.from.after(election).max(call.invoked)
-                            < isolation.to.min(call.completed)
+                        // The call must overlap the rest of the isolation.
+                        let leaderless_from = isolation.from.after(timeout_max);
+                        leaderless_from.max(call.invoked) < isolation.to.min(call.completed)
                     })
                 })
             }
@@ -125,7 +127,7 @@ impl Subject<'_> {
                 fault.kind == FaultKind::HalfOpen
                     && fault.links.iter().any(|(from, to)| {
                         from.is_none_or(|sender| sender == host)
-                            && to.is_some_and(|to| self.uses(to, at))
+                            && to.is_some_and(|to| self.is_using(to, at))
                     })
             }),
             Situation::ExpiredToken => self.has_expired_token(),
@@ -133,7 +135,7 @@ impl Subject<'_> {
                 .processes
                 .downtimes
                 .iter()
-                .any(|downtime| self.uses(downtime.host, downtime.from)),
+                .any(|downtime| self.is_using(downtime.host, downtime.from)),
             Situation::OwnRestart => history.imposed_restarts().any(|restart| restart.host == host),
             Situation::Restore => history
                 .restored
@@ -205,7 +207,7 @@ impl Subject<'_> {
 
     /// Whether the application runs at a time, and has sent its latest call to a member or has a
     /// call open there.
-    fn uses(&self, member: MemberIndex, at: Time) -> bool {
+    fn is_using(&self, member: MemberIndex, at: Time) -> bool {
         let earlier = self.history.calls_of(self.app).rev().filter(|call| call.invoked <= at);
         self.is_running(at)
             && earlier

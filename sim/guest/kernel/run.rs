@@ -107,7 +107,8 @@ impl Kernel {
     fn emulate(&mut self, instruction: u64) -> bool {
         // A counter of 1 GHz, which has run for a time that depends on the seed.
         let ticks = self.scheduler.clock().monotonic() + self.entropy.ticks_at_boot;
-        let cpuid = |leaf| cpu::cpuid(leaf, self.cpu.features, !self.program.is_server);
+        let has_clflush = !self.program.is_server;
+        let cpuid = |leaf| cpu::cpuid(leaf, self.cpu.features, has_clflush);
         system::emulate(instruction, &mut self.scheduler.current().frame.general, ticks, cpuid)
     }
 

@@ -172,9 +172,11 @@ impl SocketCalls<'_> {
         Ok(0)
     }
 
-    pub fn getsockopt(&mut self, descriptor: u64, key: Key, to: u64, length: u64) -> Outcome {
+    /// Writes an option's value to `to`. `length_at` is the address of the buffer's size, which is
+    /// replaced by the number of bytes written.
+    pub fn getsockopt(&mut self, descriptor: u64, key: Key, to: u64, length_at: u64) -> Outcome {
         let id = self.hold_socket(descriptor)?;
-        let user = u128::from(self.program.user);
+        let user_id = u128::from(self.program.user);
         let socket = self.socket_mut(id);
         let value = match key {
             (SOL_SOCKET, SO_ERROR) => socket.error.take().map_or(0, |errno| errno.0 as u128),
@@ -192,14 +194,14 @@ impl SocketCalls<'_> {
             (SOL_SOCKET, SO_PEERCRED) => {
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
                 // A `struct ucred`: the IDs of the process, the user and the group.
-                u128::from(self.socket(peer).creator) | user << 32 | user << 64
+                u128::from(self.socket(peer).creator) | user_id << 32 | user_id << 64
             }
             _ => {
                 self.require_option(id, key)?;
                 self.socket(id).options.get(key)
             }
         };
-        let room = size_of_value(key).min(user::read::<u32>(length).into());
-        done(user::write(length, user::write_bytes(to, room, &value.to_le_bytes()) as u32))
+        let room = size_of_value(key).min(user::read::<u32>(length_at).into());
+        done(user::write(length_at, user::write_bytes(to, room, &value.to_le_bytes()) as u32))
     }
 }

@@ -167,7 +167,7 @@ impl SocketCalls<'_> {
         let is_truncated = self.socket(id).kind != SOCK_STREAM
             && message.span.end - message.span.start > buffers.length();
         // The control message with an `in_pktinfo` has 28 bytes.
-        let (kind, words) = match message.destination {
+        let (level_and_type, words) = match message.destination {
             Some(ip) if room >= 28 && self.socket(id).options.wants_packet_info() => (
                 [SOL_IP, IP_PKTINFO],
                 // An `in_pktinfo`: the index of the interface, and the local address twice.
@@ -177,7 +177,7 @@ impl SocketCalls<'_> {
         };
         let used = if words.is_empty() { 0 } else { CMSG_HEAD_BYTES + 4 * words.len() as u64 };
         if used > 0 {
-            user::write_array(control, &[&[used as u32, 0][..], &kind, &words].concat());
+            user::write_array(control, &[&[used as u32, 0][..], &level_and_type, &words].concat());
         }
         // `msg_controllen` is at offset 40, and `msg_flags` at 48.
         user::write(address + 40, room.min(used.next_multiple_of(8)));

@@ -113,7 +113,7 @@ impl SocketCalls<'_> {
     ) -> Outcome {
         let total = from.length();
         let sent = self.scheduler.call().progress;
-        let room = match self.socket(id).peer {
+        let piece_max = match self.socket(id).peer {
             Peer::None | Peer::Listener(_) => return Err(EPIPE.into()),
             _ if self.sockets.readiness(id) & POLLOUT == 0 => return self.await_room(id, flags),
             _ if total == 0 => return Ok(0),
@@ -138,7 +138,7 @@ impl SocketCalls<'_> {
                 WRITE_BYTES_MAX
             }
         };
-        let sent = total.min(sent + room as u64);
+        let sent = total.min(sent + piece_max as u64);
         if sent == total {
             return Ok(sent);
         }

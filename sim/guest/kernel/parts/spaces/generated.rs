@@ -40,14 +40,14 @@ impl GeneratedCode {
         }
     }
 
-    /// Handles a page fault of the instruction at `at`, by switching the mapping between writable
-    /// and executable. Returns false if the address is in no watched mapping.
-    pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
-        let watched = self.watched.iter().find(|range| range.contains(&address)).cloned();
+    /// Handles a page fault of the code at `instruction`, by switching the mapping between writable
+    /// and executable. Returns false if the address `accessed` is in no watched mapping.
+    pub fn resolve_fault(&mut self, world: &mut World, instruction: u64, accessed: u64) -> bool {
+        let watched = self.watched.iter().find(|range| range.contains(&accessed)).cloned();
         let Some(watched @ Range { start, end }) = watched else { return false };
         protect(&watched, PROT_RW);
         // The program is about to execute the mapping, rather than write to it.
-        if watched.contains(&at) {
+        if watched.contains(&instruction) {
             let code = user::bytes(start, INSPECTED_BYTES.min(end - start)).to_vec();
             for offset in world.aside(Aside::Inspect { code }) {
                 user::write(start + offset, HLT);

@@ -136,8 +136,8 @@ impl Space {
     }
 
     /// See `GeneratedCode::resolve_fault`.
-    pub fn resolve_fault(&mut self, world: &mut World, at: u64, address: u64) -> bool {
-        self.generated.resolve_fault(world, at, address)
+    pub fn resolve_fault(&mut self, world: &mut World, instruction: u64, accessed: u64) -> bool {
+        self.generated.resolve_fault(world, instruction, accessed)
     }
 
     /// Unmaps everything.

@@ -138,7 +138,6 @@ const BANS: &[Ban] = &[
             // These write events.
             "/tests.rs",
             "sim/judge/src/check/tests/script.rs",
-            "sim/detsim/src/invariance.rs",
             // These show each event with its own text.
             "reports/src/run_report/view.rs",
             "reports/src/story/bands.rs",

@@ -63,7 +63,8 @@ pub(super) fn check(tree: &Tree, findings: &mut Findings) {
     };
     let tests = all(tree);
     for test in &tests {
-        // Cargo matches filters as substrings of the tests' names.
+        // Cargo matches filters as substrings of the tests' full names. This check knows only each
+        // test's own filter, so it misses a filter that matches an enclosing module.
         let selects =
             |other: &&Ignored<'_>| other.job != test.job && test.filter.contains(&other.filter);
         if let Some(Ignored { job, filter, .. }) = tests.iter().find(selects) {

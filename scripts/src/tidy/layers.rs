@@ -261,6 +261,7 @@ fn heads(text: &str) -> Vec<&str> {
     let mut heads = Vec::new();
     let mut depth = 0;
     for part in text.split_inclusive(['{', ',', '}']) {
+        // Only the outermost group's paths count. Each part ends with the delimiter after it.
         if depth == 1 {
             heads.extend(names(part).next());
         }
@@ -296,11 +297,14 @@ fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str>
     owners
 }
 
-/// The absolute and the relative path by which `file` names the module of `directory`.
+/// The absolute and the relative path by which `file` names the module of `directory`. For the file
+/// `raft/proposals.rs` in `server/core/src/member/`, they are `crate::member::` and
+/// `super::super::`.
 fn prefixes(directory: &str, file: &str) -> [String; 2] {
     // The guest kernel is a crate without a `src`.
     let directory = directory.trim_start_matches("sim/guest/kernel/");
     let module = directory.rsplit("src/").next().unwrap_or_default().replace('/', "::");
+    // Each part of the file's path is one module to climb, except for a final `mod.rs`.
     let depth = file.trim_end_matches("/mod.rs").split('/').count();
     [format!("crate::{module}"), "super::".repeat(depth)]
 }

@@ -126,6 +126,7 @@ impl Subject<'_> {
             Situation::SilentConnection => facts.faults.all().any(|(at, fault)| {
                 fault.kind == FaultKind::HalfOpen
                     && fault.links.iter().any(|(from, to)| {
+                        // An end of `None` stands for all clients, which include the application.
                         from.is_none_or(|sender| sender == host)
                             && to.is_some_and(|to| self.is_using(to, at))
                     })
@@ -146,6 +147,8 @@ impl Subject<'_> {
     }
 
     /// Whether the audit log of an API server shows that the application has met a situation.
+    /// That log does not show what the application received, so this infers it from the partitions
+    /// that kept traffic from reaching the application.
     fn has_met_in_kubernetes(&self, situation: Situation) -> bool {
         let Subject { history, app, host, .. } = *self;
         let requests = history.api_requests_of(app);
@@ -271,12 +274,14 @@ impl Subject<'_> {
             history.watched.iter().filter(|watched| watched.message.created).map(|watched| {
                 (watched.at, watched.message.revision, history.operation(watched.op))
             });
+        // etcd's revisions begin at 1, so a reply with a lower one says nothing about its member.
         let mut answers =
             Vec::from_iter(replies.chain(created).filter(|(_, revision, _)| *revision > 0));
         answers.sort_by_key(|(at, ..)| *at);
         // Each revision that was once the highest known to any client, and when it became known.
         let mut highest = BTreeMap::<i64, Time>::new();
         for (at, revision, call) in answers {
+            // The next higher revision is the one that first made this answer outdated.
             match highest.range((Excluded(revision), Unbounded)).next() {
                 Some((_, outdated)) => {
                     let is_own = self.app.clients.contains(&call.client);

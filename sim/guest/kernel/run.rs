@@ -43,6 +43,7 @@ impl Kernel {
         match cause {
             Cause::Call | Cause::TrappedCall => {
                 if matches!(cause, Cause::TrappedCall) && !self.program.always_traps {
+                    // Traps are slow, so patch this call site to jump into the kernel next time.
                     let patches = self.spaces.current_mut().patches();
                     registers[RIP] = patches.divert_system_call(registers[RIP], registers[RAX]);
                 }
@@ -51,6 +52,7 @@ impl Kernel {
                 registers[RCX] = 0;
                 registers[R11] = 0;
                 thread.call = Some(Pending::new(registers[RAX], registers));
+                // The clock has advanced by `ENTRY_NS` already.
                 self.scheduler.clock_mut().advance(CALL_NS - ENTRY_NS);
                 self.stalls.at_call(&mut self.scheduler, &mut self.world);
             }
@@ -121,6 +123,7 @@ impl Kernel {
     fn try_run(&mut self) -> Result<Next, Exit> {
         loop {
             if self.scheduler.clock().is_turn_over() {
+                // Threads may still be runnable, so ask for the next turn at once.
                 self.end_turn(NextTurn { ready: self.scheduler.now(), deadline: NEVER });
             }
             self.fire_timers()?;
@@ -180,6 +183,8 @@ impl Kernel {
         } else {
             self.dispatch(number, arguments)
         };
+        // An interrupted call fails with EINTR, unless the delivery of the signal restarts it. For
+        // that, `restart` has the call's number.
         let (result, restart) = match self.settle(outcome) {
             Ok(value) => (value, None),
             Err(Stop::Errno(ERESTART)) => (-EINTR.0 as u64, Some(number)),
@@ -192,6 +197,7 @@ impl Kernel {
         let thread = self.scheduler.current();
         thread.frame.general[RAX] = result;
         thread.uncharged_ns += self.cores.cost_of_result(number, result);
+        // Hash the call into the run's trace, so that two runs that diverge get different hashes.
         let call_and_thread = number << 32 | u64::from(thread.id);
         self.world.record(call_and_thread ^ result);
         self.world.record(now ^ thread.frame.general[RSP]);

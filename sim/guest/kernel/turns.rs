@@ -53,7 +53,9 @@ impl Kernel {
                     break;
                 }
                 Some(Event::HashMemory {}) => {
+                    // Breakpoints change the program's memory, and must not affect the hash.
                     self.breakpoints.remove_all();
+                    // Patched system calls are taken as the sign of an emulator, such as qemu-user.
                     let is_emulated = self.program.patched & protocol::SYSCALL != 0;
                     // There is no address space before the first turn.
                     let space = self.spaces.get(self.spaces.current_index());
@@ -93,6 +95,7 @@ impl Kernel {
         // A fork would share the page caches of mapped files, so the copy needs its own.
         let caches = Vec::from_iter(mapped.iter().map(|inode| self.files.copy_page_cache(*inode)));
         match host::fork() {
+            // This process is the copy.
             Ok(0) => {}
             Ok(copy) => return self.tell_now(&Call::Forked { process: copy as u32 }),
             Err(_) => return self.tell_now(&NO_COPY),
@@ -117,6 +120,7 @@ impl Kernel {
                 self.cores = Cores::without_costs(program.cpus);
                 self.program = program;
                 self.start_first_process();
+                // The host must trap each intercepted instruction that is not patched.
                 let refused = entry::trap(!self.program.patched);
                 assert!(refused == 0, "the host traps what it did when it was probed");
             }
@@ -139,6 +143,8 @@ impl Kernel {
                 }
             }
             Event::Stall { stalls } => {
+                // Stalls name addresses in the server's own binary, which only the first address
+                // space has, and only until its process calls `execve`.
                 if self.spaces.current_index() != 0 || self.processes[0].has_executed() {
                     give_up("stall a server that starts other programs".into(), Vec::new());
                 }

@@ -272,17 +272,18 @@ messages! {
     pub struct Stalls {
         /// One in this many call sites of system calls and clock reads is chosen; none if 0.
         pub sites_one_in: u32,
-        /// Selects those sites.
+        /// Seeds the hash of a site's stack, and so determines which sites are chosen.
         pub salt: u64,
         /// The entries of these Go functions are chosen too, by their addresses in memory.
         pub functions: Vec<u64>,
-        /// The instructions at these ascending addresses are chosen too. Each rests after a stall.
+        /// The instructions at these ascending addresses are chosen too. After a stall, an
+        /// instruction causes no other for a while, so that hot code cannot halt the server.
         pub instructions: Vec<u64>,
         /// A thread stalls at one in this many visits to a chosen place.
         pub one_in: u32,
-        /// The longest stall.
+        /// The length of a stall is drawn uniformly below this bound.
         pub longest: u64,
-        /// A shorter stall is extended to this.
+        /// A draw below this length is raised to it.
         pub shortest: u64,
     }
 
@@ -454,7 +455,7 @@ messages! {
         Yield { ready: u64, deadline: u64, hash: u64, computed: u64 } = 10,
         /// The program has ended. `code` is its exit code if `signal` is 0.
         Exit { code: i32, signal: u32 } = 11,
-        /// The program cannot go on here. `what` follows "cannot".
+        /// The program cannot go on here. `what` completes the sentence "The sandbox cannot ...".
         Unsupported { what: String, stack: Vec<u64> } = 12,
         /// Answers `Fork` with the copy's process ID, or with 0 if there is no copy.
         Forked { process: u32 } = 13,
@@ -468,13 +469,14 @@ messages! {
         /// The program has stored these bytes through a shared mapping. The first call for a file
         /// has none, and announces the mapping.
         WriteBack { inode: u64, offset: u64, bytes: Vec<u8> } = 17,
-        /// A call has failed that would have succeeded on Linux. `what` follows "cannot".
+        /// A call has failed that would have succeeded on Linux. `what` is as in `Unsupported`.
         Refused { what: String } = 18,
         /// Comes alone, in the middle of a turn. The answer is a batch with one list of numbers.
         Aside { request: Aside } = 19,
-        /// A server has locked a file exclusively. That counts until it closes the file.
+        /// A server has locked a file exclusively. The world regards the file as locked until the
+        /// server closes it.
         Locked { handle: u32 } = 20,
-        /// An instruction of `Cover` has run. That is no event of the run.
+        /// An instruction of `Cover` has run. This call is not part of the run's trace.
         Covered { address: u64 } = 21,
         /// A thread of a sidecar has created a thread or a process.
         Cloned { parent: u32, child: u32 } = 22,
@@ -523,7 +525,7 @@ messages! {
         Link { from: String, to: String, follows: bool } = 16,
         Truncate { path: String, length: u64 } = 17,
         SyncAll {} = 18,
-        /// Prepares `execve`. A script's interpreter gets it under this name.
+        /// Prepares `execve`. If the file is a script, its interpreter gets `name` as its path.
         Execute { path: String, name: String } = 19,
         /// Takes a lock, or with `None` releases it. Fails with EAGAIN if another open file on the
         /// disk has an exclusive one.

@@ -59,6 +59,7 @@ pub fn parse_arguments(
         return Ok(Command::File(file, compat));
     }
     add_from_environment(environment, compat, &mut pairs, lines)?;
+    // `parse_on` reads the version from the flags, and must use the one that was used above.
     pairs.push(("compat-version".to_owned(), compat.name().to_owned()));
     parse_on(&pairs, default_host).map(|config| Command::Serve(Box::new(config)))
 }
@@ -88,6 +89,7 @@ fn take_flags<'a>(
     {
         arguments = later;
         let rest = rest.strip_prefix('-').unwrap_or(rest);
+        // The word is `--`, which ends the flags.
         if rest.is_empty() {
             break;
         }

@@ -19,14 +19,16 @@ impl Derived {
     pub fn of_flags(settings: &Settings) -> Derived {
         let mut derived = Derived::as_given(settings);
         let is_set = |name| !settings.text(name).is_empty();
+        // A v2 proxy is not a member, and so needs no advertised client URLs.
         let may_be_proxy = matches!(settings.text("proxy"), "on" | "readonly")
-            || is_set("discovery") && settings.text("discovery-fallback") == "proxy";
+            || (is_set("discovery") && settings.text("discovery-fallback") == "proxy");
         if settings.is_explicit("listen-client-urls")
             && !settings.is_explicit("advertise-client-urls")
             && !may_be_proxy
         {
             derived.advertise_client_urls = None;
         }
+        // etcd counts `discovery-srv-name` as discovery only among flags, and not in a file.
         let is_discovering = discovers(settings) || is_set("discovery-srv-name");
         if is_discovering && !settings.is_explicit("initial-cluster") {
             derived.initial_cluster.clear();

@@ -34,6 +34,7 @@ pub(super) fn add_from_environment(
         if flag.is_some_and(|flag| pairs.iter().any(|(given, _)| given == flag.name)) {
             return Err(ConfigError::new(FlagStage::Shadowed, name.clone()));
         }
+        // As in etcd, an empty variable gets this warning even if it names a flag.
         let Some(flag) = flag.filter(|_| !value.is_empty()) else {
             let line = LogLine::warn("unrecognized environment variable");
             lines.push(line.with("environment-variable", format!("{name}={value}")));

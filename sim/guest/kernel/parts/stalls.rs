@@ -87,6 +87,8 @@ impl Stalls {
     ) {
         let registers = scheduler.current().frame.general;
         let stack = [registers[RIP] + 1].into_iter().chain(backtrace(&registers).skip(1));
+        // The hit has removed the breakpoint. Without a stall it rests for no time, and so is set
+        // again at the next entry into the kernel.
         let span =
             if self.draw_stall() { self.stall(scheduler, world, stack.collect()) } else { 0 };
         breakpoints.rest(registers[RIP], scheduler.now(), span);

@@ -49,6 +49,7 @@ impl World {
         match scheduler.call().reply.take().map(|reply| *reply) {
             Some(Reply { errno: ELSEWHERE, path, .. }) => {
                 scheduler.call().path = Some(path);
+                // The thread waits on no channel, so it retries the call without being woken.
                 Err(Stop::Blocked)
             }
             Some(Reply { errno: errno @ 1.., .. }) => Err(Errno(errno).into()),
@@ -80,6 +81,7 @@ impl World {
         match scheduler.resume_asker(thread) {
             Some(call) => call.reply = Some(Box::new(reply)),
             // The thread was killed meanwhile, so nobody else closes a file that was opened for it.
+            // Other replies have the handle 0, whose release does nothing.
             None => self.tell(scheduler.now(), &Call::Release { handle: reply.handle }),
         }
     }

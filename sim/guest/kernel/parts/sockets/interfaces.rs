@@ -14,7 +14,9 @@ struct Interface {
     index: u32,
     name: &'static [u8],
     ip: u32,
+    /// The length of the subnet's prefix, in bits.
     prefix: u8,
+    /// A set of `IFF_*` bits.
     flags: u32,
     mtu: u32,
     /// An `ARPHRD_*` value: 1 for Ethernet, and 772 for the loopback.
@@ -22,6 +24,8 @@ struct Interface {
     mac_address: [u8; 6],
 }
 
+/// Encodes words in little-endian order. The callers pack a C structure's smaller fields into
+/// words, so a field that is shifted by 8 or 16 bits lies at the offset 1 or 2 of its word.
 fn words<const N: usize>(words: [u32; N]) -> Vec<u8> {
     words.map(u32::to_le_bytes).concat()
 }
@@ -118,6 +122,7 @@ pub(super) fn answer_netlink(host_ip: u32, request: &[u8]) -> Outcome<Vec<u8>> {
     let kind = request[4];
     // NLM_F_DUMP is 0x300, so it lies in the high byte of the flags.
     let is_dump = request[7] & 3 != 0;
+    // The family 0, AF_UNSPEC, asks for the addresses of both IPv4 and IPv6.
     let bodies = match kind {
         RTM_GETLINK => interfaces(host_ip).map(|interface| interface.link()).to_vec(),
         RTM_GETADDR if u16::from(family) == AF_INET6 => [loopback_6()].into(),

@@ -65,6 +65,7 @@ pub struct SocketCalls<'a> {
     pub world: &'a mut World,
     pub processes: &'a Processes,
     pub program: &'a Program,
+    /// Whether the calling program is written in Go.
     pub is_go: bool,
 }
 
@@ -73,6 +74,7 @@ pub struct SocketCalls<'a> {
 pub struct Closed {
     /// The references to descriptions that its unread messages and its backlog have held.
     pub references: Vec<DescriptionId>,
+    /// The world's number for the socket, if the world knows it.
     number: Option<u32>,
 }
 
@@ -85,6 +87,7 @@ pub struct Message {
     name: Name,
     /// The address to which a UDP datagram was sent.
     destination: Option<u32>,
+    /// The descriptions that were passed along with the bytes, by `SCM_RIGHTS`.
     pub rights: Vec<DescriptionId>,
 }
 
@@ -161,6 +164,8 @@ impl Socket {
     /// Whether the socket receives what is sent to this address of its host.
     fn covers(&self, to: Address) -> bool {
         let Name::Ip(own) = self.local else { return false };
+        // A socket on the wildcard address, 0, needs the right version of IP: `::1` reaches only
+        // IPv6 sockets, and an IPv4 address reaches all but those with `IPV6_V6ONLY`.
         let has_version =
             if to.ip == LOOPBACK_6 { self.family == AF_INET6 } else { !self.options.is_v6_only() };
         self.is_bound && own.port == to.port && (own.ip == to.ip || (own.ip == 0 && has_version))
@@ -175,7 +180,7 @@ impl Socket {
         self.kind == other.kind && samples.any(|to| self.covers(to) && other.covers(to))
     }
 
-    /// The bytes that one read can return.
+    /// How many bytes one read can return. A read never crosses the start or the end of a message.
     fn unread(&self) -> usize {
         match self.messages.front() {
             Some(next) if next.span.start <= self.read => (next.span.end - self.read) as usize,
@@ -205,13 +210,14 @@ impl Sockets {
         events_if([
             (POLLIN, has_backlog || socket.has_input()),
             (POLLIN | POLLRDHUP, socket.is_ended),
+            // A write to a socket that is shut does not block either, because it fails at once.
             (POLLOUT, socket.is_shut || has_room),
             (POLLHUP, socket.is_ended && socket.is_shut),
             (POLLERR, socket.error.is_some()),
         ])
     }
 
-    /// The bytes that one read can return.
+    /// How many bytes one read can return.
     pub fn unread(&self, id: DescriptionId) -> usize {
         self.all[id].unread()
     }
@@ -252,6 +258,7 @@ const fn ephemeral(socket: u32) -> u16 {
 /// Opening and closing. The caller owns the reference to a new description.
 impl SocketCalls<'_> {
     pub fn open(&mut self, family: u64, flags: u64, protocol: u64) -> Outcome<DescriptionId> {
+        // A server's host has only IPv4.
         if self.program.is_server && family as u16 != AF_INET {
             return Err(EAFNOSUPPORT.into());
         }
@@ -317,6 +324,7 @@ impl SocketCalls<'_> {
             socket.peer = Peer::Local(None);
             if closed.kind != SOCK_DGRAM {
                 socket.end(if resets { ECONNRESET.0 } else { 0 });
+                // A Unix socket refuses the very next write, while TCP accepts one more.
                 socket.is_shut |= socket.family == AF_UNIX;
             }
             self.changed(other);
@@ -329,6 +337,7 @@ impl SocketCalls<'_> {
         Closed { references, number: closed.number }
     }
 
+    /// Tells the world that a socket is closed, if the world knows it.
     pub fn unregister(&mut self, closed: Closed) {
         if let Some(socket) = closed.number {
             self.sockets.known.remove(&socket);
@@ -388,6 +397,7 @@ impl SocketCalls<'_> {
         &mut self.sockets.all[id]
     }
 
+    /// Reports the socket's new readiness to those who wait for it.
     fn changed(&mut self, id: DescriptionId) {
         self.pollers.changed(self.scheduler, id, self.sockets.readiness(id));
     }
@@ -408,7 +418,8 @@ impl SocketCalls<'_> {
         is_loopback(ip) || ip == self.program.ip
     }
 
-    /// The address from which this host reaches another.
+    /// The source address of traffic to `ip`. A server uses its host's address even for the
+    /// loopback, because all its connections go through the world.
     const fn source_for(&self, ip: u32) -> u32 {
         match ip {
             LOOPBACK_6 => ip,

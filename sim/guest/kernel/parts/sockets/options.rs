@@ -105,6 +105,7 @@ impl Options {
     /// The `timeval` of a timeout option in nanoseconds, or `None` if it is zero.
     fn timeout(&self, option: u32) -> Option<u64> {
         let time = self.get((SOL_SOCKET, option));
+        // The low 64 bits are the seconds. The microseconds follow, and fit into 32 bits.
         (time != 0).then(|| TimeFormat::Timeval.decode([time as u64, (time >> 64) as u32 as u64]))
     }
 }
@@ -118,6 +119,7 @@ impl SocketCalls<'_> {
         // Linux rejects 0 for these options. Here it is stored, and counts as 1.
         let [idle, interval, count] = [TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT]
             .map(|option| options.get((SOL_TCP, option)).max(1) as u32);
+        // An idle time of 0 tells the world that keep-alive probes are off.
         let idle = if options.get((SOL_SOCKET, SO_KEEPALIVE)) == 0 { 0 } else { idle };
         let user = options.get((SOL_TCP, TCP_USER_TIMEOUT)) as u32;
         self.tell(&Call::Timeouts { socket, idle, interval, count, user });
@@ -192,8 +194,10 @@ impl SocketCalls<'_> {
             (SOL_TCP, TCP_INFO) if socket.is_connected => 1,
             (SOL_TCP, TCP_INFO) => 7,
             (SOL_SOCKET, SO_PEERCRED) => {
+                // A socket without a peer in this guest reports its own creator.
                 let peer = if let Peer::Local(Some(other)) = socket.peer { other } else { id };
-                // A `struct ucred`: the IDs of the process, the user and the group.
+                // A `struct ucred`: the IDs of the process, the user and the group. All
+                // processes run as one user, whose group has the same ID.
                 u128::from(self.socket(peer).creator) | user_id << 32 | user_id << 64
             }
             _ => {

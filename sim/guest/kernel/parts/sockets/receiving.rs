@@ -28,7 +28,9 @@ pub(super) const CMSG_HEAD_BYTES: u64 = 16;
 
 /// The `struct msghdr` of `recvmsg`.
 pub struct ReceiveHeader {
+    /// The address of the structure itself.
     address: u64,
+    /// The address of the buffer for the sender's name.
     name: u64,
     pub buffers: Buffers,
     /// The buffer for control messages, and its size.
@@ -85,6 +87,7 @@ impl SocketCalls<'_> {
             let socket = self.socket_mut(id);
             let length = socket.unread();
             let count = to.scatter(moved, &socket.input.make_contiguous()[..length]);
+            // The bytes belong to the first message only if no plain bytes come before it.
             let mut message =
                 socket.messages.front().filter(|next| next.span.start <= socket.read).cloned();
             if flags & MSG_PEEK == 0 {
@@ -97,7 +100,9 @@ impl SocketCalls<'_> {
                 // After a peek, the descriptors still belong to the queued message.
                 message.rights.clear();
             }
+            // With MSG_TRUNC, a datagram counts with its full length, even if it did not fit.
             moved += if flags & MSG_TRUNC != 0 && !is_stream { length as u64 } else { count };
+            // A call reports at most one message, so a message ends it even with MSG_WAITALL.
             if let Some(message) = message {
                 *report = message;
             } else if wants_all && moved < to.length() {
@@ -125,6 +130,7 @@ impl SocketCalls<'_> {
     /// Removes bytes that were read from the buffer, and wakes the senders that wait for room.
     fn consume(&mut self, id: DescriptionId, count: usize) {
         let socket = self.socket_mut(id);
+        // The caller may have removed a message already, which has freed that message's overhead.
         let was_full = socket.room() <= super::MESSAGE_OVERHEAD_BYTES;
         socket.input.drain(..count);
         socket.read += count as u64;
@@ -163,6 +169,7 @@ impl SocketCalls<'_> {
         descriptors: Vec<u32>,
     ) {
         let ReceiveHeader { address, name, buffers, control, control_room: room, flags } = *header;
+        // `msg_namelen` is at offset 8.
         self.write_sender(id, message, name, address + 8);
         let is_truncated = self.socket(id).kind != SOCK_STREAM
             && message.span.end - message.span.start > buffers.length();
@@ -177,6 +184,7 @@ impl SocketCalls<'_> {
         };
         let used = if words.is_empty() { 0 } else { CMSG_HEAD_BYTES + 4 * words.len() as u64 };
         if used > 0 {
+            // The 0 is the upper half of the length in the `cmsghdr`.
             user::write_array(control, &[&[used as u32, 0][..], &level_and_type, &words].concat());
         }
         // `msg_controllen` is at offset 40, and `msg_flags` at 48.

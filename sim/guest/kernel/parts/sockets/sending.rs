@@ -103,7 +103,7 @@ impl SocketCalls<'_> {
     }
 
     /// Sends the next piece of a stream, from `Pending::progress` on. The call is retried until all
-    /// is sent.
+    /// is sent, unless it must not block and so ends with a short write.
     fn send_stream(
         &mut self,
         id: DescriptionId,
@@ -123,6 +123,7 @@ impl SocketCalls<'_> {
             }
             Peer::Local(Some(other)) => {
                 let room = self.socket(other).room();
+                // A stream has no boundaries, so only descriptors need a message that marks them.
                 self.deliver(
                     other,
                     from.gather(sent, room),
@@ -162,6 +163,7 @@ impl SocketCalls<'_> {
     ) -> Outcome {
         let socket = self.socket(id);
         let total = from.length();
+        // A destination in the call takes precedence over the peer of a connected socket.
         let receiver = match (&message.name, &socket.peer, &socket.remote) {
             _ if total > BUFFER_BYTES as u64 => return Err(EMSGSIZE.into()),
             _ if socket.family == AF_NETLINK => {
@@ -194,6 +196,7 @@ impl SocketCalls<'_> {
         }
         let from = self.bind_implicitly(id, self.source_for(to.ip))?;
         let bytes = content.to_vec();
+        // The name server has a loopback address, but the world answers for it.
         if !self.is_own(to.ip) || to == crate::protocol::NAME_SERVER {
             self.tell(&Call::Datagram { from, to, bytes });
         } else {
@@ -216,6 +219,7 @@ impl SocketCalls<'_> {
                 && socket.covers(to)
                 && (!socket.is_connected || socket.remote == name)
         };
+        // If several sockets share the port, only the one with the highest ID gets the datagram.
         let found = self.sockets.all.select(is_receiver).pop();
         if let Some(id) = found
             && self.socket(id).room() > 0

@@ -23,6 +23,7 @@ pub struct GeneratedCode {
 }
 
 impl GeneratedCode {
+    /// Makes a new mapping fault before it is executed, unless the inspections are over.
     pub fn watch(&mut self, range: Range<u64>) {
         if self.inspections < INSPECTIONS {
             protect(&range, PROT_RW);
@@ -45,6 +46,7 @@ impl GeneratedCode {
     pub fn resolve_fault(&mut self, world: &mut World, instruction: u64, accessed: u64) -> bool {
         let watched = self.watched.iter().find(|range| range.contains(&accessed)).cloned();
         let Some(watched @ Range { start, end }) = watched else { return false };
+        // Both the program's write and the patches below need a writable mapping.
         protect(&watched, PROT_RW);
         // The program is about to execute the mapping, rather than write to it.
         if watched.contains(&instruction) {
@@ -56,6 +58,7 @@ impl GeneratedCode {
             self.inspections += 1;
         }
         if self.inspections == INSPECTIONS {
+            // This range covers all mappings.
             self.unwatch(0, u64::MAX);
         }
         true

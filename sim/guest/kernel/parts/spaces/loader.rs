@@ -33,12 +33,16 @@ struct Segment {
     is_code: bool,
 }
 
+/// An ELF file that is mapped into memory.
 #[derive(Default)]
 struct Image {
+    /// The distance between the addresses in the file and those in memory.
     bias: u64,
     entry: u64,
+    /// The address of the program headers in memory, or 0 if no segment contains them.
     headers: u64,
     header_count: u64,
+    /// Whether the file asks for a dynamic linker.
     is_dynamic: bool,
 }
 
@@ -76,7 +80,8 @@ fn map_image(memory: &mut Memory, path: &str, content: &[u8], base: u64) -> Resu
             image.is_dynamic = true;
         } else if field(header, 4) == PT_LOAD {
             let at = bias.saturating_add(address);
-            // A program must end below the dynamic linker.
+            // A program must end below the dynamic linker. For the linker itself, `base` is
+            // `INTERPRETER`, so the second limit applies.
             if at.saturating_add(size) > INTERPRETER.max(base + LINKER_BYTES) {
                 return Err("it is too large, or linked above 1 GB".into());
             }
@@ -99,6 +104,7 @@ fn map_segment(
     file: &host::File,
     Segment { offset, stored, at, size, is_code }: Segment,
 ) -> Option<()> {
+    // A mapping must begin at a page boundary, both in memory and in the file.
     let slack = at % PAGE;
     let start = at - slack;
     let flags = MAP_PRIVATE | MAP_FIXED;
@@ -116,6 +122,7 @@ fn map_segment(
             [start, slack + stored, protection, flags, file.0, offset.checked_sub(slack)?];
         host::change_memory(sys::MMAP, arguments).ok()?;
     }
+    // The rest of the last mapped page shows unrelated bytes of the file, but must be zeros.
     if size > stored {
         user::bytes(at + stored, (at + stored).next_multiple_of(PAGE) - (at + stored)).fill(0);
     }
@@ -200,6 +207,7 @@ impl Space {
         entropy: &mut Stream,
     ) -> u64 {
         let mut top = self.memory.map_stack() + STACK_BYTES;
+        // The new stack is all zeros, so skipping one byte terminates each string.
         let mut push = |bytes: &[u8]| {
             top -= bytes.len() as u64 + 1;
             user::bytes(top, bytes.len() as u64).copy_from_slice(bytes);
@@ -243,6 +251,7 @@ impl Space {
         let more: &[_] = if guest.is_server { &[] } else { &[[23, 0], [31, words[1]]] };
         self.auxiliary = [more, &auxiliary].concat().concat();
         words.extend(&self.auxiliary);
+        // The ABI requires a stack pointer that is a multiple of 16.
         let pointer = (top - 8 * words.len() as u64) / 16 * 16;
         user::write_array(pointer, &words);
         pointer

@@ -168,8 +168,11 @@ impl Space {
     ) -> Outcome {
         let is_shared = flags & MAP_SHARED != 0;
         let arguments = [hint, length, protection, flags | MAP_ANONYMOUS, descriptor, offset];
+        // Shared memory needs an identity that is the same in all address spaces, as a file has.
         let inode = is_shared.then(|| Rc::new(files.new_number()));
         let address = self.memory.map(arguments, inode)?;
+        // A mapping like this may be for generated code, whose `CPUID` must be patched too if the
+        // host cannot trap it.
         if protection == PROT_RWX && flags & MAP_FIXED != 0 && patched & CPUID != 0 {
             self.generated.watch(address..address + length);
         }

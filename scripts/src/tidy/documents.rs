@@ -56,9 +56,9 @@ pub fn headings(text: &str) -> impl Iterator<Item = &str> {
     prose(text).into_iter().map(|(_, line)| line).filter(|line| line.starts_with('#'))
 }
 
-/// The targets of a line's links and images within the repository.
-fn links(line: &str) -> impl Iterator<Item = &str> {
-    let targets = line.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+/// The targets of a text's links and images within the repository.
+pub fn links(text: &str) -> impl Iterator<Item = &str> {
+    let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
     targets.filter(|target| !target.contains("://"))
 }
 

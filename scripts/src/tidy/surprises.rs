@@ -2,6 +2,7 @@
 //! subject's directory, source the shared code, describe its finding in a header, and be in the
 //! index.
 
+use super::documents::links;
 use super::{Findings, Tree};
 
 const DIRECTORY: &str = "findings/";
@@ -41,7 +42,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
             }
         }
     }
-    for name in list.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
+    for name in links(list) {
         if name.ends_with(".sh") && !tree.sizes.contains_key(&format!("{DIRECTORY}{name}")) {
             report(LIST, format!("`{name}` is not there: remove it from the list"));
         }

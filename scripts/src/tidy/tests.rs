@@ -68,6 +68,12 @@ fn a_link_must_stay_in_the_repository() {
 }
 
 #[test]
+fn the_list_of_findings_may_link_to_a_script_elsewhere() {
+    let list = "=== findings/README.md\n# Title\n\n[a](https://example.com/a.sh)\n";
+    assert_eq!(check(&tree(list)), []);
+}
+
+#[test]
 fn a_comment_is_not_a_dependency() {
     assert_eq!(check(&tree("=== Cargo.toml\n[workspace.dependencies]\n# Why a = b.\n")), []);
 }

@@ -26,13 +26,16 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// Non-ASCII whitespace and non-graphic characters are not printable. Rust exposes its table of the
-/// latter only through `escape_debug`, which also escapes combining marks. Go prints those.
+/// Whether Go prints a character as it is. The caller must have handled ASCII's control characters.
+/// Beyond ASCII, Go escapes whitespace and non-graphic characters.
 fn is_printable(c: char) -> bool {
     if c.is_ascii() {
         return true;
     }
-    !c.is_whitespace() && !c.is_control() && !c.escape_debug().to_string().starts_with("\\u")
+    // Rust exposes its table of non-graphic characters only through `escape_debug`. That method
+    // also escapes a combining mark at the start of a string, which the leading space prevents.
+    let padded = format!(" {c}");
+    !c.is_whitespace() && !c.is_control() && padded.escape_debug().eq(padded.chars())
 }
 
 /// A list of texts, each quoted, in brackets.
@@ -111,6 +114,7 @@ mod tests {
             ("a\"b\\c", r#""a\"b\\c""#),
             ("\n\t\u{1}\u{7f}", r#""\n\t\x01\x7f""#),
             ("café\u{a0}\u{200b}", r#""café\u00a0\u200b""#),
+            ("cafe\u{301}", "\"cafe\u{301}\""),
         ] {
             assert_eq!(quote(text), expected);
         }

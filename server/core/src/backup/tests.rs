@@ -311,6 +311,8 @@ fn a_risky_restore_produces_warnings() {
     check(&good, &[]);
     let inside = RestoreSettings { data_dir: file("new/member"), ..good.clone() };
     check(&inside, &["given the parent directory, it would start an empty cluster"]);
+    let data_dir = NamedPath::new("new/member/", "new/member/");
+    check(&RestoreSettings { data_dir, ..good.clone() }, &["given the parent directory"]);
     let skipped = RestoreSettings { hash_check: HashCheck::Skipped, ..good.clone() };
     check(&skipped, &["corruption goes undetected"]);
     assert_eq!((memory.read("one"), disk.exists("new").unwrap()), (saved, false));

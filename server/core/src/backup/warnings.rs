@@ -74,7 +74,7 @@ pub fn warnings(disk: &Arc<dyn Disk>, settings: &RestoreSettings) -> Vec<LogLine
             .with("reason", why),
         );
     }
-    if settings.data_dir.path.rsplit('/').next() == Some("member") {
+    if settings.data_dir.path.trim_end_matches('/').rsplit('/').next() == Some("member") {
         lines.push(
             LogLine::warn(
                 "the server appends `member` itself: given the parent directory, it would start \

@@ -163,15 +163,16 @@ fn store_entry(
     features: &mut Features,
 ) -> Result<(), String> {
     let Entry { key, value, is_exact } = *entry;
+    // Since 3.6, etcd lists the keys of this section to learn which peer flags are given. It fails
+    // if the section is null, which is how YAML reads a section without keys.
+    let is_null_peer_section = key.path == "peer-transport-security" && is_exact && value.is_null();
+    if is_null_peer_section && compat > CompatVersion::V3_5 {
+        return Err("invalid peer-transport-security, expected a map".to_owned());
+    }
     let name = match key.effect {
         Effect::Sets(name) => name,
         Effect::Unsupported if !is_zero(value) => return Err("this is not supported".to_owned()),
-        _ if key.path == "peer-transport-security"
-            && (value.is_null() && is_exact && compat > CompatVersion::V3_5) =>
-        {
-            return Err("invalid peer-transport-security, expected a map".to_owned());
-        }
-        _ => return Ok(()),
+        Effect::Unsupported | Effect::Unused => return Ok(()),
     };
     // Settings that have no flag are lists and booleans.
     let kind = find(name, compat).map_or(ValueKind::List, |flag| flag.kind);

@@ -163,7 +163,7 @@ fn read_all(
     let mut settings = Settings::defaults(compat);
     let mut features = Features::defaults(compat);
     for (name, text) in flags {
-        read(name, text, compat, &mut settings, &mut features)
+        read_flag(name, text, compat, &mut settings, &mut features)
             .map_err(|text| ConfigError::new(FlagStage::Parse, text))?;
     }
     Ok((settings, features))
@@ -198,12 +198,15 @@ fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigErr
         return Ok(CompatVersion::NEWEST);
     };
     CompatVersion::from_name(text).ok_or_else(|| {
-        ConfigError::new(FlagStage::Parse, invalid(name, ValueKind::Text, text, "invalid value"))
+        ConfigError::new(
+            FlagStage::Parse,
+            invalid_value_message(name, ValueKind::Text, text, "invalid value"),
+        )
     })
 }
 
 /// Parses and stores a flag by its name. The error is the whole message of Go's `flag` package.
-fn read(
+fn read_flag(
     name: &str,
     text: &str,
     compat: CompatVersion,
@@ -213,7 +216,7 @@ fn read(
     let flag = find(name, compat);
     let flag = flag.ok_or_else(|| format!("flag provided but not defined: -{name}"))?;
     store_flag(flag, text, settings, features)
-        .map_err(|cause| invalid(name, flag.kind, text, &cause))
+        .map_err(|cause| invalid_value_message(name, flag.kind, text, &cause))
 }
 
 /// Parses and stores a flag's value. The error is only the cause, without the flag's name.
@@ -245,7 +248,7 @@ fn store_flag(
 }
 
 /// The message of Go's `flag` package for an invalid value.
-fn invalid(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
+fn invalid_value_message(name: &str, kind: ValueKind, text: &str, cause: &str) -> String {
     let text = quote(text);
     if kind == ValueKind::Bool {
         return format!("invalid boolean value {text} for -{name}: {cause}");

@@ -33,15 +33,16 @@ pub(super) fn verify(
     derived: &Derived,
     compat: CompatVersion,
 ) -> Result<(), InvalidConfig> {
-    let slow = ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
-    if compat == V3_6 && slow.iter().all(|name| settings.nanos(name) != 0) {
+    let unary_warning_flags =
+        ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
+    if compat == V3_6 && unary_warning_flags.iter().all(|name| settings.nanos(name) != 0) {
         return Err("both --experimental-warning-unary-request-duration and \
                     --warning-unary-request-duration flags are set. \
                     Use only --warning-unary-request-duration"
             .into());
     }
     // In 3.6, it is an error to set both a flag and the `experimental-` flag that it replaces.
-    for new in settings.explicit().filter(|name| !slow.contains(name)) {
+    for new in settings.explicit().filter(|name| !unary_warning_flags.contains(name)) {
         let old = format!("experimental-{new}");
         if compat == V3_6 && settings.is_explicit(&old) {
             return Err(format!(
@@ -106,8 +107,8 @@ fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), Inva
         return Err("--log-outputs cannot combine systemd/journal with other outputs".into());
     }
     if settings.is_on("enable-log-rotation") {
-        let named = ["default", "stderr", "stdout"];
-        let files = outputs.iter().filter(|output| !named.contains(&output.as_str())).count();
+        let streams = ["default", "stderr", "stdout"];
+        let files = outputs.iter().filter(|output| !streams.contains(&output.as_str())).count();
         if files > 1 || files == 0 && outputs.len() == 1 {
             return Err("--log-outputs requires a single file path when \
                         --log-rotate-config-json is defined"
@@ -119,7 +120,8 @@ fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), Inva
     let level = settings.text("log-level");
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
     let lower = level.to_ascii_lowercase();
-    if !levels.contains(&&*lower) && (lower != "warning" || compat < V3_7) {
+    let is_alias_of_warn = lower == "warning" && compat >= V3_7;
+    if !levels.contains(&&*lower) && !is_alias_of_warn {
         let text = format!("unrecognized level: {}", quote(level));
         return Err(InvalidConfig { stage: FlagStage::Panic, text });
     }

@@ -54,10 +54,10 @@ pub fn warnings(config: &Config) -> Vec<LogLine> {
 /// The warning that an etcd of this version logs when a deprecated flag is given. The wording
 /// varies from flag to flag, and is kept for those who search their logs for it.
 fn deprecation(flag: &str, compat: CompatVersion) -> Option<String> {
+    let is_for_v2_api =
+        flag.starts_with("proxy") || matches!(flag, "enable-v2" | "experimental-enable-v2v3");
     let rest = match (compat, flag) {
-        (CompatVersion::V3_5, _) if flag.starts_with("proxy") || flag.contains("enable-v2") => {
-            schedule("3.5", "3.6")
-        }
+        (CompatVersion::V3_5, _) if is_for_v2_api => schedule("3.5", "3.6"),
         (CompatVersion::V3_5, _) => return None,
         (_, "max-snapshots") => schedule("3.6", "3.8"),
         (_, "v2-deprecation") => " and scheduled for removal in v3.8. \

@@ -237,10 +237,10 @@ impl<'a> Changes<'a> {
     /// same key.
     fn nest(&mut self, success: Changes<'a>, failure: Changes<'a>) -> Result<(), ApiError> {
         let puts = union(success.puts, failure.puts);
-        let count = self.puts.len() + puts.len();
+        let count_if_disjoint = self.puts.len() + puts.len();
         let is_deleted = self.deletes.cover_any(&puts);
         self.puts = union(take(&mut self.puts), puts);
-        let is_put_twice = self.puts.len() < count;
+        let is_put_twice = self.puts.len() < count_if_disjoint;
         if is_deleted || is_put_twice {
             return Err(ApiError::DuplicateKey);
         }

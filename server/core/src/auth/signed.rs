@@ -56,9 +56,9 @@ pub enum TokenError {
 /// than serving the request. This type has no `Debug`, because that would print the live tokens.
 pub struct SignedTokens {
     signer: Signer,
-    checked: BTreeMap<Vec<u8>, Claims>,
+    verified: BTreeMap<Vec<u8>, Claims>,
     /// The cache size that triggers the next sweep of expired tokens.
-    limit: usize,
+    sweep_at: usize,
     /// The oldest auth revision that a user's tokens may carry.
     revision_min: BTreeMap<String, u64>,
 }
@@ -73,7 +73,7 @@ struct Claims {
 }
 
 impl Claims {
-    fn check(&self, now: Wall) -> Result<(), TokenError> {
+    fn check_dates(&self, now: Wall) -> Result<(), TokenError> {
         let now = now.unix_seconds();
         if self.expires.is_some_and(|expires| expires <= now) {
             return Err(TokenError::Expired);
@@ -90,8 +90,8 @@ impl SignedTokens {
     pub fn new(signer: Signer) -> SignedTokens {
         SignedTokens {
             signer,
-            checked: BTreeMap::new(),
-            limit: KEPT_MIN,
+            verified: BTreeMap::new(),
+            sweep_at: KEPT_MIN,
             revision_min: BTreeMap::new(),
         }
     }
@@ -123,20 +123,20 @@ impl SignedTokens {
     /// If the token is malformed, is not signed with the configured method and key, or is not valid
     /// at `now`.
     pub fn verify(&mut self, token: &[u8], now: Wall) -> Result<(), TokenError> {
-        if let Some(claims) = self.checked.get(token) {
-            let checked = claims.check(now);
-            if checked.is_err() {
-                self.checked.remove(token);
+        if let Some(claims) = self.verified.get(token) {
+            let validity = claims.check_dates(now);
+            if validity.is_err() {
+                self.verified.remove(token);
             }
-            return checked;
+            return validity;
         }
-        let claims = self.read(token)?;
-        claims.check(now)?;
-        if self.checked.len() >= self.limit {
-            self.checked.retain(|_, claims| claims.check(now).is_ok());
-            self.limit = KEPT_MIN.max(self.checked.len() * 2);
+        let claims = self.signed_claims(token)?;
+        claims.check_dates(now)?;
+        if self.verified.len() >= self.sweep_at {
+            self.verified.retain(|_, claims| claims.check_dates(now).is_ok());
+            self.sweep_at = KEPT_MIN.max(self.verified.len() * 2);
         }
-        self.checked.insert(token.to_owned(), claims);
+        self.verified.insert(token.to_owned(), claims);
         Ok(())
     }
 
@@ -146,7 +146,7 @@ impl SignedTokens {
     ///
     /// If the token was invalid at the last `verify`, or is revoked.
     pub fn caller(&self, token: &[u8]) -> Result<Caller, ApiError> {
-        let caller = &self.checked.get(token).ok_or(ApiError::InvalidAuthToken)?.caller;
+        let caller = &self.verified.get(token).ok_or(ApiError::InvalidAuthToken)?.caller;
         if self.revision_min.get(&caller.user).is_some_and(|min| caller.revision < *min) {
             return Err(ApiError::AuthRevisionOld);
         }
@@ -159,7 +159,8 @@ impl SignedTokens {
         self.revision_min.insert(user.to_owned(), revision);
     }
 
-    fn read(&self, token: &[u8]) -> Result<Claims, TokenError> {
+    /// Decodes a token and verifies its signature, but not its dates.
+    fn signed_claims(&self, token: &[u8]) -> Result<Claims, TokenError> {
         let token = str::from_utf8(token).map_err(|_| TokenError::Segments)?;
         let parts: Vec<&str> = token.split('.').collect();
         let [header, claims, signature] = parts[..] else {
@@ -298,6 +299,6 @@ pub(crate) mod tests {
             let token = tokens.issue(&anna(), at(second)).unwrap();
             tokens.verify(token.as_bytes(), at(second)).unwrap();
         }
-        assert!(tokens.checked.len() <= KEPT_MIN, "{}", tokens.checked.len());
+        assert!(tokens.verified.len() <= KEPT_MIN, "{}", tokens.verified.len());
     }
 }

@@ -27,7 +27,7 @@ pub struct AuthStore {
     users: BTreeMap<Bytes, Account>,
     roles: BTreeMap<Bytes, Role>,
     /// Sum of the digests of all users and roles.
-    digest: u64,
+    digest_sum: u64,
 }
 
 /// A user, with the merged permissions of its roles.
@@ -89,7 +89,7 @@ impl Default for AuthStore {
             revision: 1,
             users: BTreeMap::new(),
             roles: BTreeMap::new(),
-            digest: 0,
+            digest_sum: 0,
         }
     }
 }
@@ -164,7 +164,7 @@ impl AuthStore {
     pub fn passwords_changed_since(&self, before: &AuthStore) -> BTreeSet<String> {
         let password = |store: &AuthStore, name| store.user(name).map(|user| user.password.clone());
         let names = self.users.keys().chain(before.users.keys());
-        names.filter(|name| password(self, name) != password(before, name)).map(shown).collect()
+        names.filter(|name| password(self, name) != password(before, name)).map(name_text).collect()
     }
 
     /// Checks that a user whose password was just verified may still log in.
@@ -187,11 +187,11 @@ impl AuthStore {
 
     /// Digest of the whole store; 0 in its initial state.
     pub fn digest(&self) -> u64 {
-        if self.revision <= 1 && !self.is_enabled && self.digest == 0 {
+        if self.revision <= 1 && !self.is_enabled && self.digest_sum == 0 {
             return 0;
         }
         let digest = Digest::of(Part::Auth).u64(self.revision).u64(u64::from(self.is_enabled));
-        digest.u64(self.digest).finish()
+        digest.u64(self.digest_sum).finish()
     }
 
     /// Applies a request.
@@ -248,11 +248,11 @@ impl AuthStore {
                 AuthResponse::RoleGet(pb::AuthRoleGetResponse { header: None, perm })
             }
             AuthRequest::UserList(_) => {
-                let users = self.users.keys().map(shown).collect();
+                let users = self.users.keys().map(name_text).collect();
                 AuthResponse::UserList(pb::AuthUserListResponse { header: None, users })
             }
             AuthRequest::RoleList(_) => {
-                let roles = self.roles.keys().map(shown).collect();
+                let roles = self.roles.keys().map(name_text).collect();
                 AuthResponse::RoleList(pb::AuthRoleListResponse { header: None, roles })
             }
             AuthRequest::Status(_) => AuthResponse::Status(pb::AuthStatusResponse {
@@ -294,18 +294,18 @@ impl AuthStore {
         Changed { rows, line: LogLine::info(text), logged_out: None }
     }
 
-    fn user_changed(&mut self, user: User, text: &str) -> Changed {
+    fn record_user_change(&mut self, user: User, text: &str) -> Changed {
         let name = user.name.clone();
         self.put_user(user);
-        let user_name = shown(&name);
+        let user_name = name_text(&name);
         let changed = self.record_change([Row::User(name)], text);
         Changed { line: changed.line.with("user-name", user_name), ..changed }
     }
 
-    fn role_changed(&mut self, role: Role, text: &str) -> Changed {
+    fn record_role_change(&mut self, role: Role, text: &str) -> Changed {
         let name = role.name.clone();
         self.put_role(role);
-        let role_name = shown(&name);
+        let role_name = name_text(&name);
         let changed = self.record_change([Row::Role(name)], text);
         Changed { line: changed.line.with("role-name", role_name), ..changed }
     }
@@ -319,11 +319,12 @@ impl AuthStore {
             return Err(ApiError::UserExists);
         }
         let options = options.unwrap_or(UserAddOptions { no_password: false });
-        let password = if options.no_password { Bytes::new() } else { decoded(&hashed_password)? };
+        let password =
+            if options.no_password { Bytes::new() } else { decode_hash(&hashed_password)? };
         // A new user starts without tokens.
         let logged_out = Some(LoggedOut::User(name.clone()));
         let user = User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
-        Ok(Changed { logged_out, ..self.user_changed(user, "added a user") })
+        Ok(Changed { logged_out, ..self.record_user_change(user, "added a user") })
     }
 
     fn delete_user(&mut self, name: &str) -> Result<Changed, ApiError> {
@@ -331,7 +332,7 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let account = self.users.remove(name.as_bytes()).ok_or(ApiError::UserNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(Part::User, &account.user));
+        self.digest_sum = self.digest_sum.wrapping_sub(digest_of(Part::User, &account.user));
         let changed = self.record_change([Row::User(account.user.name)], "deleted a user");
         let logged_out = Some(LoggedOut::User(name.to_owned()));
         Ok(Changed { line: changed.line.with("user-name", name), logged_out, ..changed })
@@ -347,8 +348,9 @@ impl AuthStore {
     ) -> Result<Changed, ApiError> {
         let user = self.existing_user(&request.name)?;
         let password =
-            if has_password(&user) { decoded(&request.hashed_password)? } else { Bytes::new() };
-        let changed = self.user_changed(User { password, ..user }, "changed a password of a user");
+            if has_password(&user) { decode_hash(&request.hashed_password)? } else { Bytes::new() };
+        let changed =
+            self.record_user_change(User { password, ..user }, "changed a password of a user");
         Ok(Changed { logged_out: Some(LoggedOut::User(request.name)), ..changed })
     }
 
@@ -359,7 +361,7 @@ impl AuthStore {
         }
         let Err(index) = user.roles.binary_search(&role) else { return Ok(None) };
         user.roles.insert(index, role);
-        Ok(Some(self.user_changed(user, "granted a role to a user")))
+        Ok(Some(self.record_user_change(user, "granted a role to a user")))
     }
 
     fn revoke_role(&mut self, name: &str, role: &str) -> Result<Changed, ApiError> {
@@ -372,7 +374,7 @@ impl AuthStore {
         if user.roles.len() == before {
             return Err(ApiError::RoleNotGranted);
         }
-        Ok(self.user_changed(user, "revoked a role from a user"))
+        Ok(self.record_user_change(user, "revoked a role from a user"))
     }
 
     fn add_role(&mut self, name: String) -> Result<Changed, ApiError> {
@@ -383,7 +385,7 @@ impl AuthStore {
             return Err(ApiError::RoleExists);
         }
         let role = Role { name: name.into(), key_permission: Vec::new() };
-        Ok(self.role_changed(role, "created a role"))
+        Ok(self.record_role_change(role, "created a role"))
     }
 
     /// Also revokes the role from all users.
@@ -392,7 +394,7 @@ impl AuthStore {
             return Err(ApiError::InvalidAuthManagement);
         }
         let role = self.roles.remove(name.as_bytes()).ok_or(ApiError::RoleNotFound)?;
-        self.digest = self.digest.wrapping_sub(digest(Part::Role, &role));
+        self.digest_sum = self.digest_sum.wrapping_sub(digest_of(Part::Role, &role));
         let mut rows = vec![Row::Role(role.name)];
         for mut user in self.holders(name.as_bytes()) {
             user.roles.retain(|own| own != name);
@@ -432,7 +434,7 @@ impl AuthStore {
                 permissions.insert(behind, permission);
             }
         }
-        Ok(self.role_changed(role, "granted/updated a permission to a user"))
+        Ok(self.record_role_change(role, "granted/updated a permission to a user"))
     }
 
     fn revoke_permission(
@@ -446,7 +448,7 @@ impl AuthStore {
         if role.key_permission.len() == before {
             return Err(ApiError::PermissionNotGranted);
         }
-        Ok(self.role_changed(role, "revoked a permission on range"))
+        Ok(self.record_role_change(role, "revoked a permission on range"))
     }
 
     /// The users that have a role.
@@ -457,10 +459,10 @@ impl AuthStore {
 
     /// Inserts or replaces a role, and recomputes the permissions of its users.
     fn put_role(&mut self, role: Role) {
-        self.digest = self.digest.wrapping_add(digest(Part::Role, &role));
+        self.digest_sum = self.digest_sum.wrapping_add(digest_of(Part::Role, &role));
         let name = role.name.clone();
         if let Some(before) = self.roles.insert(name.clone(), role) {
-            self.digest = self.digest.wrapping_sub(digest(Part::Role, &before));
+            self.digest_sum = self.digest_sum.wrapping_sub(digest_of(Part::Role, &before));
         }
         for user in self.holders(&name) {
             self.put_user(user);
@@ -469,7 +471,7 @@ impl AuthStore {
 
     /// Inserts or replaces a user, and computes its permissions from its roles.
     fn put_user(&mut self, user: User) {
-        self.digest = self.digest.wrapping_add(digest(Part::User, &user));
+        self.digest_sum = self.digest_sum.wrapping_add(digest_of(Part::User, &user));
         let roles = user.roles.iter().filter_map(|role| self.roles.get(role.as_bytes()));
         let permissions: Vec<&Permission> = roles.flat_map(|role| &role.key_permission).collect();
         let grants = |kind: permission::Type| -> Grants {
@@ -482,7 +484,7 @@ impl AuthStore {
         let writes = grants(permission::Type::Write);
         let name = user.name.clone();
         if let Some(before) = self.users.insert(name, Account { user, reads, writes }) {
-            self.digest = self.digest.wrapping_sub(digest(Part::User, &before.user));
+            self.digest_sum = self.digest_sum.wrapping_sub(digest_of(Part::User, &before.user));
         }
     }
 }
@@ -501,15 +503,15 @@ fn everything() -> Permission {
 }
 
 /// Decodes the hash in a request. The error for invalid base64 is misleading, but it is etcd's.
-fn decoded(hashed_password: &str) -> Result<Bytes, ApiError> {
+fn decode_hash(hashed_password: &str) -> Result<Bytes, ApiError> {
     BASE64.decode(hashed_password).map(Bytes::from).map_err(|_| ApiError::NoPasswordUser)
 }
 
 /// A name as text. Only a damaged database holds a name that is not UTF-8.
-fn shown(name: &Bytes) -> String {
+fn name_text(name: &Bytes) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-fn digest(part: Part, message: &impl Message) -> u64 {
+fn digest_of(part: Part, message: &impl Message) -> u64 {
     Digest::of(part).bytes(&message.encode_to_vec()).finish()
 }

@@ -14,7 +14,7 @@ pub struct Tokens {
     lifetime: Duration,
     known: BTreeMap<String, Login>,
     /// The number of tokens that triggers the next sweep of expired ones.
-    limit: usize,
+    sweep_at: usize,
 }
 
 struct Login {
@@ -25,7 +25,7 @@ struct Login {
 impl Tokens {
     /// An empty set. Each token expires `lifetime` after its last use.
     pub fn new(lifetime: Duration) -> Tokens {
-        Tokens { lifetime, known: BTreeMap::new(), limit: KEPT_MIN }
+        Tokens { lifetime, known: BTreeMap::new(), sweep_at: KEPT_MIN }
     }
 
     /// The token issued by the entry at `index`. Each member derives it independently, and etcd
@@ -42,9 +42,9 @@ impl Tokens {
 
     /// Registers the token of a user who has logged in.
     pub fn add(&mut self, token: String, user: String, now: Monotonic) {
-        if self.known.len() >= self.limit {
+        if self.known.len() >= self.sweep_at {
             self.known.retain(|_, login| login.expires > now);
-            self.limit = KEPT_MIN.max(self.known.len() * 2);
+            self.sweep_at = KEPT_MIN.max(self.known.len() * 2);
         }
         self.known.insert(token, Login { user, expires: now.after(self.lifetime) });
     }

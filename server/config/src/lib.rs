@@ -41,8 +41,8 @@ pub struct Archiving {
 }
 
 impl Archiving {
-    /// The limits of a `detcd` process. The values in memory take about as much space as an empty
-    /// etcd.
+    /// The limits of a `detcd` process. Higher limits would trade memory for fewer disk reads.
+    /// These allow 4 MiB of recent changes and 8 MiB of archived values in memory.
     pub const DEFAULT: Archiving = Archiving {
         recent_changes: 4_096,
         recent_bytes: 4 << 20,
@@ -65,7 +65,8 @@ impl Archiving {
 /// etcd's error for more learners than `--max-learners` allows.
 pub const TOO_MANY_LEARNERS: &str = "membership: too many learner members in cluster";
 
-/// The default of `Config::step_keys_max`.
+/// The default of `Config::step_keys_max`. It must not exceed the member's `SLICE_BUDGET`, which
+/// bounds how long one request may delay all others.
 pub const STEP_KEYS_MAX: usize = 5_000;
 
 /// The default of `--initial-cluster-token`.
@@ -188,16 +189,18 @@ pub struct Config {
     /// Whether a leader gives a follower its read index without a round of heartbeats where the two
     /// are a quorum. etcd never does, so a simulation that is to predict etcd turns it off.
     pub direct_follower_reads: bool,
-    /// Whether a busy member saves messages on reads: rounds linger for more readers, and a leader
-    /// asks the fastest quorum first. etcd does neither.
+    /// Whether a busy member saves messages on linearizable reads. It briefly delays a read index
+    /// request so that more reads can share it, and as a leader it sends the confirming heartbeats
+    /// to the fastest quorum first. etcd does neither.
     pub thrifty_reads: bool,
     /// Whether lease renewals avoid three waits that they have in etcd: for a defragmentation of
     /// the leader, for its unapplied entries if they are forwarded, and for a deposed leader.
     pub prompt_renewals: bool,
     /// `None` keeps all values in memory.
     pub archiving: Option<Archiving>,
-    /// A worker makes the watch events of a revision, or searches the keys of a lock or an
-    /// election, if there are more keys than this.
+    /// The most keys that one task, such as building the watch events of a revision or searching
+    /// the keys of a lock, may visit within a step. A larger task goes to a background worker, so
+    /// that it does not stall the member.
     pub step_keys_max: usize,
     /// Planted defects; they have an effect only in a build with the `planted` feature.
     pub planted: Planted,
@@ -307,7 +310,9 @@ impl Config {
         self.discovery_srv.clear();
     }
 
-    /// How long a request may wait (contract-cluster.md, section 4.2).
+    /// How long a request may wait (contract-cluster.md, section 4.2). As in etcd, it is five
+    /// seconds for queueing, computation and disk I/O, and two election timeouts for a possible
+    /// change of leader.
     pub fn request_timeout(&self) -> Duration {
         Duration::from_secs(5) + Duration::from_millis(2 * self.election_timeout_ms)
     }

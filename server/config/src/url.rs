@@ -216,6 +216,7 @@ fn parse_body(text: &str) -> Result<Url, String> {
             return Err("first path segment in URL cannot contain colon".to_owned());
         }
     }
+    // As in Go, `///a` without a scheme is a path, and not an empty authority followed by `/a`.
     let with_authority = !url.scheme.is_empty() || !rest.starts_with("///");
     let path = match rest.strip_prefix("//").filter(|_| with_authority) {
         Some(rest) => {

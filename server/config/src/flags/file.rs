@@ -174,7 +174,7 @@ fn store_entry(
         Effect::Unsupported if !is_zero(value) => return Err("this is not supported".to_owned()),
         Effect::Unsupported | Effect::Unused => return Ok(()),
     };
-    // Settings that have no flag are lists and booleans.
+    // A setting without a flag is a list or a boolean. `convert` ignores the kind of a boolean.
     let kind = find(name, compat).map_or(ValueKind::List, |flag| flag.kind);
     if let Some(value) = convert(name, kind, key.shape, value)? {
         if let (ValueKind::Gates, Value::Text(text)) = (kind, &value) {
@@ -206,6 +206,7 @@ fn convert(
         (Shape::Uint(_), _) if name == "self-signed-cert-validity" && is_zero(value) => None,
         (Shape::Uint(_), _) => value.as_u64().map(Value::Uint),
         (_, Json::String(text)) if kind == ValueKind::Text => Some(Value::Text(text.clone())),
+        // Only strings and lists reach the remaining arms. An empty one counts as missing.
         _ if is_zero(value) => None,
         (Shape::UrlParts, Json::Array(all)) => {
             value::parse(kind, &all.iter().map(url).collect::<Vec<_>>().join(","))

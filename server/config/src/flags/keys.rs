@@ -192,6 +192,7 @@ pub fn file_keys(compat: CompatVersion) -> Vec<Key> {
     for flag in TABLE.iter().filter(|flag| flag.is_in(compat)) {
         let effect = Sets(flag.name);
         let is_nested = keys.iter().any(|key| key.effect == effect && key.path.contains('.'));
+        // Only the v2 proxy of 3.5 reads `discovery-fallback` from a file.
         let is_only_flag = NOT_AT_THE_TOP.contains(&flag.name)
             || flag.name == "discovery-fallback" && compat > V3_5;
         if !is_nested
@@ -261,6 +262,7 @@ fn shape_of(name: &str, kind: ValueKind) -> Option<Shape> {
         ValueKind::Uint => Uint(u64::MAX),
         ValueKind::Uint32 => Uint(u32::MAX.into()),
         ValueKind::Duration => Nanos,
+        // In a file, `host-whitelist` is one string with commas, unlike the other lists.
         ValueKind::List | ValueKind::Set if name != "host-whitelist" => Texts,
         _ => Text,
     })

@@ -226,7 +226,8 @@ fn store_flag(
     settings: &mut Settings,
     features: &mut Features,
 ) -> Result<(), String> {
-    // The program has replaced the invalid bytes of its arguments and variables.
+    // `main` converts arguments and variables lossily, so U+FFFD marks bytes that were not UTF-8.
+    // A value that really contains U+FFFD looks the same, and is refused too.
     if text.contains(char::REPLACEMENT_CHARACTER) {
         return Err("not UTF-8".to_owned());
     }
@@ -236,7 +237,8 @@ fn store_flag(
             features.set(text)?;
             Some(Value::Text(features.to_string()))
         }
-        // Naming one URL of the list again leaves the others in place.
+        // As in etcd, a new value replaces the list, unless it is a single URL that the list
+        // already contains.
         ValueKind::Urls | ValueKind::UrlsOrAll if is_listed(flag.name) => None,
         kind => value::parse(kind, text).map_err(|error| error.to_string())?,
     };

@@ -61,6 +61,7 @@ impl Config {
     }
 
     fn identity_fields(&self) -> Vec<(&'static str, String)> {
+        // A discovery URL or token takes the place of the cluster token.
         let token = [&self.discovery, &self.discovery_token, &self.initial_cluster_token];
         let token = token.into_iter().find(|token| !token.is_empty());
         let mut members: Vec<&str> = self.initial_cluster.split(',').collect();

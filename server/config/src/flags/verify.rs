@@ -41,7 +41,8 @@ pub(super) fn verify(
                     Use only --warning-unary-request-duration"
             .into());
     }
-    // In 3.6, it is an error to set both a flag and the `experimental-` flag that it replaces.
+    // In 3.6, it is an error to set both a flag and the `experimental-` flag that it replaces. The
+    // pair above is exempt, because it conflicts only if both of its values are nonzero.
     for new in settings.explicit().filter(|name| !unary_warning_flags.contains(name)) {
         let old = format!("experimental-{new}");
         if compat == V3_6 && settings.is_explicit(&old) {
@@ -109,6 +110,7 @@ fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), Inva
     if settings.is_on("enable-log-rotation") {
         let streams = ["default", "stderr", "stdout"];
         let files = outputs.iter().filter(|output| !streams.contains(&output.as_str())).count();
+        // Like etcd, this accepts several outputs of which none is a file.
         if files > 1 || files == 0 && outputs.len() == 1 {
             return Err("--log-outputs requires a single file path when \
                         --log-rotate-config-json is defined"

@@ -72,7 +72,9 @@ fn schedule(since: &str, until: &str) -> String {
     format!(" in {since} and will be decommissioned in {until}.")
 }
 
-/// The removal schedule and replacement of an `experimental-` flag. Some have no warning.
+/// The end of the warning about an `experimental-` flag, which names its removal schedule and its
+/// replacement. Returns `None` for other flags, and for those about which etcd does not warn. The
+/// special cases reproduce etcd's inconsistent quotes, dashes and version prefixes.
 fn experimental(flag: &str) -> Option<String> {
     let name = flag.strip_prefix("experimental-")?;
     let is_tracing = name.contains("distributed-tracing");

@@ -277,6 +277,7 @@ impl<'a> Deletes<'a> {
         }
     }
 
+    /// Inserts a nonempty range, and merges it with the ranges that it overlaps or touches.
     fn add_range(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
         while let Some((&other, &other_end)) = self.ranges.range(..=end).next_back() {
             if other_end < start {
@@ -289,6 +290,7 @@ impl<'a> Deletes<'a> {
         self.ranges.insert(start, end);
     }
 
+    /// Adds the other deletions. Like `union`, it visits only the smaller of two collections.
     fn extend(&mut self, mut other: Deletes<'a>) {
         self.keys = union(take(&mut self.keys), other.keys);
         if self.ranges.len() < other.ranges.len() {
@@ -299,6 +301,9 @@ impl<'a> Deletes<'a> {
         }
     }
 
+    /// Whether any of the keys is deleted. Both branches give the same answer. The choice between
+    /// them iterates over the smaller collection, so that many nested transactions do not take
+    /// quadratic time.
     fn cover_any(&self, keys: &BTreeSet<&'a [u8]>) -> bool {
         if keys.len() < self.ranges.len() {
             return keys.iter().any(|key| self.cover(key));

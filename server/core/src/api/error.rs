@@ -1,6 +1,6 @@
 //! etcd's errors. The exact text is the contract, since clients match on it. Source:
-//! contract-api.md, section 7. Where etcd's error mapping leaks a different code onto the wire than
-//! the table lists, the table's code is used (contract-api.md, section 13).
+//! contract-api.md, section 7. etcd sends two errors with the code `Unknown`, although its package
+//! `rpctypes` gives them other codes. detcd follows `rpctypes` (contract-api.md, section 13).
 
 use std::fmt;
 

@@ -23,7 +23,8 @@ pub use tokens::Tokens;
 pub const ROOT: &str = "root";
 
 /// Expired tokens are not swept while a member keeps fewer than this. The value is a chosen
-/// margin, which trades a little memory for fewer sweeps.
+/// margin, which trades a little memory for fewer sweeps. After a sweep, the number of tokens must
+/// also double before the next one, so that the cost for each added token stays constant.
 const KEPT_MIN: usize = 1_024;
 
 /// The identity behind a request, as recorded in its log entry.

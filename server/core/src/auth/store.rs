@@ -272,6 +272,7 @@ impl AuthStore {
         if !root.is_root() {
             return Err(ApiError::RootRoleMissing);
         }
+        // As in etcd, enabling leaves the auth revision unchanged, although disabling raises it.
         self.is_enabled = true;
         let line = LogLine::info("enabled authentication");
         Ok(Some(Changed { rows: vec![Row::Enabled], line, logged_out: None }))
@@ -294,6 +295,7 @@ impl AuthStore {
         Changed { rows, line: LogLine::info(text), logged_out: None }
     }
 
+    /// Stores a new or changed user, and increments the auth revision.
     fn record_user_change(&mut self, user: User, text: &str) -> Changed {
         let name = user.name.clone();
         self.put_user(user);
@@ -302,6 +304,7 @@ impl AuthStore {
         Changed { line: changed.line.with("user-name", user_name), ..changed }
     }
 
+    /// Stores a new or changed role, and increments the auth revision.
     fn record_role_change(&mut self, role: Role, text: &str) -> Changed {
         let name = role.name.clone();
         self.put_role(role);
@@ -321,7 +324,7 @@ impl AuthStore {
         let options = options.unwrap_or(UserAddOptions { no_password: false });
         let password =
             if options.no_password { Bytes::new() } else { decode_hash(&hashed_password)? };
-        // A new user starts without tokens.
+        // A token that was issued to an earlier user of this name must not be valid for this one.
         let logged_out = Some(LoggedOut::User(name.clone()));
         let user = User { name: name.into(), password, roles: Vec::new(), options: Some(options) };
         Ok(Changed { logged_out, ..self.record_user_change(user, "added a user") })
@@ -356,6 +359,7 @@ impl AuthStore {
 
     fn grant_role(&mut self, name: &str, role: String) -> Result<Option<Changed>, ApiError> {
         let mut user = self.existing_user(name)?;
+        // As in etcd, the root role can be granted without having been created.
         if role != ROOT && !self.roles.contains_key(role.as_bytes()) {
             return Err(ApiError::RoleNotFound);
         }

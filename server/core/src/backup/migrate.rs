@@ -56,6 +56,7 @@ pub fn migrate(
     // As in etcd, a version that cannot be parsed counts as missing.
     let current = match meta.storage_version().ok().flatten() {
         Some(version) => version.major_minor(),
+        // etcd 3.5 stores a term but no storage version, and older releases store neither.
         None if meta.mark()?.term > 0 => UNWRITTEN_VERSION,
         None => {
             let text = "failed to detect storage version. Please make sure you are using data dir \
@@ -111,6 +112,8 @@ fn refusal(
     let newest = Version::parse(compat.cluster_version()).expect("the constant is a version");
     let highest = current.max(target);
     if *highest > newest {
+        // A migration moves one minor version at a time, and the message names the first unknown
+        // version on the way.
         let unknown = if target > current { newest.next_minor() } else { current.clone() };
         return plan(format!("version {:?} is not supported", unknown.to_string()));
     }

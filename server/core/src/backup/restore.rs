@@ -203,6 +203,7 @@ fn change_database(
         bump(&tx, settings, &mut changes, lines)?;
     }
     let ids = cluster.members.iter().map(|member| member.id);
+    // The identity appears only in log lines, where etcdutl reports a local member ID of 0.
     let identity = Identity { cluster: cluster_id(ids), member: MemberId(0) };
     let mut membership = Membership::default();
     for member in &cluster.members {
@@ -289,6 +290,7 @@ fn write_files(
     let ids = cluster.members.iter().map(|member| member.id);
     let metadata = encode_metadata(cluster.local, cluster_id(ids));
     let mut wal = Wal::create(Arc::clone(disk), &wal_dir.path, WalSettings::ETCD, metadata)?;
+    // As in etcdutl, every restored member has voted for the first member in term 1.
     let vote = cluster.members.first().map_or(0, |member| member.id.0);
     let hard_state = HardState { vote, ..bootstrap_state(&cluster.members) };
     let entries = bootstrap_entries(&cluster.members, settings.compat);

@@ -94,6 +94,7 @@ impl AuthStore {
         if !self.is_enabled {
             return Ok(());
         }
+        // Auth revisions start at 1, so only an anonymous caller has the revision 0.
         if caller.revision == 0 {
             return Err(ApiError::UserEmpty);
         }

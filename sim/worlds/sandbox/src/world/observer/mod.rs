@@ -7,6 +7,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detcd::config::value::parse_bool;
 use detsim_hosts::wal::WalReader;
 use detsim_kernel::disk::Disk;
 use detsim_record::{Internals, MemberIndex, RaftState, Ready, StatusSample, Time, WalSync};
@@ -50,10 +51,9 @@ impl Observer {
     pub fn started(&mut self, member: MemberIndex, incarnation: u32, flags: &[(String, String)]) {
         let host = member.entry_in(&mut self.hosts);
         host.server = Some((incarnation, WalReader::default()));
-        if flags
-            .iter()
-            .any(|(name, value)| UNRELIABLE_WAL_FLAGS.contains(&&**name) && value != "false")
-        {
+        if flags.iter().any(|(name, value)| {
+            UNRELIABLE_WAL_FLAGS.contains(&&**name) && parse_bool(value) != Some(false)
+        }) {
             self.unreliable.insert(host.generation);
         }
     }

@@ -82,3 +82,12 @@ fn there_is_no_log_with_a_gap_or_a_fork() {
     assert_eq!(terms(&[(0, segment(&[(1, 1, ""), (3, 1, "")]))]), [0_u64; 0]);
     assert_eq!(terms(&[(0, segment(&[(1, 1, "a")])), (1, segment(&[(1, 1, "b")]))]), [0_u64; 0]);
 }
+
+#[test]
+fn a_flag_that_is_off_in_any_spelling_keeps_the_wal_reliable() {
+    for (value, is_reliable) in [("false", true), ("0", true), ("False", true), ("true", false)] {
+        let mut observer = Observer::default();
+        observer.started(MemberIndex(0), 0, &[("unsafe-no-fsync".to_owned(), value.to_owned())]);
+        assert_eq!(observer.unreliable.is_empty(), is_reliable, "{value}");
+    }
+}

@@ -14,7 +14,7 @@ use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, SnapshotTransfer,
     StatusSample, Time,
 };
-use detsim_servers::{Flags, Place, add_defaults, goroutines, log, tls, tool};
+use detsim_servers::{Flags, Place, Server, add_defaults, goroutines, log, tls, tool};
 use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use litemap::LiteMap;
 
@@ -51,8 +51,10 @@ pub struct Member {
     pub files: BTreeMap<String, Bytes>,
     /// The parts of the PEM files among `files`, by their paths.
     pub pem_files: LiteMap<String, PemFile>,
-    /// The versions of the servers that it has run.
+    /// The versions of the servers that it has run, in the order of their first start.
     pub servers: Vec<String>,
+    /// The server that it has started last, whose tools its sidecars get.
+    pub last_server: Option<Server>,
     /// The standard output of its last tool.
     pub output: Vec<u8>,
 }
@@ -137,6 +139,7 @@ impl Hosts for SandboxWorld {
         if !self.members[member].servers.contains(&server.version) {
             self.members[member].servers.push(server.version.clone());
         }
+        self.members[member].last_server = Some(server.clone());
         // Start the process, with a monitor that polls its status.
         let delay = self.start_delay(member, flag("heartbeat-interval"));
         let processor = self.processor(member, &server.program);

@@ -256,9 +256,8 @@ impl OnKernel for SandboxWorld {
     }
 
     fn installation(&self, member: MemberIndex) -> Installation {
-        let Member { hostname, files, servers, .. } = &self.members[member];
-        let newest = self.servers.iter().find(|server| servers.last() == Some(&server.version));
-        let server = newest.unwrap_or(&self.servers[0]);
+        let Member { hostname, files, last_server, .. } = &self.members[member];
+        let server = last_server.as_ref().unwrap_or(&self.servers[0]);
         let tools = [
             ("etcd", server.program.clone()),
             ("etcdctl", server.program.with_file_name("etcdctl")),

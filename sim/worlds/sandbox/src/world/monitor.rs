@@ -60,10 +60,12 @@ pub struct Monitor {
     host: HostId,
     client: Clients,
     connections: Connections,
+    /// The number of calls so far, which is also the ID of the last one.
     calls: u32,
-    /// The server has changed since the last call was made.
+    /// Whether another call is needed, because the server has changed or the last call has failed.
     is_due: bool,
     last_call: LastCall,
+    /// Whether a `Task::Probe` is scheduled.
     has_timer: bool,
     /// Whether the server has refused the last call, and the other way of authenticating is yet to
     /// be tried.
@@ -126,6 +128,7 @@ impl Monitor {
         self.arm(kernel);
     }
 
+    /// Schedules the timer after which the next call is made, unless it is scheduled already.
     fn arm(&mut self, kernel: &mut Kernel) {
         if !self.has_timer {
             self.has_timer = true;
@@ -137,14 +140,18 @@ impl Monitor {
     /// clients. Returns whether a status has arrived.
     pub fn handle(&mut self, kernel: &mut Kernel, event: Event, credentials: &Credentials) -> bool {
         let is_timer = matches!(event, Event::Task(_));
-        self.has_timer &= !is_timer;
+        if is_timer {
+            self.has_timer = false;
+        }
         self.connections.handle(kernel, &mut self.client, event);
         let mut has_status = false;
         while let Some(ClientEvent::Completed(_, outcome)) = self.client.events.pop_front() {
-            self.answered(&outcome);
+            self.complete_call(&outcome);
             has_status |= matches!(outcome, Outcome::Ok(_));
         }
-        self.is_due &= !self.seen.is_removed;
+        if self.seen.is_removed {
+            self.is_due = false;
+        }
         if is_timer && self.is_due && self.last_call == LastCall::Completed {
             self.is_due = false;
             self.calls += 1;
@@ -152,6 +159,7 @@ impl Monitor {
             let op = OpId(self.calls);
             self.client.credentials =
                 if self.uses_token { credentials.clone() } else { Credentials::None };
+            // The member is the client's only endpoint, so its index is 0.
             self.connections
                 .lend(kernel, |sockets| self.client.invoke(sockets, op, 0, &Call::Status, TIMEOUT));
         }
@@ -161,22 +169,14 @@ impl Monitor {
         has_status
     }
 
-    fn answered(&mut self, outcome: &Outcome) {
+    /// Updates `seen` with the outcome of the pending call, or plans a retry if it has failed.
+    fn complete_call(&mut self, outcome: &Outcome) {
         let is_latest = self.last_call == LastCall::Pending;
         self.last_call = LastCall::Completed;
         let Outcome::Ok(Reply { header, body: Body::Status { leader, raft_applied_index, .. } }) =
             outcome
         else {
-            // etcd 3.6 reports its status only to root, and a token may be out of date. So the call
-            // is tried both with and without credentials. A server that refuses both is not polled
-            // until it changes again.
-            // An outcome has only the error's text, and the prefix marks the server's own errors.
-            let is_refused =
-                matches!(outcome, Outcome::Fail(why) if why.starts_with("etcdserver: "));
-            self.is_due |= !(is_refused && self.was_refused);
-            self.was_refused = is_refused && !self.was_refused;
-            self.uses_token = !self.uses_token;
-            return;
+            return self.plan_retry(outcome);
         };
         self.was_refused = false;
         let seen = &mut self.seen;
@@ -189,5 +189,20 @@ impl Monitor {
             seen.leader = *leader;
             seen.term = header.raft_term;
         }
+    }
+
+    /// Decides how to go on after a failed call. etcd 3.6 reports its status only to root, and a
+    /// token may be out of date, so calls alternate between sending and omitting the credentials.
+    /// A server that refuses both ways is not polled until it changes again.
+    fn plan_retry(&mut self, failure: &Outcome) {
+        // An outcome has only the error's text, and the prefix marks the server's own errors.
+        let is_refused = matches!(failure, Outcome::Fail(why) if why.starts_with("etcdserver: "));
+        if is_refused && self.was_refused {
+            self.was_refused = false;
+        } else {
+            self.was_refused = is_refused;
+            self.is_due = true;
+        }
+        self.uses_token = !self.uses_token;
     }
 }

@@ -88,6 +88,7 @@ struct Shared {
     tap: Option<Tap>,
 }
 
+/// The faults, processes and connections of all links.
 #[derive(Debug, Default)]
 struct Links {
     /// The relays have been dropped, so their threads end.
@@ -102,10 +103,12 @@ struct Links {
     processes: BTreeMap<MemberIndex, u32>,
     /// The process groups of applications, by host.
     apps: BTreeMap<MemberIndex, u32>,
+    /// The connections that are being relayed, by their numbers.
     connections: BTreeMap<u64, Connection>,
     /// Connections that were dialed during a partition and wait for it to heal.
     waiting: BTreeMap<u64, (Link, TcpStream)>,
-    next_connection: u64,
+    /// The number of the newest connection. Numbers begin at 1.
+    last_connection: u64,
 }
 
 #[derive(Debug)]
@@ -138,7 +141,7 @@ impl Links {
     }
 
     /// Counts effects of faults on a link.
-    fn count(&mut self, link: Link, effect: FaultEffect, number: i64) {
+    fn count_effect(&mut self, link: Link, effect: FaultEffect, number: i64) {
         self.effects.entry(link).or_default().add_many(effect, number);
     }
 }
@@ -243,7 +246,7 @@ impl Relays {
             }
             broken += 1;
         }
-        state.count(link, FaultEffect::ConnectionBroken, broken);
+        state.count_effect(link, FaultEffect::ConnectionBroken, broken);
     }
 
     /// The fault effects on a link so far.
@@ -299,15 +302,16 @@ impl Shared {
     /// meanwhile, or on shutdown: what its dialer has already sent is then never delivered.
     fn admit(&self, link: Option<Link>, downstream: &TcpStream) -> io::Result<Option<u64>> {
         let mut state = self.lock();
-        state.next_connection += 1;
-        let number = state.next_connection;
+        state.last_connection += 1;
+        let number = state.last_connection;
         let Some(cut) = link.filter(|link| state.cuts.contains(link)) else {
             return Ok((!state.is_over).then_some(number));
         };
-        state.count(cut, FaultEffect::ConnectUnanswered, 1);
+        state.count_effect(cut, FaultEffect::ConnectUnanswered, 1);
         state.waiting.insert(number, (cut, downstream.try_clone()?));
         drop(state);
         let has_healed = self.await_passage(link, Instant::now());
+        // `break_waiting` removes the entry of a connection that it breaks.
         let is_intact = self.lock().waiting.remove(&number).is_some();
         Ok((has_healed && is_intact).then_some(number))
     }
@@ -319,10 +323,10 @@ impl Shared {
         let Some(link) = link else { return now };
         let mut state = self.lock();
         if state.cuts.contains(&link) {
-            state.count(link, FaultEffect::ByteHeld, bytes as i64);
+            state.count_effect(link, FaultEffect::ByteHeld, bytes as i64);
         }
         let Some(quality) = state.qualities.get(&link).cloned() else { return now };
-        state.count(link, FaultEffect::ByteSlowed, bytes as i64);
+        state.count_effect(link, FaultEffect::ByteSlowed, bytes as i64);
         let (low, high) = quality.latency;
         let drawn_ns = draws.duration(low, high).as_nanos() as u64;
         let mut latency = Duration::from_nanos(draws.with_tail(drawn_ns, quality.tail_per_10k));

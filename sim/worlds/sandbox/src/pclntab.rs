@@ -21,7 +21,7 @@ pub struct Table<'a> {
     index: u64,
     /// The base that is added to the offsets of records.
     records: u64,
-    /// It is read only from Go 1.16 on.
+    /// It is `None` before Go 1.16, whose line tables this module does not read.
     lines: Option<LineTables>,
 }
 
@@ -74,8 +74,9 @@ fn find<'a>(file: &object::File<'a>, section: &str, start: [u8; 8]) -> Option<(u
 impl<'a> Table<'a> {
     /// `None` if the file is no Go program, or its table has an unknown layout.
     pub fn of(file: &object::File<'a>) -> Option<Table<'a>> {
-        let own =
-            file.sections().find(|it| it.name().is_ok_and(|name| name.ends_with(".gopclntab")));
+        let own = file
+            .sections()
+            .find(|section| section.name().is_ok_and(|name| name.ends_with(".gopclntab")));
         let (address, bytes) = match own {
             Some(section) => (section.address(), section.data().ok()?),
             // A C linker may merge the table into another section.
@@ -90,9 +91,9 @@ impl<'a> Table<'a> {
         // the second counts the functions. In Go 1.2, the index follows them directly.
         let oldest = Table { bytes, width: 8, index: 16, ..Table::default() };
         let word = |index: u64| oldest.number(8 * index, 8);
-        // The magic numbers are those of Go 1.2, 1.16, 1.18 and 1.20. `first` is the index of the
-        // header word at which the offsets begin. From 1.18 on, word 3 may hold the base address.
-        let (width, text, first) = match oldest.number(0, 4)? {
+        // The magic numbers are those of Go 1.2, 1.16, 1.18 and 1.20. From 1.18 on, addresses are
+        // four bytes wide and relative to a base, which word 3 may hold.
+        let (width, text, first_offset_word) = match oldest.number(0, 4)? {
             0xffff_fffb => return Some(oldest),
             0xffff_fffa => (8, 0, 3),
             0xffff_fff0 | 0xffff_fff1 => {
@@ -100,7 +101,8 @@ impl<'a> Table<'a> {
             }
             _ => return None,
         };
-        let offset = |nth: u64| word(first + nth).filter(|at| *at < bytes.len() as u64);
+        // The header lists the offsets of the names, units, files, values and index, in this order.
+        let offset = |nth: u64| word(first_offset_word + nth).filter(|at| *at < bytes.len() as u64);
         let names = offset(0)?;
         let index = offset(4)?;
         let lines = Some(LineTables { units: offset(1)?, files: offset(2)?, values: offset(3)? });
@@ -120,6 +122,8 @@ impl<'a> Table<'a> {
 
     /// All functions, by address; `None` if the table is damaged.
     pub fn functions(&self) -> Option<Vec<Function<'a>>> {
+        // The index alternates between a function's address and the offset of its record, and ends
+        // with the address after the last function. Word 1 of the header counts the functions.
         let word = |nth: u64| self.number(self.index + nth * self.width, self.width);
         let address = |nth: u64| self.text.checked_add(word(2 * nth)?);
         let function = |nth: u64| {
@@ -134,6 +138,8 @@ impl<'a> Table<'a> {
     pub fn files(&self, function: &Function<'_>) -> Option<Spans<&'a str>> {
         let LineTables { units, files, .. } = self.lines?;
         let unit = self.number(function.fields + UNIT, 4)?;
+        // A unit has a list of four-byte offsets of file names. `unit` is the index at which the
+        // function's list begins, and `file` counts from there.
         let name =
             |file: u32| self.string(files + self.number(units + 4 * (unit + u64::from(file)), 4)?);
         let spans = self.values(function, PC_FILE)?.into_iter();
@@ -157,6 +163,7 @@ impl<'a> Table<'a> {
         let mut value = u32::MAX;
         loop {
             let change = varint()? as u32;
+            // A change of 0 ends the table, except in the first pair.
             if change == 0 && !spans.is_empty() {
                 return Some(spans);
             }

@@ -113,7 +113,7 @@ fn key(number: usize) -> Bytes {
     format!("/registry/{kind}/namespace-{namespace:03}/object-{name:08x}-{number}").into()
 }
 
-/// The key and the range end of a kind's objects.
+/// The key and the range end of a kind's objects. In ASCII, `0` is the character after `/`.
 fn prefix(kind: &str) -> (Bytes, Bytes) {
     (format!("/registry/{kind}/").into(), format!("/registry/{kind}0").into())
 }
@@ -249,6 +249,7 @@ impl ApiServer {
             let Some(last) = page.kvs.last().filter(|_| page.more) else {
                 return self.check_pods(found);
             };
+            // Appending a zero byte gives the smallest key after the last one.
             request.key = [&last.key[..], b"\0"].concat().into();
             if request.revision == 0 {
                 request.revision = page.header.map_or(0, |header| header.revision);
@@ -259,12 +260,13 @@ impl ApiServer {
     /// Writes the first `count` objects, and waits until the watchers have seen it.
     fn write(&mut self, count: usize) -> io::Result<Vec<u64>> {
         let next = self.revision() + 1;
+        // `KINDS` repeats "pods" in adjacent entries, and each kind gets only one watch.
         let mut kinds = KINDS.to_vec();
         kinds.dedup();
         for kind in kinds {
             self.watch(kind, next);
         }
-        let take = |server: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
+        let on_response = |server: &mut ApiServer, number: usize, answer: pb::TxnResponse| {
             server.revisions[number] = answer.header.map_or(0, |header| header.revision);
             server.pod_writes += u64::from(kind_of(number) == "pods");
             check_count("writes succeeded", answer.succeeded.into(), 1)
@@ -273,15 +275,17 @@ impl ApiServer {
             "/etcdserverpb.KV/Txn",
             count,
             ApiServer::conditional_put,
-            take,
+            on_response,
         )?;
         self.writes += count as u64;
         self.await_events(count as u64)?;
         Ok(latencies)
     }
 
-    /// The transaction that puts an object if it is unchanged, and otherwise reads it.
+    /// The transaction that puts an object if it is unchanged. As in Kubernetes, a failed update
+    /// reads the object instead, and a failed creation does nothing.
     fn conditional_put(&self, number: usize) -> pb::TxnRequest {
+        // `writes` differs between passes, so an update changes the object's value.
         let seed = number + self.writes as usize;
         // The primes scatter the value's position in `noise`, and its size.
         let at = seed * 7_919 % (self.noise.len() - VALUE_MAX);
@@ -305,12 +309,13 @@ impl ApiServer {
     fn get(&mut self) -> io::Result<Vec<u64>> {
         let request =
             |_: &ApiServer, number| pb::RangeRequest { key: key(number), ..Default::default() };
-        let take = |_: &mut ApiServer, _, response: pb::RangeResponse| {
+        let on_response = |_: &mut ApiServer, _, response: pb::RangeResponse| {
             check_count("objects", response.kvs.len() as u64, 1)
         };
-        self.call_concurrently(RANGE, self.revisions.len(), request, take)
+        self.call_concurrently(RANGE, self.revisions.len(), request, on_response)
     }
 
+    /// Opens a watch of a kind. The watches are spread over the connections.
     fn watch(&mut self, kind: &str, start_revision: i64) {
         let (key, range_end) = prefix(kind);
         let create = pb::WatchCreateRequest {
@@ -338,13 +343,13 @@ impl ApiServer {
     }
 
     /// Makes `count` unary calls, `WRITERS` at a time. `request` builds the call with each number,
-    /// and `take` checks its response. Returns their latencies.
+    /// and `on_response` handles its response. Returns their latencies.
     fn call_concurrently<Q: Message, A: Message + Default>(
         &mut self,
         method: &'static str,
         count: usize,
         request: impl Fn(&ApiServer, usize) -> Q,
-        take: impl Fn(&mut ApiServer, usize, A) -> io::Result<()>,
+        on_response: impl Fn(&mut ApiServer, usize, A) -> io::Result<()>,
     ) -> io::Result<Vec<u64>> {
         let mut numbers = 0..count;
         let mut waiting = BTreeMap::new();
@@ -360,7 +365,7 @@ impl ApiServer {
                 let ChannelEvent::Message { stream, message, .. } = event else { continue };
                 let Some((number, began)) = waiting.remove(&(index, stream)) else { continue };
                 latencies.push(began.elapsed().as_nanos() as u64);
-                take(self, number, A::decode(message)?)?;
+                on_response(self, number, A::decode(message)?)?;
             }
         }
         Ok(latencies)
@@ -377,19 +382,19 @@ impl ApiServer {
         last.ok_or_else(|| io::Error::other(format!("{method} has ended without a response")))
     }
 
-    /// Makes a call at the first member, and gives each of its responses to `take`.
+    /// Makes a call at the first member, and gives each of its responses to `on_response`.
     fn stream<A: Message + Default>(
         &mut self,
         method: &'static str,
         request: &impl Message,
-        mut take: impl FnMut(A),
+        mut on_response: impl FnMut(A),
     ) -> io::Result<()> {
         let own = (0, self.callers[0].call(method, &framed(request)));
         loop {
             for (index, event) in self.exchange()? {
                 match event {
                     ChannelEvent::Message { stream, message, .. } if (index, stream) == own => {
-                        take(A::decode(message)?);
+                        on_response(A::decode(message)?);
                     }
                     ChannelEvent::Ended { stream, .. } if (index, stream) == own => return Ok(()),
                     _ => {}

@@ -33,9 +33,10 @@ impl Databases {
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
             let mut meta = [0; META_BYTES];
+            // For a directory, `meta` stays zero, so the `else` branch lists it.
             disk.peek(&path, 0, &mut meta);
             if meta[HEADER_BYTES..].starts_with(&MAGIC)
-                && let Some(length) = disk.extent(&path).map(|it| it.len)
+                && let Some(length) = disk.extent(&path).map(|extent| extent.len)
             {
                 let is_new = self.0.insert((length, digest(&meta)));
                 if is_new && let Some(database) = database(disk, &path) {

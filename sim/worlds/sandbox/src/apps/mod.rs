@@ -53,7 +53,8 @@ pub struct WithApps<W> {
     /// The processor time of the processes that have ended.
     cpu_time: Duration,
     /// The checksums of the real machine's files that the ended processes have read.
-    read: BTreeSet<String>,
+    checksums_read: BTreeSet<String>,
+    /// The commands that sidecars have forwarded, and that wait for an answer.
     commands: Commands,
 }
 
@@ -63,10 +64,12 @@ struct AppHost {
     output: Output,
     /// Its process has exited with code 0, and is not reaped yet.
     has_succeeded: bool,
-    /// The sandbox has refused its process something.
+    /// The sandbox has refused its process something. The process's last words are then reported,
+    /// because they may show what the refusal has caused.
     was_refused: bool,
     /// If it is a sidecar, the member on whose host it runs.
     on: Option<MemberIndex>,
+    /// The databases on its disk that the runner has been told of.
     databases: Databases,
 }
 
@@ -89,7 +92,7 @@ impl<W: OnKernel> WithApps<W> {
             between_apps: BTreeMap::new(),
             happened: VecDeque::new(),
             cpu_time: Duration::ZERO,
-            read: BTreeSet::new(),
+            checksums_read: BTreeSet::new(),
             commands: Commands::default(),
         }
     }
@@ -99,12 +102,14 @@ impl<W: OnKernel> WithApps<W> {
         self.apps.get_mut(&host).expect("it is an application's host")
     }
 
-    fn cannot(&self, what: &str, host: MemberIndex) -> WorldError {
+    /// The error for an application that needs what the sandbox lacks. `what` follows "cannot".
+    fn unsupported(&self, what: &str, host: MemberIndex) -> WorldError {
         let name = &self.inner.members()[host.0].0;
         let what = format!("{what}, for {name}; `--world process` runs any program");
         WorldError::Unsupported { world: self.inner.name(), what }
     }
 
+    /// Describes an application's process. Fails if its program or one of its files is missing.
     fn command(&self, program: &Program) -> Result<Command, WorldError> {
         self.check_program(program)?;
         let mut files = Command::certificates(self.tls);
@@ -112,8 +117,8 @@ impl<W: OnKernel> WithApps<W> {
         files.extend(program.files.iter().filter_map(|name| self.filled_in(name, program)));
         let Program { arguments, environment, .. } =
             program.with_certificates(&format!("/{CERTIFICATES}"));
-        let own = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.to_owned());
-        let environment = environment.into_iter().chain([own]);
+        let sdk_output = (app::SDK_OUTPUT.to_owned(), SDK_DEVICE.to_owned());
+        let environment = environment.into_iter().chain([sdk_output]);
         Ok(Command {
             program: program.name.clone().into(),
             inputs: self.inputs.clone(),
@@ -154,7 +159,7 @@ impl<W: OnKernel> WithApps<W> {
         let mut command = Command { wipes_disk, ..self.command(program)? };
         self.equip_sidecar(host, &mut command);
         let process = Process::launch(self.testbed_mut(), host, command);
-        let process = process.map_err(|unavailable| self.cannot(&unavailable.0, host))?;
+        let process = process.map_err(|unavailable| self.unsupported(&unavailable.0, host))?;
         self.testbed_mut().hosts[host].exit = None;
         let app = self.app(host);
         app.process = Some(process);
@@ -163,6 +168,8 @@ impl<W: OnKernel> WithApps<W> {
         Ok(())
     }
 
+    /// Hands an event of the kernel to an application's process, unless it belongs to a command
+    /// that a sidecar forwards.
     fn handle(&mut self, host: MemberIndex, event: Event) {
         if let Event::Crashed = event {
             let exit = self.testbed_mut().crashed(host);
@@ -178,6 +185,7 @@ impl<W: OnKernel> WithApps<W> {
         }
     }
 
+    /// Turns a report of an application's process into events for the runner.
     fn report(&mut self, host: MemberIndex, report: Report) {
         let now = self.inner.now();
         let events = match report {
@@ -209,10 +217,10 @@ impl<W: OnKernel> WithApps<W> {
                 let what = what + &symbols::place(program, &stack);
                 self.testbed_mut().kernel.kill(host_of(host));
                 self.reap(host);
-                return self.happened.push_back(WorldEvent::Failed(self.cannot(&what, host)));
+                return self.happened.push_back(WorldEvent::Failed(self.unsupported(&what, host)));
             }
         };
-        self.tell(host, events);
+        self.queue_events(host, events);
     }
 
     /// Decodes the traffic on a connection that an application has dialed. `name` is the
@@ -221,6 +229,8 @@ impl<W: OnKernel> WithApps<W> {
         let mut events = match traffic {
             Traffic::Connected(peer) => {
                 let member = member_on(peer);
+                // Connections to members and to other applications are decoded. Those to the
+                // application's own host are not.
                 if !self.apps.contains_key(&member) {
                     self.taps.open(name, member);
                 } else if member != name.0 {
@@ -247,7 +257,8 @@ impl<W: OnKernel> WithApps<W> {
         events
     }
 
-    fn tell(&mut self, host: MemberIndex, events: Vec<AppEvent>) {
+    /// Queues an application's events for the runner.
+    fn queue_events(&mut self, host: MemberIndex, events: Vec<AppEvent>) {
         let of_host = |event| WorldEvent::App { host: Some(host), event };
         self.happened.extend(events.into_iter().map(of_host));
     }
@@ -260,7 +271,7 @@ impl<W: OnKernel> WithApps<W> {
             self.testbed_mut().fact(("memory", host, process.memory_hash()));
         }
         process.write_back(&self.testbed().kernel);
-        self.read.extend(process.files_read().iter().cloned());
+        self.checksums_read.extend(process.files_read().iter().cloned());
         self.commands.forget(host);
         self.find_databases(host);
         self.cpu_time += process.cpu_time();
@@ -280,6 +291,6 @@ impl<W: OnKernel> WithApps<W> {
         if std::mem::take(&mut app.was_refused) {
             events.push(AppEvent::LastWords(app.output.last_words()));
         }
-        self.tell(host, events);
+        self.queue_events(host, events);
     }
 }

@@ -30,9 +30,11 @@ const TOKEN: u32 = u32::MAX;
 #[derive(Debug, Default)]
 pub struct Commands {
     open: BTreeMap<SocketId, Open>,
-    count: u64,
+    /// The ID of the newest command. IDs begin at 1.
+    last_id: u64,
 }
 
+/// A command that is being received, or waits for its answer.
 #[derive(Debug)]
 struct Open {
     id: CallId,
@@ -57,11 +59,13 @@ impl<W: OnKernel> WithApps<W> {
     /// Checks that a program and its files exist. A sidecar's commands need not be installed.
     pub(super) fn check_program(&self, program: &Program) -> Result<(), WorldError> {
         let name = program.name.as_str();
-        let is_given = program.on.is_some_and(|member| {
+        let is_provided = program.on.is_some_and(|member| {
             let tools = self.inner.installation(member).tools;
             name == "sudo" || FORWARDED.contains(&name) || tools.contains_key(name)
         });
-        let name = if is_given { "bash" } else { name }.to_owned();
+        // A command that detsim provides is not in `PATH`. `bash` is checked in its place, so that
+        // the program's files are still checked.
+        let name = if is_provided { "bash" } else { name }.to_owned();
         self.inputs.check(&Program { name, ..program.clone() })
     }
 
@@ -86,6 +90,7 @@ impl<W: OnKernel> WithApps<W> {
         userland.is_sidecar = true;
     }
 
+    /// If the application is a sidecar, opens the port to which it forwards its commands.
     pub(super) fn listen_for_commands(&mut self, app: MemberIndex) {
         if let Some(member) = self.apps[&app].on {
             let at = on_loopback(address(app), host_of(member));
@@ -105,8 +110,8 @@ impl<W: OnKernel> WithApps<W> {
         };
         match event {
             Event::Accepted(_) => {
-                commands.count += 1;
-                let open = Open { id: CallId(commands.count), app, received: Vec::new() };
+                commands.last_id += 1;
+                let open = Open { id: CallId(commands.last_id), app, received: Vec::new() };
                 commands.open.insert(socket, open);
             }
             Event::Bytes(_, bytes) => {
@@ -116,8 +121,10 @@ impl<W: OnKernel> WithApps<W> {
                 if received.ends_with(b"\n") {
                     let line = String::from_utf8_lossy(received).trim_end().to_owned();
                     let event = AppEvent::Commanded(*id, line);
+                    // The command may start a member on a database that the script has just
+                    // written, so the runner learns of that database first.
                     self.find_databases(app);
-                    self.tell(app, vec![event]);
+                    self.queue_events(app, vec![event]);
                 }
             }
             _ => {}
@@ -142,7 +149,7 @@ impl<W: OnKernel> WithApps<W> {
         let disk = testbed.kernel.disk(host_of(app)).clone();
         let found = self.app(app).databases.find_new(&disk, in_use.as_deref());
         let stored = |(path, database)| AppEvent::Stored(format!("/{path}"), Box::new(database));
-        self.tell(app, found.into_iter().map(stored).collect());
+        self.queue_events(app, found.into_iter().map(stored).collect());
     }
 
     /// After a crash point has fired in one process, reaps the member and the sidecars on the same
@@ -157,6 +164,7 @@ impl<W: OnKernel> WithApps<W> {
         {
             ended.push(member);
         }
+        // Only the processes that the kernel no longer has were ended by the power loss.
         ended.retain(|host| !self.testbed().kernel.has_process(host_of(*host)));
         for host in ended {
             self.killed(host, killed(POWER_LOSS));
@@ -186,6 +194,7 @@ impl<W: OnKernel> WithApps<W> {
         if disk.is_hung() {
             return Err(format!("the disk of {name} is hung; copy before or after the hang"));
         }
+        // The write queues behind the operations that the disk has already been given.
         disk.begin(kernel.now().max(disk.issue_time()));
         write(&disk).map_err(|error| format!("writing to the disk of {name} fails: {error}"))?;
         Ok(Time(disk.completion().0))
@@ -227,6 +236,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
         source
             .metadata(&path(at))
             .map_err(|_| format!("the disk of {name} has no {at}; check the path"))?;
+        // A sidecar shares the disk of its member, so the file is there already.
         if kernel.machine(host_of(from)) == kernel.machine(host_of(to)) {
             return Ok(self.testbed().now());
         }

@@ -46,6 +46,8 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
     }
 
     fn before_fault(&mut self, fault: &Fault) -> Result<(), WorldError> {
+        // The inner world does not know an application's process, so signals to it are traced and
+        // delivered here. The caller then kills, pauses or resumes the process in the kernel.
         if let Fault::Kill(host) | Fault::Stop(host) | Fault::Pause(host) | Fault::Resume(host) =
             fault
             && let Some(process) = self.apps.get_mut(host).and_then(|app| app.process.as_mut())
@@ -197,9 +199,11 @@ impl<W: OnKernel> Hosts for WithApps<W> {
     }
 
     fn evidence(&mut self) -> Evidence {
+        // Reaping the applications completes their logs and `checksums_read`.
         self.free_members();
         let mut evidence = self.inner.evidence();
-        evidence.files = (!self.read.is_empty()).then(|| crate::inputs::summary(&self.read));
+        evidence.files =
+            (!self.checksums_read.is_empty()).then(|| crate::inputs::summary(&self.checksums_read));
         for (host, app) in std::mem::take(&mut self.apps) {
             evidence.logs[host] = app.output.into_record();
         }

@@ -46,7 +46,8 @@ use crate::symbols::Symbols;
 const SIGTERM: u32 = 15;
 /// The signal at which a Go program prints all goroutines, and exits.
 const SIGQUIT: u32 = 3;
-/// How many turns a program gets to print its goroutines after SIGQUIT: five seconds.
+/// How many turns a program gets to print its goroutines after SIGQUIT. At `QUANTUM_NS` each, they
+/// add up to five virtual seconds.
 const QUIT_TURNS: u64 = 20_000;
 
 /// Linux's limit on the length of a host's name.
@@ -234,8 +235,10 @@ pub enum Report {
     Unsupported(String, Vec<u64>),
 }
 
+/// A running guest, with its sockets and files in the simulation.
 #[derive(Debug)]
 pub struct Process {
+    /// The executable's path on the real machine, which is empty if it is on the simulated disk.
     pub program: PathBuf,
     /// Its virtual CPU time, if computing takes time.
     pub computed_ns: u64,
@@ -249,8 +252,9 @@ pub struct Process {
     /// The calls of its last turn that are not due yet.
     calls: VecDeque<(u64, Call)>,
     /// When it wants its next turn.
-    ready: Time,
-    /// Whether `notify` was called since the last turn.
+    next_turn: Time,
+    /// Whether `notify` was called since the last turn. Only such a turn is charged the delay of a
+    /// slow CPU.
     has_news: bool,
     /// When the earliest `Step` is due.
     step_at: Time,
@@ -262,7 +266,7 @@ pub struct Process {
     has_executed: bool,
     /// Whether the guest is an application with several processors, so that `cpus=1` may help if it
     /// spins.
-    may_have_fewer_cpus: bool,
+    suggests_one_cpu: bool,
     /// It has written to a file through a shared mapping.
     has_mapped_writes: bool,
 }
@@ -277,8 +281,8 @@ impl Process {
     ) -> Result<Process, Unavailable> {
         let (files, booted) = command.for_guest(kernel, host)?;
         let program = PathBuf::from(&booted.executable.real_path);
-        let may_have_fewer_cpus = !booted.is_server && booted.cpus > 1;
-        let ready = kernel.now() + command.delay;
+        let suggests_one_cpu = !booted.is_server && booted.cpus > 1;
+        let next_turn = kernel.now() + command.delay;
         let Command { checkpoints, is_tapped, coverage, processor, .. } = command;
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
@@ -299,17 +303,17 @@ impl Process {
             guest,
             coverage,
             calls: VecDeque::new(),
-            ready,
+            next_turn,
             has_news: false,
             step_at: Time::NEVER,
             sockets: Sockets::new(is_tapped),
             files,
             refused: BTreeSet::new(),
             has_executed: false,
-            may_have_fewer_cpus,
+            suggests_one_cpu,
             has_mapped_writes: false,
         };
-        process.arm(kernel);
+        process.schedule_step(kernel);
         Ok(process)
     }
 
@@ -327,6 +331,7 @@ impl Process {
         if command.wipes_disk {
             testbed.kernel.wipe_disk(host);
         }
+        // The kernel has not counted the new process yet, so its incarnation is the next one.
         let seed = testbed.entropy(member, testbed.kernel.incarnation(host) + 1).next_u64();
         Process::start(&mut testbed.kernel, host, command, seed)
     }
@@ -345,9 +350,9 @@ impl Process {
     /// Queues an event, and gives the guest a turn as soon as possible.
     pub fn notify(&mut self, kernel: &mut Kernel, event: &protocol::Event) {
         self.guest.post(event);
-        self.ready = kernel.now();
+        self.next_turn = kernel.now();
         self.has_news = true;
-        self.arm(kernel);
+        self.schedule_step(kernel);
     }
 
     /// Queues an event for the guest's next turn, without asking for a turn.
@@ -357,7 +362,7 @@ impl Process {
 
     /// The checksums of the machine's files that it has read.
     pub fn files_read(&self) -> &BTreeSet<String> {
-        &self.files.tree.read
+        &self.files.tree.checksums_read
     }
 
     /// Writes what an ended process has stored through shared mappings to the disk. Those stores
@@ -400,7 +405,8 @@ impl Process {
         let clocks = kernel.clocks(self.host);
         let mut printed = Vec::new();
         self.guest.post(&protocol::Event::Signal { number: SIGQUIT });
-        // A guest is up to a quantum ahead of the kernel.
+        // A guest is up to a quantum ahead of the kernel, and its time must not go back. So its
+        // turns go on from its last queued call.
         let mut now = self.calls.back().map_or(0, |(at, _)| *at).max(kernel.now().0);
         for _ in 0..QUIT_TURNS {
             if self.calls.iter().any(|(_, call)| is_end(call)) {
@@ -429,7 +435,7 @@ impl Process {
     pub fn handle(&mut self, kernel: &mut Kernel, event: Event, reports: &mut Vec<Report>) {
         match event {
             Event::Task(Task::Step) => self.step(kernel, reports),
-            Event::Deadline => self.ready = kernel.now(),
+            Event::Deadline => self.next_turn = kernel.now(),
             Event::DiskDone(lane) => self.disk_done(kernel, lane, reports),
             Event::DiskRecovered => self.begin_operations(kernel),
             Event::Crashed => unreachable!("the owner ends the process"),
@@ -439,13 +445,13 @@ impl Process {
         let new =
             self.files.tree.refusals.drain(..).filter(|what| self.refused.insert(what.clone()));
         reports.splice(..0, new.map(Report::Refused));
-        self.arm(kernel);
+        self.schedule_step(kernel);
     }
 
     /// Schedules a `Task::Step` for the next queued call or turn, unless an earlier one is
     /// scheduled. Only steps give the guest a turn, so simultaneous events share one.
-    fn arm(&mut self, kernel: &mut Kernel) {
-        let next = self.calls.front().map_or(self.ready, |(at, _)| Time(*at)).max(kernel.now());
+    fn schedule_step(&mut self, kernel: &mut Kernel) {
+        let next = self.calls.front().map_or(self.next_turn, |(at, _)| Time(*at)).max(kernel.now());
         if next < self.step_at {
             self.step_at = next;
             kernel.schedule(self.host, next.since(kernel.now()), Task::Step);
@@ -455,7 +461,8 @@ impl Process {
     /// Performs the queued calls that are due, and then gives the guest a turn if it is ready.
     fn step(&mut self, kernel: &mut Kernel, reports: &mut Vec<Report>) {
         let now = kernel.now();
-        // Such a step is stale, because an earlier one has replaced it.
+        // `schedule_step` does not cancel the task that it supersedes, so that task still fires.
+        // It is ignored unless a step is due at the same time.
         if now < self.step_at {
             return;
         }
@@ -473,7 +480,7 @@ impl Process {
             self.perform(kernel, call, reports);
         }
         let has_ended = matches!(reports.last(), Some(Report::Exited(_) | Report::Unsupported(..)));
-        if self.calls.is_empty() && self.ready <= now && !has_ended {
+        if self.calls.is_empty() && self.next_turn <= now && !has_ended {
             self.turn(kernel);
         }
     }
@@ -493,7 +500,7 @@ impl Process {
             wall: first.wall.0,
             wall_span: last.wall.0.abs_diff(first.wall.0),
         };
-        self.ready = Time::NEVER;
+        self.next_turn = Time::NEVER;
         self.calls = self.guest.exchange(&protocol::Event::Run { clocks }).into();
         if let Some(coverage) = &self.coverage {
             // Coverage must not change the run, so these calls never reach the trace.
@@ -505,12 +512,14 @@ impl Process {
         }
     }
 
+    /// Carries out one call of the guest, whose time has come.
     fn perform(&mut self, kernel: &mut Kernel, call: Call, reports: &mut Vec<Report>) {
-        self.script.follow(&call);
+        self.script.record_call(&call);
         match call {
             Call::Yield { ready, deadline, computed, .. } => {
                 self.computed_ns = computed;
-                self.ready = self.ready.min(Time(ready));
+                // An event that has come since the turn began may have asked for an earlier one.
+                self.next_turn = self.next_turn.min(Time(ready));
                 kernel.set_deadline(self.host, (deadline != NEVER).then_some(Monotonic(deadline)));
             }
             Call::Print { stream, bytes } => reports.push(Report::Printed(stream, bytes)),
@@ -526,7 +535,7 @@ impl Process {
                 reports.push(Report::Unsupported(what, stack));
             }
             Call::Spins { stack, maps } => {
-                let what = spinning::describe(&stack, &maps, self.may_have_fewer_cpus);
+                let what = spinning::describe(&stack, &maps, self.suggests_one_cpu);
                 self.perform(kernel, Call::Unsupported { what, stack: Vec::new() }, reports);
             }
             Call::Refused { what } => self.files.tree.refusals.push(what),

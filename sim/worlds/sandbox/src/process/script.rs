@@ -6,24 +6,27 @@ use std::ops::RangeInclusive;
 use detsim_guest::protocol::{Call, FileOperation};
 use detsim_record::{DiskOperation, ScriptCommand, words};
 
-/// The most bytes of output in which the error of a command is sought.
+/// A command's output is no longer collected once it has this many bytes. Its error is sought in
+/// the collected part.
 const OUTPUT_MAX: usize = 64 << 10;
 /// The most characters of a command line or an error.
 const LINE_MAX: usize = 300;
 
+/// The record of what a sidecar has executed.
 #[derive(Debug, Default)]
 pub struct Script {
+    /// The commands, in the order in which they were executed.
     pub commands: Vec<ScriptCommand>,
     /// The index of the command that each thread runs.
     threads: BTreeMap<u32, usize>,
-    /// The output of the processes that are running a command, by ID. All output is attributed to
-    /// the newest of them.
+    /// The output of the processes that are running a command, by ID. `Call::Print` does not name
+    /// its process, so all output is attributed to the newest of them.
     running: BTreeMap<u32, Vec<u8>>,
 }
 
 impl Script {
     /// Updates the record with a call of the guest.
-    pub fn follow(&mut self, call: &Call) {
+    pub fn record_call(&mut self, call: &Call) {
         match call {
             Call::Cloned { parent, child } => {
                 if let Some(&command) = self.threads.get(parent) {
@@ -56,7 +59,12 @@ impl Script {
     }
 
     /// Notes that a thread's request has become the disk operations with these numbers.
-    pub fn note(&mut self, thread: u32, request: &FileOperation, numbers: RangeInclusive<u64>) {
+    pub fn record_operations(
+        &mut self,
+        thread: u32,
+        request: &FileOperation,
+        numbers: RangeInclusive<u64>,
+    ) {
         use FileOperation::{Remove, Rename, Sync, SyncAll, SyncDirectory};
         let Some(command) = self.threads.get(&thread) else { return };
         let kind = match request {
@@ -74,6 +82,7 @@ impl Script {
 fn shown(arguments: &[String]) -> String {
     let is_secret = |name: &str| {
         let name = name.to_ascii_lowercase();
+        // etcd's `--initial-cluster-token` only names a cluster, and is no secret.
         let is_token = name.contains("token") && !name.contains("cluster");
         is_token || ["user", "pass", "secret"].iter().any(|word| name.contains(word))
     };

@@ -123,9 +123,9 @@ impl Hosts for SandboxWorld {
         self.testbed.need_idle(member)?;
         let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
         let mut flags = server.flags(launch).map_err(failed)?;
-        let settled = self.complete_flags(member, launch, &mut flags);
-        let flag = |name: &str| settled.flag(name).unwrap_or_default();
-        let endpoint = self.endpoint(member, &settled);
+        let effective = self.complete_flags(member, launch, &mut flags);
+        let flag = |name: &str| effective.flag(name).unwrap_or_default();
+        let endpoint = self.endpoint(member, &effective);
         // Record where the WAL and the snapshots are, for the observer and for disk faults.
         let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
@@ -162,8 +162,8 @@ impl Hosts for SandboxWorld {
             ..Command::default()
         };
         self.spawn(member, command, Some(monitor))?;
-        let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
-        self.observer.started(member, incarnation, &settled.flags);
+        let incarnation = self.restart_count(member);
+        self.observer.started(member, incarnation, &effective.flags);
         self.apply_stall(member)
     }
 
@@ -244,14 +244,20 @@ impl SandboxWorld {
         let of_tls = self.tls.iter().flat_map(|_| tls::flags(Path::new(CERTIFICATES)));
         let defaults = place.flags().into_iter().chain(of_tls);
         let defaults = Vec::from_iter(defaults.filter(|(name, _)| launch.flag(name).is_none()));
-        let mut settled = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
-        for flags in [flags, &mut settled.flags] {
+        let mut effective = Launch { flags: launch.settings().to_vec(), ..Launch::default() };
+        for flags in [flags, &mut effective.flags] {
             for (_, value) in flags.iter_mut() {
                 *value = self.testbed.with_scheme(value);
             }
             add_defaults(flags, defaults.clone());
         }
-        settled
+        effective
+    }
+
+    /// The incarnation of a host's latest process as records number it, from 0. The kernel counts
+    /// the processes that were started, and the host must have had one.
+    fn restart_count(&self, member: MemberIndex) -> u32 {
+        self.testbed.kernel.incarnation(host_of(member)) - 1
     }
 
     fn url(&self, member: MemberIndex, port: u16) -> String {
@@ -314,7 +320,8 @@ impl SandboxWorld {
         let process = Process::launch(&mut self.testbed, member, command);
         let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;
         for &(ref name, value) in &self.variables {
-            // The variables are meant for servers, and another server than this may have them.
+            // Tools get no variables. A server without this one is skipped, because
+            // `SandboxWorld::new` requires only that one of the run's servers has it.
             if monitor.is_some()
                 && let Some(&address) = symbols::Symbols::of(&process.program).variables.get(name)
             {
@@ -340,10 +347,12 @@ impl SandboxWorld {
         if let Event::Task(Task::Crash) = event {
             return self.crash_at_stall(member);
         }
+        // The monitor shares the process with the server. Its sockets have the tokens of clients.
         let is_for_monitor = matches!(event, Event::Task(Task::Probe))
             || socket_of(&event).is_some_and(|socket| *kernel.token(socket) >= FIRST_TOKEN);
         if is_for_monitor && let Some(monitor) = &mut running.monitor {
-            if monitor.handle(kernel, event, &self.testbed.clients.credentials) {
+            let has_status = monitor.handle(kernel, event, &self.testbed.clients.credentials);
+            if has_status {
                 let Seen { cluster, leader, applied, .. } = monitor.seen;
                 let at = Time(kernel.now().0);
                 self.observer.answered(StatusSample { at, cluster, member, leader, applied });
@@ -365,7 +374,7 @@ impl SandboxWorld {
             (Report::Printed(STDOUT, bytes), None) => host.output.extend(bytes),
             (Report::Printed(_, bytes), _) => {
                 for line in host.log.complete_lines(&bytes) {
-                    self.logged(member, line);
+                    self.record_line(member, line);
                 }
             }
             (Report::Synced, Some(monitor)) => {
@@ -386,9 +395,9 @@ impl SandboxWorld {
     }
 
     /// Stores a line of a host's log, and updates the monitor and the observer with what it shows.
-    fn logged(&mut self, member: MemberIndex, line: String) {
+    fn record_line(&mut self, member: MemberIndex, line: String) {
         let now = self.now();
-        let incarnation = self.testbed.kernel.incarnation(host_of(member)) - 1;
+        let incarnation = self.restart_count(member);
         let host = &mut self.members[member];
         if let Some(Running { monitor: Some(monitor), role, .. }) = &mut host.running {
             if line.contains(READY) {
@@ -421,6 +430,8 @@ impl SandboxWorld {
         host.log.lines.write(now, line);
     }
 
+    /// Ends a process that has exited, and tells the runner. The end of any tool is reported as
+    /// `Restored`, whichever command it has run.
     fn exited(&mut self, member: MemberIndex, status: Ending) {
         self.testbed.kernel.kill(host_of(member));
         let is_tool = self.members[member].runs_tool();

@@ -18,6 +18,7 @@ use detsim_kernel::disk::{File, LANES};
 pub use self::tree::{Tree, is_code, lexical};
 use super::{Process, Report};
 
+/// An open file.
 #[derive(Debug)]
 enum Open {
     OnDisk(File),
@@ -32,6 +33,7 @@ struct Begun {
     is_sync: bool,
 }
 
+/// A guest's view of its file system, with its open files and unfinished operations.
 #[derive(Debug)]
 pub struct Files {
     pub tree: Tree,
@@ -43,10 +45,11 @@ pub struct Files {
     wall: i64,
     open: BTreeMap<u32, Open>,
     /// The last handle that was given out. Handles begin at 1.
-    opened: u32,
+    last_handle: u32,
     /// The operations that wait because no lane of the disk is free or the disk hangs, each with
     /// its thread.
     waiting: VecDeque<(u32, FileOperation)>,
+    /// The operation that each lane of the disk is working on.
     lanes: [Option<Begun>; LANES],
 }
 
@@ -91,7 +94,7 @@ impl Files {
             patched,
             wall: 0,
             open: BTreeMap::new(),
-            opened: 0,
+            last_handle: 0,
             waiting: VecDeque::new(),
             lanes: Default::default(),
         }
@@ -113,6 +116,7 @@ impl Files {
             ) => {
                 let access = if let Execute { .. } = operation { X_OK } else { R_OK };
                 let has_appeared = self.tree.handle_missing(path, access);
+                // The path is mounted now, so `handle_missing` returns false on a second attempt.
                 if has_appeared {
                     return self.answer(operation);
                 }
@@ -158,14 +162,20 @@ impl Process {
         {
             let (thread, operation) = self.files.waiting.pop_front().expect("one waits");
             let is_sync = matches!(operation, FileOperation::Sync { .. });
+            // `changes` counts the disk's operations so far, so the next one has this number.
             let first = kernel.disk(self.host).changes() + 1;
             let reply = self.files.answer(&operation);
-            self.script.note(thread, &operation, first..=kernel.disk(self.host).changes());
+            self.script.record_operations(
+                thread,
+                &operation,
+                first..=kernel.disk(self.host).changes(),
+            );
             self.files.lanes[lane] = Some(Begun { thread, reply, is_sync });
             kernel.end_io(self.host, lane);
         }
     }
 
+    /// Answers the thread whose operation a lane has finished, and gives the lane to the next one.
     pub(super) fn disk_done(
         &mut self,
         kernel: &mut Kernel,

@@ -8,13 +8,23 @@ use super::tree::{Node, Place, Source, split};
 use super::{Failure, Files, Open};
 use crate::instructions;
 
+/// How much of a file is read.
+enum Amount {
+    /// At most this many bytes.
+    UpTo(u64),
+    /// At most `LOADED_MAX` bytes, without the zeros at the end of a file on the disk.
+    ForMapping,
+}
+
 /// The reply that describes the node at a canonical path.
 fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
     Reply { status: Some(status), path: format!("/{path}"), target, ..Reply::default() }
 }
 
 impl Files {
-    /// Whether an operation concerns no file on the disk, and so takes no time.
+    /// Whether an operation is answered without waiting for the disk. That holds for files beside
+    /// the disk, and for `execve`, `fstat` and locks on any file. Resolving a path may mount the
+    /// targets of the real machine's links, which is why this takes `&mut self`.
     pub(super) fn is_immediate(&mut self, operation: &Operation) -> bool {
         match operation {
             Operation::Open { path, .. }
@@ -43,7 +53,7 @@ impl Files {
             Operation::StatOpen { handle } => reply.status = Some(self.status(handle)?),
             Operation::List { ref path } => reply.entries = self.list(path)?,
             Operation::Make { ref path, mode, ref target } => {
-                let path = self.vacancy(path, mode & S_IFMT)?;
+                let path = self.resolve_vacant(path, mode & S_IFMT)?;
                 self.make(&path, mode, target)?;
                 reply.status = self.tree.node(&path).map(|node| node.status);
             }
@@ -54,7 +64,7 @@ impl Files {
             }
             Operation::Change { ref path, follows, change } => {
                 let (path, node) = self.tree.find(path, follows)?;
-                let inode = self.changeable(&path, &node)?;
+                let inode = self.prepare_change(&path, &node)?;
                 self.change(Status { inode, ..node.status }, change)?;
             }
             Operation::ChangeOpen { handle, change } => {
@@ -69,17 +79,16 @@ impl Files {
             }
             Operation::SyncDirectory { ref path } => {
                 let (path, _) = self.tree.follow(path)?;
+                // A directory that is not on the disk has nothing to sync.
                 if self.tree.disk.metadata(&path).is_ok() {
                     self.tree.disk.sync_dir(&path)?;
                 }
             }
-            Operation::Lock { handle, is_exclusive } => {
-                // The disk has only exclusive locks, so a shared lock only checks that no other
-                // open file holds one.
-                if is_exclusive.is_some() {
-                    self.lock(handle)?;
-                }
-                if is_exclusive != Some(true) {
+            Operation::Lock { handle, is_exclusive: None } => self.unlock(handle)?,
+            Operation::Lock { handle, is_exclusive: Some(is_exclusive) } => {
+                self.lock(handle)?;
+                // The disk has only exclusive locks, so a shared lock merely tests for one.
+                if !is_exclusive {
                     self.unlock(handle)?;
                 }
             }
@@ -88,19 +97,20 @@ impl Files {
                 reply.executable = Some(self.executable(path, name, 0)?)
             }
             Operation::Read { handle, offset, count } => {
-                reply.bytes = self.read(handle, offset, Some(count))?
+                reply.bytes = self.read(handle, offset, Amount::UpTo(count))?
             }
             Operation::Load { handle } => {
-                reply.bytes = self.read(handle, 0, None)?;
+                reply.bytes = self.read(handle, 0, Amount::ForMapping)?;
                 reply.sites = instructions::in_library(&reply.bytes, self.patched);
             }
             Operation::LoadFrom { handle, offset } => {
-                reply.bytes = self.read(handle, offset, None)?
+                reply.bytes = self.read(handle, offset, Amount::ForMapping)?
             }
             Operation::Write { handle, offset, ref bytes, syncs } => {
                 reply.end = self.write(handle, offset, bytes, syncs)?
             }
-            Operation::SetLength { handle, length } => self.modify(handle)?.set_len(length)?,
+            Operation::SetLength { handle, length } => self.touch(handle)?.set_len(length)?,
+            // A fixed file is not on the disk, so it has nothing to sync.
             Operation::Sync { .. } if self.is_immediate(operation) => {}
             Operation::Sync { handle } => self.file(handle)?.sync_data()?,
         }
@@ -141,7 +151,7 @@ impl Files {
     }
 
     /// Returns an open file whose content is about to change, and updates its modification time.
-    fn modify(&mut self, handle: u32) -> Result<&mut File, Errno> {
+    fn touch(&mut self, handle: u32) -> Result<&mut File, Errno> {
         let inode = self.file(handle)?.inode();
         self.tree.disk.with_attributes(inode, |stored| stored.modified = self.wall);
         self.file(handle)
@@ -153,22 +163,28 @@ impl Files {
         Ok(self.tree.node_on_disk(metadata).status)
     }
 
-    /// Reads up to `count` bytes. Without a count, it reads for a mapping: at most `LOADED_MAX`
-    /// bytes, without the zeros at the end of the file.
-    fn read(&mut self, handle: u32, offset: u64, count: Option<u64>) -> Result<Vec<u8>, Failure> {
-        let up_to = |end: u64| {
-            end.saturating_sub(offset).min(count.unwrap_or(protocol::LOADED_MAX)) as usize
+    /// Reads from an open file at `offset`. The result is shorter if the file ends first.
+    fn read(&mut self, handle: u32, offset: u64, amount: Amount) -> Result<Vec<u8>, Failure> {
+        let limit = match amount {
+            Amount::UpTo(count) => count,
+            Amount::ForMapping => protocol::LOADED_MAX,
         };
+        let up_to = |end: u64| end.saturating_sub(offset).min(limit) as usize;
         if let Some(Open::Fixed(bytes)) = self.open.get(&handle) {
             let rest = bytes.get(offset as usize..).unwrap_or_default();
             return Ok(rest[..up_to(bytes.len() as u64)].to_vec());
         }
         let file = self.file(handle)?;
-        let mut bytes = vec![0; up_to(if count.is_some() { file.len()? } else { file.used() })];
+        let end = match amount {
+            Amount::UpTo(_) => file.len()?,
+            Amount::ForMapping => file.used(),
+        };
+        let mut bytes = vec![0; up_to(end)];
         file.read_at(offset, &mut bytes)?;
         Ok(bytes)
     }
 
+    /// Writes at `offset`, or appends if that is `AT_END`. Returns the offset after the bytes.
     fn write(
         &mut self,
         handle: u32,
@@ -176,7 +192,7 @@ impl Files {
         bytes: &[u8],
         syncs: bool,
     ) -> Result<u64, Failure> {
-        let file = self.modify(handle)?;
+        let file = self.touch(handle)?;
         let offset = if offset == protocol::AT_END { file.len()? } else { offset };
         file.write_at(offset, bytes)?;
         if syncs {
@@ -187,9 +203,9 @@ impl Files {
 
     /// Stores an open file, and returns its new handle.
     fn hold(&mut self, file: Open) -> u32 {
-        self.opened += 1;
-        self.open.insert(self.opened, file);
-        self.opened
+        self.last_handle += 1;
+        self.open.insert(self.last_handle, file);
+        self.last_handle
     }
 
     /// Serves `open`. Directories, special files and files of the real machine get no handle, and
@@ -232,7 +248,7 @@ impl Files {
         };
         let handle = self.hold(Open::OnDisk(file));
         if has(O_TRUNC) {
-            let file = self.modify(handle)?;
+            let file = self.touch(handle)?;
             if file.len()? > 0 {
                 file.set_len(0)?;
             }
@@ -256,7 +272,7 @@ impl Files {
         if writes && self.tree.userland.is_some() {
             // Only applications are refused here. etcd's tools open a read-only snapshot for
             // writing, but only read it.
-            self.changeable(path, node)?;
+            self.prepare_change(path, node)?;
         }
         let reading = if flags & O_WRONLY == 0 { R_OK } else { 0 };
         let writing = if writes { W_OK } else { 0 };
@@ -265,7 +281,7 @@ impl Files {
 
     /// Returns the disk inode of a node that is about to change. Fails if the node is read-only,
     /// and creates an implied directory on the disk.
-    fn changeable(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
+    fn prepare_change(&mut self, path: &str, node: &Node) -> Result<u64, Failure> {
         if node.status.is_read_only {
             return Err(self.refuse_change(path));
         }
@@ -295,13 +311,13 @@ impl Files {
             return Err(self.refuse_change(path));
         }
         self.tree.require(&directory.status, W_OK)?;
-        let inode = self.changeable(parent, &directory)?;
+        let inode = self.prepare_change(parent, &directory)?;
         self.tree.disk.with_attributes(inode, |stored| stored.modified = self.wall);
         Ok(())
     }
 
     /// The canonical path of a node of this kind that is to be created.
-    fn vacancy(&mut self, path: &str, kind: u64) -> Result<String, Failure> {
+    fn resolve_vacant(&mut self, path: &str, kind: u64) -> Result<String, Failure> {
         match self.tree.resolve_entry(path)? {
             Place { node: Some(_), .. } => Err(EEXIST.into()),
             _ if path.ends_with('/') && kind != S_IFDIR => Err(ENOENT.into()),
@@ -310,7 +326,7 @@ impl Files {
     }
 
     /// Resolves a path that is to be removed or renamed.
-    fn entry(&mut self, path: &str) -> Result<Place, Failure> {
+    fn resolve_movable(&mut self, path: &str) -> Result<Place, Failure> {
         let place = self.tree.resolve_entry(path)?;
         match (split(path.trim_end_matches('/')).1, &place.node) {
             ("" | "." | "..", _) => Err(EINVAL.into()),
@@ -345,7 +361,7 @@ impl Files {
 
     fn hard_link(&mut self, from: &str, to: &str, follows: bool) -> Result<(), Failure> {
         let (from, node) = self.tree.find(from, follows)?;
-        let to = self.vacancy(to, S_IFREG)?;
+        let to = self.resolve_vacant(to, S_IFREG)?;
         if node.status.is_read_only {
             return Err(EXDEV.into());
         }
@@ -357,7 +373,7 @@ impl Files {
     }
 
     fn remove(&mut self, path: &str, is_directory: bool) -> Result<(), Failure> {
-        let Place { path, node, .. } = self.entry(path)?;
+        let Place { path, node, .. } = self.resolve_movable(path)?;
         node.ok_or(ENOENT)?;
         self.prepare_entry(&path)?;
         if !is_directory {
@@ -370,11 +386,12 @@ impl Files {
     }
 
     fn rename(&mut self, from: &str, given: &str, replaces: bool) -> Result<Reply, Failure> {
-        let from = self.entry(from)?;
-        let to = self.entry(given)?;
+        let from = self.resolve_movable(from)?;
+        let to = self.resolve_movable(given)?;
         let moved = from.node.ok_or(ENOENT)?.status;
         match to.node {
             Some(_) if !replaces => return Err(EEXIST.into()),
+            // As on Linux, renaming a file to another of its own names does nothing.
             Some(replaced) if replaced.status.inode == moved.inode => return Ok(Reply::default()),
             _ if given.ends_with('/') && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
             _ => {}
@@ -392,6 +409,7 @@ impl Files {
         })
     }
 
+    /// Sets the owner, permissions and times of a node on the disk. Only root may change an owner.
     fn change(&mut self, status: Status, change: Change) -> Result<(), Failure> {
         let owner = (change.owner.unwrap_or(status.owner), change.group.unwrap_or(status.group));
         if owner != (status.owner, status.group) && self.tree.user() != 0 {

@@ -60,8 +60,10 @@ pub struct Place {
 #[derive(Debug)]
 pub struct Tree {
     pub disk: Disk,
+    /// What an application sees of the real machine. It is `None` for a server.
     pub userland: Option<Userland>,
     inputs: Arc<Inputs>,
+    /// The read-only files, by canonical path.
     fixed: BTreeMap<String, Bytes>,
     /// The mount points of inputs, each with the name of its input.
     mounts: BTreeMap<String, String>,
@@ -70,7 +72,7 @@ pub struct Tree {
     /// Some process has executed Python.
     pub runs_python: bool,
     /// The checksums of the inputs that were opened.
-    pub read: BTreeSet<String>,
+    pub checksums_read: BTreeSet<String>,
     /// The refusals that have not been reported yet. Each text follows "cannot".
     pub refusals: Vec<String>,
 }
@@ -119,7 +121,7 @@ impl Tree {
             mounts: BTreeMap::new(),
             implied: BTreeSet::new(),
             runs_python: false,
-            read: BTreeSet::new(),
+            checksums_read: BTreeSet::new(),
             refusals: Vec::new(),
         };
         let mut system: &[&str] = &[];
@@ -150,6 +152,7 @@ impl Tree {
         self.fixed.insert(path, content);
     }
 
+    /// Makes a directory and its ancestors exist for the guest, without creating them on the disk.
     fn imply(&mut self, directory: &str) {
         self.implied.extend(ancestors(directory).map(str::to_owned));
     }
@@ -170,8 +173,9 @@ impl Tree {
     /// belongs to the skeleton, to another mount or to the guest kernel.
     fn mount(&mut self, path: &str, input: &str) {
         let is_taken = Tree::is_skeleton(path) || self.input_at(path).is_some();
-        let is_live = ["dev", "proc", "sys"].iter().any(|live| Path::new(path).starts_with(live));
-        if !is_taken && !is_live && self.inputs.look_up(input).is_some() {
+        let is_of_guest_kernel =
+            ["dev", "proc", "sys"].iter().any(|top| Path::new(path).starts_with(top));
+        if !is_taken && !is_of_guest_kernel && self.inputs.look_up(input).is_some() {
             self.imply(split(path).0);
             self.mounts.insert(path.to_owned(), input.to_owned());
         }
@@ -188,9 +192,12 @@ impl Tree {
             "shims" => &["."],
             _ => &[],
         };
-        let of_directory = Path::new(input).parent().filter(|parent| parent.ends_with(directory));
+        // The input's own directory may have another name than the guest's, or be missing from a
+        // relative name. The installation is then reached through `..`.
+        let input_directory =
+            Path::new(input).parent().filter(|parent| parent.ends_with(directory));
         for part in parts {
-            let input = match of_directory.and_then(Path::to_str) {
+            let input = match input_directory.and_then(Path::to_str) {
                 Some(directory) => beside(directory, part),
                 None => beside(input, &format!("../{part}")),
             };
@@ -224,6 +231,7 @@ impl Tree {
             return;
         }
         self.show(argument);
+        // This covers the extensions `js`, `cjs` and `mjs`.
         if argument.ends_with("js") {
             for path in ancestors(argument) {
                 for name in NODE {
@@ -235,7 +243,8 @@ impl Tree {
 
     /// The name of the input that a canonical path would show if it were mounted, provided that the
     /// input exists. The guest's working directory and its two parents correspond to those of
-    /// detsim, except for dotfiles in the parents.
+    /// detsim, except for dotfiles in the parents. That relative name is tried first, and then the
+    /// same absolute path on the real machine.
     fn hidden_input(&self, path: &str) -> Option<String> {
         let mut candidates = vec![format!("/{path}")];
         for (directory, name) in ancestors(WORK).zip([".", "..", "../.."]) {
@@ -253,6 +262,7 @@ impl Tree {
     /// Whether an input is a Python module, or has one at most so many levels below it.
     fn has_module(&self, input: &str, depth: u32) -> bool {
         let below = |name: &String| self.has_module(&format!("{input}/{name}"), depth - 1);
+        // Python cannot import a package whose name has a dot or a hyphen.
         let is_package = || {
             depth > 0
                 && !split(input).1.contains(['.', '-'])
@@ -278,6 +288,7 @@ impl Tree {
             self.show(&name);
             return self.input_at(&path).is_some();
         }
+        // Nothing can be mounted below `/sys`, so the hint to use `files=` would not help there.
         self.refusals.push(if name.starts_with("/sys/") {
             format!("provide {name}")
         } else {
@@ -319,6 +330,7 @@ impl Tree {
         let mode = mode.unwrap_or(if len.is_some() { S_IFREG | 0o600 } else { S_IFDIR | 0o700 });
         let (owner, group) = owner.unwrap_or((layout::USER, layout::USER));
         let links = if len.is_some() { self.disk.links(inode) as u32 } else { 1 };
+        // A symbolic link is stored as an empty file, and its length is that of its target.
         let length = len.unwrap_or(0) + target.len() as u64;
         let status = Status {
             inode,
@@ -369,8 +381,8 @@ impl Tree {
                 let link = self.inputs.command(name, tools.get(name))?;
                 return beside_disk(Source::Machine(link.target.clone()), link);
             }
-            // The commands that detsim provides also appear in directories such as `/usr/bin`. A
-            // tool that is installed there does not, because its link would point to itself.
+            // The commands that detsim provides also appear in directories such as `/usr/bin`. No
+            // tool below `/usr` or `/bin` does, because its link could point to itself.
             let is_provided = match tools.get(name) {
                 Some(real) => !real.starts_with("/usr") && !real.starts_with("/bin"),
                 None => self.fixed.contains_key(&join(COMMANDS, name)),
@@ -492,7 +504,7 @@ impl Tree {
     /// Returns the real path at which the guest can read an input, and records its checksum.
     pub fn open_input(&mut self, name: &str) -> Result<PathBuf, Errno> {
         let (path, sum) = self.inputs.open(name).ok_or(EACCES)?;
-        self.read.insert(sum);
+        self.checksums_read.insert(sum);
         Ok(path)
     }
 }

@@ -81,6 +81,7 @@ impl ProcessWorld {
 
     /// Sends a Status request and waits for its outcome. Other events stay queued for the runner.
     fn call_status(&mut self, member: MemberIndex) -> Outcome {
+        // Probes count down from the largest ID, so that they do not collide with the runner's IDs.
         self.last_probe.0 -= 1;
         let probe = self.last_probe;
         self.clients.invoke(
@@ -92,6 +93,7 @@ impl ProcessWorld {
         );
         let is_answer =
             |event: &WorldEvent| matches!(event, WorldEvent::Completed { op, .. } if *op == probe);
+        // The loop ends, because the client completes the call at its timeout at the latest.
         let at = loop {
             self.poll_clients(TIMEOUT);
             if let Some(at) = self.waiting.iter().rposition(is_answer) {

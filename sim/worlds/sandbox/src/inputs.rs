@@ -21,6 +21,7 @@ use crate::lock;
 /// The variable that names a directory in which guests find the system's directories, instead of
 /// `/`.
 const SYSROOT: &str = "DETSIM_SYSROOT";
+/// The system's directories, to which `SYSROOT` applies.
 const IN_SYSROOT: [&str; 6] = ["/bin", "/etc", "/lib", "/lib64", "/sbin", "/usr"];
 
 /// What a guest sees of a file, a directory or a symbolic link.
@@ -114,6 +115,7 @@ impl Inputs {
         let prefix = format!("{name}/");
         let below =
             bundle.inputs.range(prefix.clone()..).map_while(|(path, _)| path.strip_prefix(&prefix));
+        // Names are not normalized, so `dir/..` may be an input, but it is no entry of `dir`.
         below.filter(|rest| !rest.contains('/') && *rest != "..").map(str::to_owned).collect()
     }
 
@@ -128,7 +130,8 @@ impl Inputs {
         Some((real(name), sum))
     }
 
-    /// Fails if an application's program or one of its files is missing on this machine.
+    /// Fails if an application's program or one of its files is missing on this machine. A bundle
+    /// always passes, because it does not use the machine's files.
     ///
     /// # Errors
     ///
@@ -166,9 +169,12 @@ fn describe(path: &Path) -> Option<Input> {
         S_IFDIR => Input { mode: S_IFDIR | 0o755, ..plain },
         S_IFLNK => Input { mode, target: path.read_link().ok()?.to_str()?.to_owned(), ..plain },
         S_IFREG => {
+            // Python ignores a cached module unless it has the source's time. No other file's time
+            // is shown, because it would differ between installations.
             let is_cached = path.extension().is_some_and(|extension| extension == "py")
                 && path.with_file_name("__pycache__").exists();
             let modified = is_cached.then(|| found.mtime());
+            // The mask drops special bits, and the write permissions that depend on the umask.
             Input { mode: mode & (S_IFMT | 0o755), length: found.len(), modified, ..plain }
         }
         _ => return None,

@@ -45,6 +45,7 @@ pub struct Image {
     pub linker: Option<String>,
     /// Whether the file lists no functions, so that the instructions to patch cannot be found.
     pub is_opaque: bool,
+    /// Whether the file has Go's function table.
     pub is_go: bool,
     /// The addresses of its `POLLS`.
     pub polls: Vec<u64>,
@@ -95,7 +96,8 @@ pub fn in_library_file(path: &Path, patched: u32) -> Vec<u64> {
 /// The offsets of `CPUID` in code that a program has generated. Its functions are taken to begin as
 /// HotSpot's do: with `push rbp`, which is aligned or follows a `ret`.
 pub fn in_generated(code: &[u8]) -> Vec<u64> {
-    // 0x55 is `push rbp`, and 0xc3 is `ret`.
+    // 0x55 is `push rbp`, 0xc3 is `ret`, and `0f a2` is `CPUID`. Offset 0 is aligned, so `at - 1`
+    // cannot underflow. A function's length is unknown, so only its control flow is followed.
     let entries = memchr::memchr_iter(0x55, code).filter(|at| at % 16 == 0 || code[at - 1] == 0xc3);
     let all = entries.flat_map(|entry| reached(&code[entry..], 0).map(move |at| entry as u64 + at));
     all.filter(|at| code[*at as usize..].starts_with(b"\x0f\xa2")).collect()
@@ -154,6 +156,7 @@ fn functions(file: &File<'_>) -> Vec<Range<u64>> {
         .map(|symbol| symbol.address()..symbol.address().saturating_add(symbol.size()))
         .collect();
     let of_go = symbols::of_go(file).unwrap_or_default();
+    // A Go function ends where the next begins. `sites` cuts the last one at its section's end.
     let ends = of_go.iter().skip(1).map(|(start, _)| *start).chain([u64::MAX]);
     all.extend(of_go.iter().zip(ends).map(|((start, _), end)| *start..end));
     let Some(section) = file.section_by_name(".eh_frame") else { return all };
@@ -189,6 +192,7 @@ fn reached(code: &[u8], length: u64) -> impl Iterator<Item = u64> + use<> {
             if instruction.op0_kind() == OpKind::NearBranch64 {
                 targets.push(instruction.near_branch64());
             } else {
+                // An indirect jump is taken to be a `switch`.
                 has_switch |= instruction.mnemonic() == Jmp;
             }
             // Anything may follow a function that ends with a call, which then never returns.

@@ -81,12 +81,15 @@ pub fn has_variable(program: &Path, name: &str) -> bool {
 
 /// A Go function's name without the directories of its package.
 pub fn short(name: &str) -> &str {
+    // A receiver or a type argument may contain slashes too, so only the text before it counts.
     let path = memchr::memchr2(b'(', b'[', name.as_bytes()).map_or(name, |end| &name[..end]);
     &name[path.rfind('/').map_or(0, |slash| slash + 1)..]
 }
 
 /// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
 pub fn is_etcds(name: &str) -> bool {
+    // Generated protobuf packages end with `pb`. For a method, the text before `.(` is its package.
+    // Other names are not split, so there the package is followed by a dot.
     let package = name.strip_prefix("go.etcd.io/").and_then(|rest| rest.split(".(").next());
     package.is_some_and(|package| !package.ends_with("pb") && !package.contains("pb."))
 }

@@ -78,6 +78,7 @@ impl Pace {
     /// The times at which the calls of an open loop are due. A closed loop has none.
     fn due_times(self, began: Instant) -> impl Iterator<Item = Instant> {
         let mut arrivals = match self {
+            // The first and the last rate are equal, so the rate is constant.
             Pace::Open(rate) => Some(Arrivals::new((rate, rate), Time::ZERO)),
             Pace::Closed => None,
         };
@@ -152,6 +153,7 @@ impl Clients {
         for index in indices.take(watchers) {
             clients.callers[index].watch(create.clone());
         }
+        // A watch gets its entry with the response that confirms its creation.
         while clients.events.len() < watchers {
             clients.exchange(None)?;
         }
@@ -197,6 +199,7 @@ impl Clients {
                 next_due = due_times.next();
             }
             let wake_at = next_due.filter(|due| is_within_limits(calls, *due));
+            // No call is scheduled and all are complete, so a limit of the load has been reached.
             if wake_at.is_none() && latencies.len() == calls {
                 return Ok(latencies);
             }
@@ -205,7 +208,9 @@ impl Clients {
         }
     }
 
-    /// Records the calls that are answered, and whose events the slowest watcher has seen.
+    /// Records the calls that are answered, and whose events the slowest watcher has seen. Each put
+    /// causes one event, so events are matched to calls by their count. Without watchers, every
+    /// answered call is complete.
     fn complete_calls(&mut self, latencies: &mut Latencies) {
         let now = Instant::now();
         let seen = self.events.values().copied().min();

@@ -18,7 +18,8 @@ use rustix::mount::{
 
 /// The capacity: enough for several log segments and a database. Only used space costs memory.
 const CAPACITY_BYTES: u64 = 2 << 30;
-/// The extensions of preallocated files.
+/// The extensions of preallocated files: WAL segments, and the temporary file that becomes the next
+/// segment.
 const RESERVED: [&str; 2] = ["wal", "tmp"];
 
 /// A member's own file system.

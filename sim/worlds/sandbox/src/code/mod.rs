@@ -57,7 +57,7 @@ pub struct Function {
     pub name: String,
     /// A hash of its instructions, which does not depend on addresses or line numbers.
     pub fingerprint: u64,
-    /// A hash of its short name.
+    /// A hash of its short name, by which stall sites are sampled independently of addresses.
     pub(crate) key: u64,
     /// It is in one of the `CONCURRENT` packages.
     pub(crate) is_concurrent: bool,
@@ -133,6 +133,7 @@ pub struct Line {
 impl Line {
     /// Its directory, file and number, as `stall places=` takes them: `mvcc/kvstore.go:212`.
     pub(crate) fn place(&self) -> String {
+        // The file's own directory begins after the second slash from the end.
         let directory = self.file.rmatch_indices('/').nth(1).map_or(0, |(at, _)| at + 1);
         format!("{}:{}", &self.file[directory..], self.number)
     }
@@ -332,7 +333,9 @@ fn hash(instruction: &Instruction, callee: &str, hasher: &mut DefaultHasher) {
 fn file_names<'a>(all: &[(Spans<&'a str>, pclntab::Function<'_>)]) -> BTreeMap<&'a str, Arc<str>> {
     let mut packages = BTreeMap::new();
     for (files, pclntab::Function { name, .. }) in all {
-        // A closure is named after the function into which it was inlined.
+        // A closure is named after the function into which it was inlined, which may be in another
+        // package. Its name ends with a number, as in `func1`. Skipping other names that end so is
+        // harmless as long as the directory has one more function.
         let is_closure = name.ends_with(|character: char| character.is_ascii_digit());
         let (_, first_file) = files[0];
         if !is_closure
@@ -343,6 +346,7 @@ fn file_names<'a>(all: &[(Spans<&'a str>, pclntab::Function<'_>)]) -> BTreeMap<&
         }
     }
     let paths = BTreeSet::from_iter(all.iter().flat_map(|(files, _)| files).map(|(_, path)| *path));
+    // Generated protobuf files get no name, so their lines are left out.
     let named = |path: &'a str| {
         let (directory, file) = path.rsplit_once('/').filter(|(_, file)| !file.contains(".pb."))?;
         Some((path, format!("{}/{file}", packages.get(directory)?).into()))

@@ -32,6 +32,7 @@ enum Socket {
 #[derive(Debug, Default)]
 pub struct Sockets {
     open: BTreeMap<u32, Socket>,
+    /// How many connections it has accepted, from which their numbers are derived.
     accepted: u32,
     /// If the process is tapped: the sockets that it has dialed, each with whether it is connected.
     dialed: Option<BTreeMap<u32, bool>>,
@@ -42,7 +43,8 @@ impl Sockets {
         Sockets { dialed: is_tapped.then(BTreeMap::new), ..Sockets::default() }
     }
 
-    /// The report of some traffic, if it is on a connection that is tapped.
+    /// The report of some traffic, if it is on a connection that is tapped. `Connected` marks the
+    /// socket as connected, and is reported only once.
     fn tap(&mut self, socket: u32, traffic: impl FnOnce() -> Traffic) -> Option<Report> {
         let is_connected = self.dialed.as_mut()?.get_mut(&socket)?;
         let traffic = traffic();
@@ -79,7 +81,8 @@ pub fn on_loopback(address: SocketAddrV4, HostId(host): HostId) -> String {
     format!("{address}%{host}")
 }
 
-/// What `Call::Timeouts` asks for.
+/// What `Call::Timeouts` asks for. `seconds` has the idle time and the interval of keep-alive
+/// probes. An idle time of 0 turns them off, and a `user_ms` of 0 turns `TCP_USER_TIMEOUT` off.
 pub fn timeouts(seconds: [u32; 2], count: u32, user_ms: u32) -> Timeouts {
     let [idle, interval] = seconds.map(|time| Duration::from_secs(time.into()));
     Timeouts {
@@ -89,7 +92,9 @@ pub fn timeouts(seconds: [u32; 2], count: u32, user_ms: u32) -> Timeouts {
 }
 
 impl Process {
-    /// The kernel's name for an address that the guest uses.
+    /// The kernel's name for an address that the guest uses. The kernel matches names exactly, so
+    /// 127.0.0.1 stands for 0.0.0.0, and for every loopback address of a port on which this guest
+    /// has a wildcard listener.
     fn on_network(&self, address: SocketAddrV4) -> String {
         let ip = address.ip();
         let port = address.port();
@@ -211,6 +216,7 @@ impl Process {
                 let socket = 2 * self.sockets.accepted + 1;
                 self.sockets.accepted += 1;
                 self.sockets.open.insert(socket, Socket::Connection(id));
+                // An accepted socket begins with the token of its listener.
                 let listener = std::mem::replace(kernel.token(id), socket);
                 let from = match self.sockets.open.get(&listener) {
                     Some(Socket::Listener(at)) if at.ip().is_loopback() => Ipv4Addr::LOCALHOST,

@@ -68,6 +68,7 @@ impl Files {
             Source::Fixed(bytes) => executable.content = bytes.to_vec(),
             _ => executable.content = self.tree.disk.read_file(&canonical)?,
         }
+        // `content` is empty for a file of the real machine, whose head was read above.
         head.extend(executable.content.iter().take(LINE_BYTES));
         // Scripts and Python's virtual environments find their files by the path under which they
         // were started. So a command that was found in `PATH` gets its installed path.
@@ -83,11 +84,14 @@ impl Files {
         if !head.starts_with(b"\x7fELF") {
             return Err(ENOEXEC.into());
         }
+        // A virtual environment has `pyvenv.cfg` beside the `bin` directory of its interpreter. The
+        // first `..` removes the interpreter's own name.
         if let Some(installed) = installed
             && self.tree.node(&lexical(&installed, "../../pyvenv.cfg")).is_some()
         {
             executable.prefix.push(installed);
         }
+        // A program without a real path is in `content`.
         let image = match &*executable.real_path {
             "" => instructions::in_image(&executable.content, protocol::LOAD_BIAS, self.patched),
             real => instructions::in_file(Path::new(real), protocol::LOAD_BIAS, self.patched),
@@ -111,14 +115,18 @@ impl Files {
         if depth == DEPTH_MAX {
             return Err(ELOOP.into());
         }
+        // A script of the real machine brings its interpreter along.
         if let Source::Machine(_) = source {
             self.tree.show(name);
         }
         let mut executable =
             self.executable(&format!("/{}", lexical(WORK, name)), name, depth + 1)?;
+        // The interpreter's name becomes `argv[0]`, unless it has a prefix already because it is
+        // itself a script or belongs to a virtual environment.
         if executable.prefix.is_empty() {
             executable.prefix.push(name.to_owned());
         }
+        // As on Linux, the rest of the line is a single argument, even if it has spaces.
         if !argument.is_empty() {
             executable.prefix.push(argument.trim_start().to_owned());
         }

@@ -47,9 +47,16 @@ struct Lease {
 #[derive(Clone, Copy, Debug)]
 struct Deadline {
     expiry: Monotonic,
-    /// When the lease is next checked: at its expiry, or at the retry once `take_expired` has
-    /// reported it.
-    check_at: Monotonic,
+    /// Set once `take_expired` has reported the lease: when it is reported again, unless it is
+    /// revoked first.
+    retry_at: Option<Monotonic>,
+}
+
+impl Deadline {
+    /// The time under which the lease is in `Lessor::expiry_queue`.
+    fn check_at(self) -> Monotonic {
+        self.retry_at.unwrap_or(self.expiry)
+    }
 }
 
 impl Lease {
@@ -160,7 +167,7 @@ impl Lessor {
         self.digest = self.digest.wrapping_sub(lease.digest(id));
         assert_eq!(lease.deadline.is_some(), self.is_primary, "only the primary has deadlines");
         if let Some(deadline) = lease.deadline {
-            let was_queued = self.expiry_queue.remove(&(deadline.check_at, id));
+            let was_queued = self.expiry_queue.remove(&(deadline.check_at(), id));
             assert!(was_queued, "every deadline is in the expiry queue");
         }
         if let Some(due) = lease.checkpoint {
@@ -269,9 +276,8 @@ impl Lessor {
         let mut reported = Vec::new();
         let mut expiries = Vec::new();
         for (&id, lease) in &self.leases {
-            // `take_expired` moves the check of a lease that it reports away from its expiry.
             if let Some(deadline) = lease.deadline
-                && deadline.check_at != deadline.expiry
+                && deadline.retry_at.is_some()
             {
                 reported.push((id, deadline));
             }
@@ -308,7 +314,7 @@ impl Lessor {
     }
 
     fn set_expiry(&mut self, id: LeaseId, expiry: Monotonic) {
-        self.set_deadline(id, Deadline { expiry, check_at: expiry });
+        self.set_deadline(id, Deadline { expiry, retry_at: None });
     }
 
     fn set_deadline(&mut self, id: LeaseId, deadline: Deadline) {
@@ -317,10 +323,10 @@ impl Lessor {
         if let Some(old) = lease.deadline.replace(deadline)
             && !self.defect.is(Defect::LeaseQueueGrows)
         {
-            let was_queued = self.expiry_queue.remove(&(old.check_at, id));
+            let was_queued = self.expiry_queue.remove(&(old.check_at(), id));
             assert!(was_queued, "every deadline is in the expiry queue");
         }
-        self.expiry_queue.insert((deadline.check_at, id));
+        self.expiry_queue.insert((deadline.check_at(), id));
     }
 
     /// Takes up to `limit` expired leases in order of expiry; each is due again after the retry
@@ -332,7 +338,7 @@ impl Lessor {
             let Lessor { expiry_queue, leases, .. } = self;
             expiry_queue.retain(|(check_at, id)| {
                 let own = leases.get(id).and_then(|lease| lease.deadline);
-                *check_at > now || own.is_some_and(|deadline| deadline.check_at == *check_at)
+                *check_at > now || own.is_some_and(|deadline| deadline.check_at() == *check_at)
             });
         }
         let deadlines = if self.is_primary { self.leases.len() } else { 0 };
@@ -344,8 +350,8 @@ impl Lessor {
         let ids: Vec<LeaseId> = due.map(|(_, id)| *id).collect();
         for id in &ids {
             let deadline = self.leases[id].deadline.expect("a queued lease has a deadline");
-            let check_at = now.after(self.config.retry);
-            self.set_deadline(*id, Deadline { check_at, ..deadline });
+            let retry_at = Some(now.after(self.config.retry));
+            self.set_deadline(*id, Deadline { retry_at, ..deadline });
         }
         ids
     }

@@ -19,7 +19,7 @@ use crate::message::{RaftMessage, SnapshotMark};
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
 use crate::state::Recovered;
-use crate::storage::backend::Chunk;
+use crate::storage::backend::{Chunk, OpenTransfers};
 use crate::storage::database::{
     DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseTask, DatabaseTaskId, DatabaseWrite,
     PinId, SnapshotTask,
@@ -354,9 +354,9 @@ impl DiskQueue {
         self.database.push_back(job);
     }
 
-    /// For white-box checks: the numbers of pinned states and of databases being received.
-    pub fn transfers(&self) -> (usize, usize) {
-        (self.pins.len(), self.arriving.len())
+    /// The open transfers, including those whose first job is still queued.
+    pub fn transfers(&self) -> OpenTransfers {
+        OpenTransfers { pins: self.pins.len(), arriving: self.arriving.len() }
     }
 
     /// Queues a task on the whole database.

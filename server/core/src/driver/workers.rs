@@ -11,7 +11,7 @@ use crate::message::RaftMessage;
 use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
 use crate::state::{RaftRecord, Recovered, Repair};
-use crate::storage::backend::{Backend, Cause, Chunk, Failure, LogStore};
+use crate::storage::backend::{Backend, Cause, Chunk, Failure, LogStore, OpenTransfers};
 use crate::storage::database::{DatabaseSize, PinId};
 use crate::storage::log::Staged;
 use crate::storage::snap::V2Store;
@@ -68,10 +68,13 @@ impl DatabaseWorker {
         self.backend.size()
     }
 
-    /// Like `DiskQueue::transfers`, but counts only what the finished jobs hold.
-    pub fn transfers(&self) -> (usize, usize) {
-        let (pins, arriving) = self.backend.transfers();
-        (pins.max(self.exports.len()).max(self.sent.len()), arriving)
+    /// The open transfers, as far as this worker has run their jobs.
+    pub fn transfers(&self) -> OpenTransfers {
+        let mut open = self.backend.transfers();
+        // `exports` and `sent` are keyed by pins, so they exceed the backend's count only if they
+        // leak entries. Taking the maximum exposes such a leak.
+        open.pins = open.pins.max(self.exports.len()).max(self.sent.len());
+        open
     }
 
     /// Takes the lines logged since the last call.

@@ -70,6 +70,15 @@ impl Layout {
     }
 }
 
+/// The snapshot transfers that hold resources. White-box checks use the counts to find leaks.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OpenTransfers {
+    /// The number of pinned states.
+    pub pins: usize,
+    /// The number of databases that are being received.
+    pub arriving: usize,
+}
+
 /// A running member's database, and the databases it receives with snapshots.
 #[derive(Debug)]
 pub struct Backend {
@@ -148,8 +157,8 @@ impl Backend {
     }
 
     /// How many states are pinned, and how many databases are being received.
-    pub fn transfers(&self) -> (usize, usize) {
-        (self.pins.len(), self.arriving.len())
+    pub fn transfers(&self) -> OpenTransfers {
+        OpenTransfers { pins: self.pins.len(), arriving: self.arriving.len() }
     }
 
     /// The current size of the database.

@@ -75,10 +75,10 @@ impl Workers {
 
     /// The workers' open transfers and temporary files, and their counters.
     pub fn counts(&self, world: &Shared) -> WorkerCounts {
-        let (pins, receipts) = self.database.as_ref().map_or((0, 0), DatabaseWorker::transfers);
+        let open = self.database.as_ref().map(DatabaseWorker::transfers).unwrap_or_default();
         let names = self.snap_files(world);
         let temporary_files = names.iter().filter(|name| !is_permanent(name)).count() as u64;
-        let held = Held { pins: pins as u64, receipts: receipts as u64, temporary_files };
+        let held = Held { pins: open.pins as u64, receipts: open.arriving as u64, temporary_files };
         WorkerCounts { files: self.files, held, abandoned_transfers: self.abandoned_transfers }
     }
 

@@ -241,12 +241,12 @@ impl Probe {
         let Some(stats) = node.member.stats(now) else { return };
         let counted = self.meter.reading();
         let files = workers.files;
-        let (pins, receipts) = node.queues.disk.transfers();
+        let queued = node.queues.disk.transfers();
         // A transfer may be known to the node, to the worker or to both, so the larger count holds.
         // A pin that raft has not decided to send yet is no transfer.
         let held = Held {
-            pins: workers.held.pins.max(pins as u64).saturating_sub(stats.offers),
-            receipts: workers.held.receipts.max(receipts as u64),
+            pins: workers.held.pins.max(queued.pins as u64).saturating_sub(stats.offers),
+            receipts: workers.held.receipts.max(queued.arriving as u64),
             ..workers.held
         };
         let syncs = world.testbed.kernel.disk(host_of(self.index)).syncs();

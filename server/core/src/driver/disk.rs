@@ -269,7 +269,7 @@ pub struct DiskQueue {
     /// Snapshots whose databases are being received.
     arriving: LiteMap<CallId, Incoming>,
     /// The membership in each received database, by snapshot index.
-    arrived: LiteMap<u64, Membership>,
+    memberships: LiteMap<u64, Membership>,
     /// The process is shutting down, so all pending writes are flushed.
     is_ending: bool,
 }
@@ -282,7 +282,7 @@ impl DiskQueue {
         self.log_progress.queue(number);
         let mut arrived = None;
         if let LogWrite::Snapshot(mark) = write.write() {
-            let members = self.arrived.get(&mark.index);
+            let members = self.memberships.get(&mark.index);
             let members = members.expect("a snapshot's database arrives before it is installed");
             arrived = Some(Box::new(members.clone()));
             // The snapshot supersedes the waiting commits, but a pin before it must still see them.
@@ -293,11 +293,11 @@ impl DiskQueue {
         }
         // Join the last batch, unless that would put two snapshots into one.
         match self.log.back_mut() {
-            Some(LogJob::Write { staged, arrived: before })
-                if before.is_none() || arrived.is_none() =>
+            Some(LogJob::Write { staged, arrived: in_batch })
+                if in_batch.is_none() || arrived.is_none() =>
             {
                 staged.push(write);
-                *before = before.take().or(arrived);
+                *in_batch = in_batch.take().or(arrived);
             }
             _ => {
                 // Most jobs are a commit index and the entries that follow it.
@@ -417,7 +417,7 @@ impl DiskQueue {
         let is_saved = result.is_ok();
         match result {
             Ok(state) => {
-                self.arrived.insert(index, state.membership().clone());
+                self.memberships.insert(index, state.membership().clone());
                 let line = LogLine::info("received and saved database snapshot")
                     .with("incoming-snapshot-index", index);
                 events.push(DiskEvent::LogLine(line));
@@ -545,7 +545,7 @@ impl DiskQueue {
             | DatabaseDone::CleanedUp => return,
             DatabaseDone::Received(id, result) => return self.received(id, result, events),
             DatabaseDone::Installed => {
-                self.arrived.clear();
+                self.memberships.clear();
                 let durable = self.installing.take().expect("an install follows its log record");
                 return self.report_durable(durable, events);
             }

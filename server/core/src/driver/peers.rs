@@ -156,7 +156,7 @@ struct Peer<C> {
     /// Whether communication has succeeded since the last failure.
     is_active: bool,
     /// The value of `last_number` at the most recent success.
-    reached_at: u64,
+    last_number_when_reached: u64,
     /// The number of posts in flight, excluding snapshots.
     posting: u32,
     /// Messages waiting to be posted.
@@ -248,7 +248,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             readers: [Reader::Stopped; 2],
             writers: [None, None],
             is_active: false,
-            reached_at: 0,
+            last_number_when_reached: 0,
             posting,
             pipeline: VecDeque::new(),
         });
@@ -389,7 +389,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             Some(stream) => out.push(PeerAction::Write { to, stream, message }),
             _ if peer.posting < POSTS_MAX => self.post(to, message, out),
             _ if peer.pipeline.len() < PIPELINE_MAX => peer.pipeline.push_back(message),
-            _ => self.message_lost(to, out),
+            _ => self.mark_unreachable(to, out),
         }
     }
 
@@ -452,7 +452,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             // An outage leaves posts behind that started before the peer was last reached. Their
             // failures must not mark the peer inactive: with the streams already established,
             // nothing would mark it active again.
-            let is_outdated = peer.is_active && number <= peer.reached_at;
+            let is_outdated = peer.is_active && number <= peer.last_number_when_reached;
             // The member marks a peer inactive at every refusal, so it is not told of an outdated
             // one. A removal is final, and so is never outdated.
             if let Posted::Refused(refusal) = result
@@ -463,7 +463,7 @@ impl<C: Copy + PartialEq> Peers<C> {
             if is_outdated {
                 out.push(deliver(Input::MessageLost(id)));
             } else {
-                self.message_lost(id, out);
+                self.mark_unreachable(id, out);
             }
         }
         if post.snapshot.is_some() {
@@ -482,7 +482,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     pub fn reached(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
         let number = self.last_number;
         let Some(peer) = self.peer(id) else { return };
-        peer.reached_at = number;
+        peer.last_number_when_reached = number;
         if !std::mem::replace(&mut peer.is_active, true) {
             out.push(deliver(Input::PeerActive(id)));
         }
@@ -491,13 +491,13 @@ impl<C: Copy + PartialEq> Peers<C> {
     /// Records a failed connection. The member is notified of the first failure after a success.
     fn connection_failed(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
         if self.peer(id).is_some_and(|peer| peer.is_active) {
-            self.message_lost(id, out);
+            self.mark_unreachable(id, out);
         }
     }
 
     /// Records the loss of a raft message. The member is notified even if the peer was already
     /// inactive.
-    pub fn message_lost(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
+    pub fn mark_unreachable(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
         let Some(peer) = self.peer(id) else { return };
         peer.is_active = false;
         out.push(deliver(Input::PeerUnreachable(id)));

@@ -25,7 +25,7 @@ impl Member {
         let Some(server) = self.running() else { return Vec::new() };
         let store = &server.state.store.counts;
         let leases = &server.leases.counts;
-        let expired = server.expiry.expired;
+        let expired = server.expiry.revocations_proposed;
         let reads = &server.waiting.reads;
         let failed = server.waiting.proposals.failed;
         let mut samples = vec![

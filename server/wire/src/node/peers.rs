@@ -310,7 +310,7 @@ impl PeerConnections {
                         .with("message-type", format!("{:?}", message.kind()))
                         .with("remote-peer-id", to);
                     context.actions.push(NodeAction::LogLine(line));
-                    self.peers.message_lost(to, more);
+                    self.peers.mark_unreachable(to, more);
                 }
             }
             PeerAction::Close(stream) => {

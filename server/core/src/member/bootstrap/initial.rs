@@ -109,7 +109,7 @@ pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")
     };
     // As in etcd, the last two messages show the advertised URLs as `--initial-cluster`.
-    let map = with_name(advertised);
+    let as_cluster = with_name(advertised);
     let advertised_text = advertised.join(",");
     let missing = |urls: &[String], known: &[String]| -> Vec<String> {
         let mut missing: Vec<String> =
@@ -128,9 +128,9 @@ pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why
     let unlisted = missing(advertised, listed);
     if !unlisted.is_empty() {
         return format!(
-            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={map}",
+            "--initial-advertise-peer-urls has {} but missing from --initial-cluster={as_cluster}",
             unlisted.join(",")
         );
     }
-    format!("failed to resolve {advertised_text} to match --initial-cluster={map} ({why})")
+    format!("failed to resolve {advertised_text} to match --initial-cluster={as_cluster} ({why})")
 }

@@ -432,7 +432,7 @@ impl Bootstrap {
             Phase::Probe(founding, urls) => self.probed(founding, urls, result, now, out),
             Phase::Fetch(listed, urls) => self.fetched(listed, urls, in_flight, result, now, out),
             Phase::Versions(mut joining, mut survey) => {
-                let member = joining.others[survey.member].id;
+                let member = joining.others[survey.member_at].id;
                 match result {
                     Ok(PeerAnswer::Version { cluster, .. }) => {
                         joining.versions.push(PeerVersion { member, cluster_version: cluster });
@@ -447,7 +447,7 @@ impl Bootstrap {
                     self.decide_join(joining, enabled, out);
                 }
                 unusable => {
-                    let member = joining.others[survey.member].id;
+                    let member = joining.others[survey.member_at].id;
                     out.push(Action::Log(survey.skip_url(in_flight, member, unusable)));
                     self.survey_downgrade(joining, survey, now, out);
                 }

@@ -36,7 +36,7 @@ pub(super) struct Comparison {
     /// as text. `Err` if they cannot match, whatever their hosts resolve to.
     urls: Result<Vec<Url>, String>,
     /// The URLs resolved so far, in the order of `urls`, with addresses in place of host names.
-    resolved: Vec<String>,
+    resolved_urls: Vec<String>,
     /// The lookup of the next URL's host.
     lookup: Lookup,
     until: Monotonic,
@@ -54,7 +54,7 @@ impl Comparison {
     /// Begins to compare two lists, whose order does not matter. Gives up on names at `until`.
     pub fn new(left: &[String], right: &[String], until: Monotonic) -> Comparison {
         let urls = to_resolve(left, right);
-        Comparison { urls, resolved: Vec::new(), lookup: Lookup::Due, until }
+        Comparison { urls, resolved_urls: Vec::new(), lookup: Lookup::Due, until }
     }
 
     /// Supplies the result of a `Progress::Resolve`.
@@ -78,13 +78,13 @@ impl Comparison {
             Ok(urls) => urls,
             Err(why) => return Progress::Different(why),
         };
-        for url in &urls[self.resolved.len()..] {
+        for url in &urls[self.resolved_urls.len()..] {
             match self.resolve(url, now, lines) {
-                Ok(url) => self.resolved.push(url.to_string()),
+                Ok(url) => self.resolved_urls.push(url.to_string()),
                 Err(progress) => return progress,
             }
         }
-        let (left, right) = self.resolved.split_at_mut(urls.len() / 2);
+        let (left, right) = self.resolved_urls.split_at_mut(urls.len() / 2);
         left.sort_unstable();
         right.sort_unstable();
         match left.iter().zip(&*right).find(|(left, right)| left != right) {

@@ -48,9 +48,9 @@ fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
 #[derive(Debug, Default)]
 pub(super) struct Survey {
     /// The index of the member that is being asked.
-    pub member: usize,
+    pub member_at: usize,
     /// An index into that member's peer URLs.
-    url: usize,
+    url_at: usize,
     /// Why that member's previous URL failed.
     last_error: String,
 }
@@ -63,8 +63,8 @@ impl Survey {
         failure_text: &str,
         lines: &mut Vec<LogLine>,
     ) -> Option<String> {
-        while let Some(member) = members.get(self.member) {
-            if let Some(url) = member.peer_urls.get(self.url) {
+        while let Some(member) = members.get(self.member_at) {
+            if let Some(url) = member.peer_urls.get(self.url_at) {
                 return Some(url.clone());
             }
             lines.push(
@@ -79,7 +79,7 @@ impl Survey {
 
     /// Advances to the next member.
     pub fn next_member(&mut self) {
-        *self = Survey { member: self.member + 1, ..Survey::default() };
+        *self = Survey { member_at: self.member_at + 1, ..Survey::default() };
     }
 
     /// Advances to the next URL after a failure, and returns the line to log.
@@ -94,7 +94,7 @@ impl Survey {
             other => ("failed to unmarshal response", unreadable(other)),
         };
         self.last_error.clone_from(&error);
-        self.url += 1;
+        self.url_at += 1;
         LogLine::warn(text)
             .with("address", in_flight.address())
             .with("remote-member-id", member)

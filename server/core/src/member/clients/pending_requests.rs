@@ -12,7 +12,7 @@ use crate::storage::database::DatabaseTaskId;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
     /// The entry that issued its token.
-    Arrival,
+    Token,
     /// The result of the entry with this request ID.
     Proposal(u64),
     /// A read index. The number identifies the reader in `Reads`.

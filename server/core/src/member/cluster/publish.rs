@@ -22,7 +22,7 @@ pub struct Publish {
     requested_at: Option<Monotonic>,
     retry_at: Option<Monotonic>,
     /// The entry with the attributes has been applied.
-    is_done: bool,
+    is_published: bool,
     is_ready: bool,
 }
 
@@ -34,7 +34,7 @@ impl Publish {
 
     /// Proposes this member's attributes.
     pub fn propose(&mut self, facts: &Facts, config: &Config) -> Action {
-        assert!(!self.is_done, "a process publishes its attributes once");
+        assert!(!self.is_published, "a process publishes its attributes once");
         self.requested_at = Some(facts.now);
         let name = config.name.clone();
         let client_urls = config.advertise_client_urls.clone();
@@ -57,14 +57,14 @@ impl Publish {
                 .with("local-member-id", facts.id())
                 .with("cluster-id", facts.identity.cluster),
         );
-        self.is_done = true;
+        self.is_published = true;
     }
 
     /// Announces readiness, once. This waits for a cluster version, without which every request
     /// would be refused.
     pub fn announce_ready(&mut self, membership: &Membership, out: &mut Outputs) {
         let has_version = membership.cluster_version().is_some();
-        if !self.is_ready && self.is_done && has_version {
+        if !self.is_ready && self.is_published && has_version {
             self.is_ready = true;
             out.log(LogLine::info("ready to serve client requests"));
             out.push(Output::Ready);
@@ -81,8 +81,8 @@ impl Publish {
         );
         // etcd retries at once, but an immediate refusal would repeat until raft makes progress.
         let heartbeat = Duration::from_millis(config.heartbeat_interval_ms);
-        let is_refused = self.requested_at == Some(facts.now);
-        let pause = if is_refused { heartbeat } else { Duration::ZERO };
+        let failed_at_once = self.requested_at == Some(facts.now);
+        let pause = if failed_at_once { heartbeat } else { Duration::ZERO };
         self.retry_at = Some(facts.now.after(pause));
     }
 

@@ -40,7 +40,7 @@ impl LargeRevision {
         let mut by_key: Vec<&Change> = all.iter().map(|change| &**change).collect();
         by_key.sort_by_key(|change| change.key());
         let mut served = Vec::new();
-        let mut count = 0;
+        let mut events_built = 0;
         for (slot, watcher) in self.watchers {
             let range = &watcher.range;
             let (first_key, _) = range.fields();
@@ -48,11 +48,11 @@ impl LargeRevision {
             let in_range = &rest[..rest.partition_point(|change| range.contains(change.key()))];
             // A watcher that matches at most one change is cheap, so it is served despite the
             // limit.
-            if count >= self.events_max && in_range.len() > 1 {
+            if events_built >= self.events_max && in_range.len() > 1 {
                 continue;
             }
             let events = events_for(&watcher, in_range, history)?;
-            count += events.len();
+            events_built += events.len();
             served.push(WatcherEvents { slot, watcher, events });
         }
         Ok(LargeEvents(served))

@@ -23,12 +23,12 @@ pub struct LeaseScan {
     /// Leases that a planted defect revoked while leadership was unconfirmed.
     stale: Stash<Vec<LeaseId>>,
     /// How many revocations the scans have proposed.
-    pub expired: u64,
+    pub revocations_proposed: u64,
 }
 
 impl LeaseScan {
     /// Records that the read index request failed.
-    pub fn unconfirmed(&mut self) {
+    pub fn confirmation_failed(&mut self) {
         assert!(self.is_confirming, "the scan asked for the read index");
         self.is_confirming = false;
     }
@@ -64,7 +64,7 @@ impl LeaseScan {
         let expired = lessor.take_expired(facts.now, SCAN_LIMIT);
         assert!(expired.len() <= SCAN_LIMIT, "a scan revokes a bounded number of leases");
         out.spend(expired.len() as u64);
-        self.expired += expired.len() as u64;
+        self.revocations_proposed += expired.len() as u64;
         if facts.defect.is(Defect::LeaseStaleRevoke) && facts.is_doubtful {
             self.stale.update(|stale| stale.extend(&expired));
         }

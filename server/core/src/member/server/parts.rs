@@ -245,7 +245,7 @@ impl Server {
     pub(super) fn await_token(&mut self, input: Input, now: Now, out: &mut Outputs) {
         match self.waiting.token_waiters.arrive(input, self.applied.index(), now.monotonic) {
             Admission::Now(input) => self.accept(now, input, out),
-            Admission::Later(id) => self.waiting.pending_requests.enter(id, WaitReason::Arrival),
+            Admission::Later(id) => self.waiting.pending_requests.enter(id, WaitReason::Token),
             Admission::Overflow(inputs) => {
                 for input in inputs {
                     self.accept(now, input, out);

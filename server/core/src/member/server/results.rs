@@ -55,7 +55,7 @@ impl Server {
             match self.waiting.pending_requests.remove(id) {
                 Some(WaitReason::Read(number)) => self.waiting.reads.forget(number),
                 Some(WaitReason::Proposal(entry)) => drop(self.waiting.proposals.give_up(entry)),
-                Some(WaitReason::Arrival) => self.waiting.token_waiters.forget(id),
+                Some(WaitReason::Token) => self.waiting.token_waiters.forget(id),
                 Some(WaitReason::Work(work)) => drop(self.waiting.work.take(work)),
                 Some(WaitReason::Promotion) => self.cluster.promotions.forget(id),
                 Some(WaitReason::Lease(task)) => self.leases.forget(task),
@@ -241,7 +241,7 @@ impl Server {
             }
             ReadWaiter::LeaseTask(task) => self.leases.unconfirmed(task),
             // The next scan retries.
-            ReadWaiter::LeaseScan => self.expiry.unconfirmed(),
+            ReadWaiter::LeaseScan => self.expiry.confirmation_failed(),
             ReadWaiter::CorruptionCheck => self.maintenance.periodic.failed(error, out),
         }
     }

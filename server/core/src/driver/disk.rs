@@ -453,6 +453,7 @@ impl DiskQueue {
     #[inline]
     pub fn is_due(&self, lane: Lane) -> bool {
         match lane {
+            // Later records build on the snapshot, so they wait until its database is in place.
             Lane::Log if self.installing.is_some() => false,
             // A lone commit index would only be buffered, so it is batched with the next write.
             Lane::Log => match self.log.front() {
@@ -464,6 +465,7 @@ impl DiskQueue {
             },
             Lane::Database => match self.database.front() {
                 None => false,
+                // The database is replaced only once the log's record of the snapshot is durable.
                 Some(DatabaseJob::Install(_)) => self.installing.is_some(),
                 Some(_) => true,
             },
@@ -545,6 +547,8 @@ impl DiskQueue {
             | DatabaseDone::CleanedUp => return,
             DatabaseDone::Received(id, result) => return self.received(id, result, events),
             DatabaseDone::Installed => {
+                // The member drops every snapshot that arrives during an install, so none of the
+                // others will be installed.
                 self.memberships.clear();
                 let durable = self.installing.take().expect("an install follows its log record");
                 return self.report_durable(durable, events);

@@ -120,7 +120,7 @@ pub trait Transport {
     /// Sees an output before it takes effect.
     fn on_output(&mut self, _output: &Output, _node: &mut Context<'_>) {}
 
-    /// Called after the outputs of each step, with the units of `STEP_BUDGET` that it spent.
+    /// Called after the outputs of each step, with the units that count against `STEP_BUDGET`.
     fn on_step(&mut self, _spent: u64, _node: &mut Context<'_>) {}
 }
 
@@ -409,6 +409,7 @@ impl Node {
                 | Output::PeerAnswer { .. } => transport.send(output, &mut context),
             }
         }
+        // The turn is charged for all work, including what is exempt from the budget of a step.
         self.spent += self.outputs.spent();
         transport.on_step(self.outputs.take_spent(), &mut context);
         if let Some(stop) = stop {
@@ -467,7 +468,8 @@ impl Node {
         self.queues.actions.push(NodeAction::LogLine(line));
     }
 
-    /// Handles the member's stop.
+    /// Handles the member's stop. A clean stop flushes the pending writes first, and any other
+    /// exits at once.
     fn stopped(&mut self, stop: &Stop) {
         if stop.exit_code == 0 {
             self.queues.disk.begin_shutdown();

@@ -155,7 +155,8 @@ struct Peer<C> {
     writers: [Option<C>; 2],
     /// Whether communication has succeeded since the last failure.
     is_active: bool,
-    /// The value of `last_number` at the most recent success.
+    /// The value of `Peers::last_number` at the most recent success. A post whose number is not
+    /// higher began before that success.
     last_number_when_reached: u64,
     /// The number of posts in flight, excluding snapshots.
     posting: u32,
@@ -164,6 +165,7 @@ struct Peer<C> {
 }
 
 impl<C> Peer<C> {
+    /// The URL whose turn it is; `None` if the peer has no URL.
     fn url(&self) -> Option<&String> {
         self.urls.get(self.next_url % self.urls.len().max(1))
     }
@@ -495,8 +497,8 @@ impl<C: Copy + PartialEq> Peers<C> {
         }
     }
 
-    /// Records the loss of a raft message. The member is notified even if the peer was already
-    /// inactive.
+    /// Marks a peer inactive after a raft message or a connection was lost. The member is notified
+    /// even if the peer was already inactive.
     pub fn mark_unreachable(&mut self, id: MemberId, out: &mut Vec<PeerAction<C>>) {
         let Some(peer) = self.peer(id) else { return };
         peer.is_active = false;

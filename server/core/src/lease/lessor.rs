@@ -244,7 +244,8 @@ impl Lessor {
         self.key_set(id).map_or(0, BTreeSet::len)
     }
 
-    /// A lessor that knows only which of these leases exist.
+    /// A lessor that knows only which of these leases exist, without their TTLs and keys. A worker
+    /// that runs a large write outside the step checks the write's leases against it.
     pub fn excerpt(&self, ids: impl IntoIterator<Item = LeaseId>) -> Lessor {
         let mut excerpt = Lessor::new(self.config);
         for id in ids {

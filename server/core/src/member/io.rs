@@ -620,7 +620,8 @@ impl Outputs {
         self.spent
     }
 
-    /// Whether the step may begin another slice of work.
+    /// Whether the step may begin another slice of work. A slice is not interrupted, so half of the
+    /// budget is kept for the last one and for the rest of the step.
     pub(super) fn has_budget(&self) -> bool {
         self.spent < STEP_BUDGET / 2
     }
@@ -631,7 +632,8 @@ impl Outputs {
     }
 
     /// Records that the step spends `units` on work that cannot be split: one revision,
-    /// the checks of one request, or a list of all leases.
+    /// the checks of one request, or a list of all leases. Only the largest such piece of a step is
+    /// exempt from `STEP_BUDGET`; the others count.
     pub(super) fn exempt(&mut self, units: u64) {
         self.exempt = self.exempt.max(units);
     }

@@ -13,11 +13,12 @@ use crate::member::part::Action;
 use crate::member::part::waiters::Promoter;
 use crate::time::Monotonic;
 
-/// The limit on waiters, since tokens can be forged. Further requests are checked at once.
-/// This limit and the next are chosen margins, which bound the memory that forged tokens can hold.
+/// Once this many inputs are queued, a new call does not wait, and its token is checked at once.
+/// Anyone can forge a token with a high index, so this limit and the next bound the memory that
+/// such tokens hold. Higher limits would refuse fewer valid tokens on a member that lags.
 const WAITING_MAX: usize = 1_000;
 
-/// The limit on inputs buffered for waiting streams.
+/// The room beyond `WAITING_MAX` for the later inputs of streams that already wait.
 const MESSAGES_MAX: usize = 10_000;
 
 /// The delayed inputs, in arrival order.

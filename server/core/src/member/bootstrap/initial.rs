@@ -26,6 +26,8 @@ pub(super) enum InitialError {
     NoLocalName(String),
     #[error("initial cluster {0} has duplicate url")]
     DuplicateUrl(String),
+    /// The text imitates Go's printing of etcd's member struct, which has the ID, the peer URLs and
+    /// the learner flag, and then the name and the client URLs.
     #[error(
         "member exists with identical ID &{{{} {{[{}] false}} {{{} []}}}}",
         .0.id, .0.peer_urls.join(" "), .0.name
@@ -103,7 +105,8 @@ impl fmt::Display for InitialCluster {
     }
 }
 
-/// Why a member's advertised URLs are not the ones listed for it; both lists are sorted.
+/// Why a member's advertised URLs are not the ones listed for it. Both lists are sorted, and `why`
+/// is the reason that their `Comparison` gave.
 pub(super) fn mismatch(name: &str, advertised: &[String], listed: &[String], why: &str) -> String {
     let with_name = |urls: &[String]| {
         urls.iter().map(|url| format!("{name}={url}")).collect::<Vec<_>>().join(",")

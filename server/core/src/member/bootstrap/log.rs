@@ -63,7 +63,7 @@ pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refu
     Some(Refusal { line, stop: exit::panic(format!("{message}: {error}")) })
 }
 
-/// The first entries of a new cluster, identical on all members. Each adds one member.
+/// The first entries of a new cluster, identical on all members. Each adds one member, in term 1.
 pub fn bootstrap_entries(members: &[MemberInfo], compat: CompatVersion) -> Vec<LogEntry> {
     assert!(members.is_sorted_by_key(|member| member.id), "members ascend by id");
     let changes = members.iter().cloned().map(MemberChange::Add);
@@ -132,6 +132,8 @@ pub fn force_new_cluster(
         );
         return Err(exit::panic(reason));
     }
+    // The database can be ahead of the log here only if nothing is appended. Raft refuses a commit
+    // index beyond its last entry.
     let commit = commit.min(last);
     let term = image.hard_state.term;
     let appended: Vec<LogEntry> = changes

@@ -252,7 +252,7 @@ impl Bootstrap {
     }
 
     /// Handles the result of a probe. A member that has published client URLs has run before, and
-    /// must not start again with an empty log.
+    /// must not start again with an empty log. The first peer that lists the members decides this.
     fn probed(
         &mut self,
         founding: Founding,
@@ -452,6 +452,7 @@ impl Bootstrap {
                     self.survey_downgrade(joining, survey, now, out);
                 }
             },
+            // These phases make no requests.
             phase @ (Phase::Advertise(_) | Phase::Match(_) | Phase::Over) => self.phase = phase,
         }
     }
@@ -500,7 +501,8 @@ impl Bootstrap {
         urls.into()
     }
 
-    /// Ends the bootstrap with etcd's line about it, and then with its last line.
+    /// Ends the bootstrap with an error. Like etcd, it logs the reason twice: as a failure of the
+    /// bootstrap, and then in the fatal line.
     fn fail(&mut self, reason: String, out: &mut Vec<Action>) {
         self.phase = Phase::Over;
         let line = match self.config.compat {
@@ -556,7 +558,8 @@ fn log_start(identity: Identity, out: &mut Vec<Action>) {
     out.push(Action::Log(line));
 }
 
-/// Fails with the line that etcd logs for any startup error; its message is historical.
+/// Fails with etcd's last line for a startup error. That line says "discovery failed" even if no
+/// discovery was configured.
 fn fatal(reason: String, out: &mut Vec<Action>) {
     out.push(Action::Log(LogLine::fatal("discovery failed").with("error", reason.as_str())));
     out.push(Action::Failed(exit::fatal(reason)));

@@ -42,11 +42,16 @@ pub(super) struct Comparison {
     until: Monotonic,
 }
 
+/// The state of the lookup of one host name.
 #[derive(Clone, Debug)]
 enum Lookup {
+    /// The caller has not been asked yet.
     Due,
+    /// The caller has been asked with `Progress::Resolve`.
     InFlight,
+    /// The caller has answered, and `advance` has not used the answer yet.
     Answered(Resolution),
+    /// The lookup failed, and is due again at `retry`.
     Failed { error: String, retry: Monotonic },
 }
 
@@ -84,6 +89,7 @@ impl Comparison {
                 Err(progress) => return progress,
             }
         }
+        // `to_resolve` accepts only lists of equal length, so each is one half.
         let (left, right) = self.resolved_urls.split_at_mut(urls.len() / 2);
         left.sort_unstable();
         right.sort_unstable();

@@ -21,6 +21,7 @@ impl InFlight {
         let path = match self.call {
             PeerCall::Version => "/version",
             PeerCall::DowngradeEnabled => "/downgrade/enabled",
+            // The bootstrap's only other request is `PeerCall::Members`.
             _ => "/members",
         };
         format!("{}{path}", self.url)

@@ -7,17 +7,17 @@ use crate::id::RequestId;
 use crate::member::work::WorkId;
 use crate::storage::database::DatabaseTaskId;
 
-/// What a request is waiting for. `concurrency` also tracks clients that contend for a lock or an
-/// election, because their keys must be removed when they give up.
+/// What a request is waiting for. A client that contends for a lock or an election is also tracked
+/// in the module `server::concurrency`, because its key must be removed when it gives up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WaitReason {
-    /// The entry that issued its token.
+    /// The entry that issued its token, which this member has not applied yet.
     Token,
     /// The result of the entry with this request ID.
     Proposal(u64),
     /// A read index. The number identifies the reader in `Reads`.
     Read(u64),
-    /// Work on a view.
+    /// A job that a worker runs outside the step.
     Work(WorkId),
     /// The leader's answer to a promotion.
     Promotion,

@@ -52,6 +52,7 @@ impl Reported {
                 .with("remote-member-id", member)
                 .with("current-server-version", version)
                 .with("target-version", target)),
+            // Like etcd 3.5, this line shows the server version even if the other one was parsed.
             Err(error) => Err(LogLine::warn("failed to parse server version of the remote member")
                 .with("remote-member-id", member)
                 .with("remote-member-version", &self.server)
@@ -60,7 +61,7 @@ impl Reported {
     }
 }
 
-/// The leader's check for a completed downgrade. One poll runs at a time.
+/// The leader's check for a completed downgrade. A new poll abandons an unfinished one.
 #[derive(Debug, Default)]
 pub struct DowngradeMonitor {
     next_at: Option<Monotonic>,

@@ -15,6 +15,8 @@ use crate::time::Monotonic;
 /// The other members known to the transport.
 #[derive(Debug, Default)]
 pub struct PeerTable {
+    /// The members whose streams are accepted. A `PeerChange::Remote` is not among them, because
+    /// only its own headers claim that it is a member.
     known: BTreeSet<MemberId>,
     active_since: LiteMap<MemberId, Monotonic>,
     /// How often each peer was disconnected, for the metrics.

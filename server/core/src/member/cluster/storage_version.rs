@@ -54,7 +54,8 @@ impl StorageVersion {
         self.next_at = self.target(term, facts, membership).map(|_| facts.now.after(INTERVAL));
     }
 
-    /// The cluster version, if the storage version differs from it.
+    /// The version to migrate to: the cluster version, if the storage version differs from it. etcd
+    /// 3.5 never migrates, and there is no storage version below 3.5 to migrate to.
     fn target(&self, term: u64, facts: &Facts, membership: &Membership) -> Option<Version> {
         let target = membership.cluster_version()?.major_minor();
         let needs_migration = facts.compat >= CompatVersion::V3_6

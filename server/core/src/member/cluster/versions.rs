@@ -19,10 +19,11 @@ use crate::version::Version;
 /// The time between two checks of a version: etcd's `monitorVersionInterval`.
 pub(super) const INTERVAL: Duration = Duration::from_secs(4);
 
-/// The monitor's state. One poll runs at a time.
+/// The monitor's state. A new poll abandons an unfinished one.
 #[derive(Debug, Default)]
 pub struct VersionMonitor {
     next_at: Option<Monotonic>,
+    /// `check_now` has asked for a poll ahead of `next_at`.
     is_due: bool,
     /// The unanswered calls of the current poll.
     calls: LiteMap<CallId, MemberId>,

@@ -52,12 +52,9 @@ impl Slot {
 
 /// How a watcher gets its events.
 ///
-/// ```text
-///            caught up                  window opened
-///   Waiting ───────────▶ Synced    Parked ───────────▶ Waiting
-///      ▲                    │         ▲                    │
-///      └── snapshot ────────┴─────────┴── window full ─────┘
-/// ```
+/// A watcher falls behind if it starts in the past, if a snapshot is installed, or if its stream
+/// cannot take a revision. It is then `Waiting` while the stream's flow-control window is open, and
+/// `Parked` while the window is full. It becomes `Synced` once it has read all history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum SyncState {
     /// The watcher gets each revision from `next` on as it is applied.
@@ -124,7 +121,8 @@ impl Watcher {
     }
 
     /// The first revision at which a synced watcher may get a progress notification. As in etcd, a
-    /// watcher that starts at the next revision gets none until that revision exists.
+    /// watcher that asked for a future `start` gets none until that revision exists. Nor does a
+    /// notification go back before `next - 1`, up to which the watcher has been served.
     pub fn progress_from(&self) -> i64 {
         self.start.max(self.next.saturating_sub(1))
     }

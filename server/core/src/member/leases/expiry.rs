@@ -37,6 +37,8 @@ impl LeaseScan {
     pub fn timer(&mut self, facts: &Facts, lessor: &mut Lessor, out: &mut Outputs) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.scan_at(lessor).is_some_and(|at| at <= facts.now) {
+            // A leader that has missed ticks may have been deposed, and the leases renewed at its
+            // successor. It scans only once a quorum has confirmed a read index.
             if facts.is_doubtful && !facts.defect.is(Defect::LeaseStaleRevoke) {
                 self.is_confirming = true;
                 actions.push(Action::Read(ReadWaiter::LeaseScan));

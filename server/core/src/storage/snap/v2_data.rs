@@ -12,6 +12,7 @@ use thiserror::Error;
 use crate::config::V2DataPolicy;
 use crate::proto::v2pb::Request;
 use crate::report::LogLine;
+use crate::storage::disk;
 
 /// The first byte of a v2 request: the tag of its ID, which v3 requests carry in their header.
 const ID_TAG: u8 = 0x08;
@@ -109,10 +110,9 @@ impl V2Data {
     fn write(&mut self, request: &Request) {
         let is_update = request.prev_exist.unwrap_or_else(|| compares(request));
         let path = match request.method() {
-            "PUT" if is_update && !self.nodes.contains_key(request.path()) => return,
+            "PUT" if is_update && !self.may_exist(request.path()) => return,
             "PUT" => request.path().to_owned(),
-            // The key is named after the store's index.
-            "POST" => format!("{}/*", request.path()),
+            "POST" => posted_path(request.path()),
             _ => return,
         };
         for parent in parents(&path) {
@@ -122,6 +122,12 @@ impl V2Data {
             &path,
             V2Node { is_directory: request.dir(), expires_ns: expiry(request.expiration()) },
         );
+    }
+
+    /// Whether the store may have a node at `path`. Any node may be one that a `POST` has created
+    /// in its directory, because the names of those are unknown.
+    fn may_exist(&self, path: &str) -> bool {
+        self.nodes.contains_key(path) || self.nodes.contains_key(&posted_path(disk::parent(path)))
     }
 
     fn delete(&mut self, request: &Request) {
@@ -172,6 +178,12 @@ fn decode(payload: &[u8]) -> Option<Request> {
 /// Whether a request is a compare-and-swap or a compare-and-delete.
 fn compares(request: &Request) -> bool {
     request.prev_index() > 0 || !request.prev_value().is_empty()
+}
+
+/// The path that stands for all nodes that `POST` requests have created in a directory. etcd names
+/// them after the store's index, which is not tracked.
+fn posted_path(directory: &str) -> String {
+    format!("{directory}/*")
 }
 
 fn parents(path: &str) -> impl Iterator<Item = &str> {
@@ -241,6 +253,12 @@ mod tests {
         let mut data = V2Data::default();
         ["PUT /1/a", "DELETE /1/a"].iter().for_each(|it| data.apply_uncommitted(&request(it)));
         assert_eq!(data.summary().as_deref(), Some("key /a"));
+    }
+
+    #[test]
+    fn an_update_can_remove_the_ttl_of_a_posted_key() {
+        check("POST /1 5; SYNC 6", "");
+        check("POST /1 5; PUT /1/07 existing; SYNC 6", "key /07");
     }
 
     #[test]

@@ -398,7 +398,7 @@ impl Shared {
         if !self.readers.is_empty() {
             self.free.note_written(meta.txid, pages.iter().map(|(id, _)| *id));
         }
-        self.pager.keep(pages);
+        self.pager.cache_written(pages);
         let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
         self.free.free_pending(meta.txid, freed);
         Ok(Committed { txid: meta.txid, size: DatabaseSize { freed_bytes, ..self.size() } })

@@ -90,7 +90,7 @@ impl TreeNode {
     }
 
     /// Unpacks a leaf and returns its rows.
-    pub fn rows(&mut self) -> &mut Vec<Row> {
+    pub fn unpacked_rows(&mut self) -> &mut Vec<Row> {
         self.unpack();
         match &mut self.elements {
             Elements::Leaf(rows) => rows,
@@ -99,7 +99,7 @@ impl TreeNode {
     }
 
     /// The child of a branch that covers `key`.
-    pub fn below(&mut self, key: &[u8]) -> &mut Link {
+    pub fn child_link(&mut self, key: &[u8]) -> &mut Link {
         match &mut self.elements {
             Elements::Branch(children) => {
                 let index = child_index(children, key);
@@ -156,7 +156,7 @@ impl TreeNode {
 
     /// Encodes this node as an inline bucket, if it is a leaf without nested buckets that fills at
     /// most a quarter of a page.
-    pub fn inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
+    pub fn encode_inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
         if !self.is_leaf() || self.size() > page_bytes / 4 {
             return None;
         }

@@ -132,6 +132,12 @@ impl Page {
         self.id
     }
 
+    /// Whether the page lies within a bucket's value. Such a page has the ID 0, which no branch or
+    /// leaf in the file can have, because page 0 is a meta page.
+    pub fn is_inline(&self) -> bool {
+        self.id == 0
+    }
+
     pub fn is_leaf(&self) -> bool {
         self.is_leaf
     }

@@ -48,7 +48,7 @@ struct ReadAhead {
     bytes: Bytes,
     /// How many bytes of overflowing pages have just been read in sequence. The next read fetches
     /// that many extra bytes, up to `AHEAD_BYTES_MAX`.
-    run_bytes: usize,
+    sequential_bytes: usize,
 }
 
 /// A memory-mapped file.
@@ -161,7 +161,7 @@ impl Pager {
                 NewestMeta { meta, is_other_valid: false }
             }
         };
-        self.accept(&newest.meta)?;
+        self.check_plausible(&newest.meta)?;
         self.page_bytes = newest.meta.page_bytes as usize;
         Ok(newest)
     }
@@ -186,7 +186,7 @@ impl Pager {
     }
 
     /// Checks that a meta page's values are plausible and fit the file's size.
-    fn accept(&self, meta: &Meta) -> Result<(), BoltError> {
+    fn check_plausible(&self, meta: &Meta) -> Result<(), BoltError> {
         // Commits must not overflow the transaction ID, and a file has at least two meta pages and
         // a root page.
         if !is_page_size(meta.page_bytes) || meta.txid >= u64::MAX / 2 || meta.high_water < 3 {
@@ -267,7 +267,7 @@ impl Pager {
             return Err(self.fault(id, PageFault::OutOfBounds { high_water }));
         }
         let mapped = self.mapped(id, 1);
-        let first = mapped.clone().map_or_else(|| self.read_pages(id, 1), Ok)?;
+        let first = mapped.clone().map_or_else(|| self.peek_pages(id, 1), Ok)?;
         let header = Header::decode(&first);
         self.check_header(id, &header, types)?;
         let overflow = header.overflow;
@@ -282,17 +282,17 @@ impl Pager {
                 self.mapped(id, pages).expect("it is mapped")
             });
         }
-        let bytes = self.read_pages(id, pages)?;
+        let bytes = self.peek_pages(id, pages)?;
         // The read-ahead buffer moves past the page.
         let mut ahead = self.ahead.borrow_mut();
         ahead.at += bytes.len() as u64;
         ahead.bytes = ahead.bytes.slice(bytes.len()..);
-        ahead.run_bytes += if pages > 1 { bytes.len() } else { 0 };
+        ahead.sequential_bytes += if pages > 1 { bytes.len() } else { 0 };
         Ok(bytes)
     }
 
     /// Reads contiguous pages through the read-ahead buffer, and leaves them at its front.
-    fn read_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
+    fn peek_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
         let at = id * self.page_bytes as u64;
         let len = pages as usize * self.page_bytes;
         let mut ahead = self.ahead.borrow_mut();
@@ -305,7 +305,7 @@ impl Pager {
         }
         let known = ahead.bytes.len();
         if known < len {
-            let mut bytes = vec![0; len + ahead.run_bytes.min(AHEAD_BYTES_MAX)];
+            let mut bytes = vec![0; len + ahead.sequential_bytes.min(AHEAD_BYTES_MAX)];
             bytes[..known].copy_from_slice(&ahead.bytes);
             let read = self.read_at(at + known as u64, &mut bytes[known..])?;
             bytes.truncate(known + read);
@@ -401,7 +401,7 @@ impl Pager {
     }
 
     /// Adds written pages to the cache.
-    pub fn keep(&mut self, pages: Vec<(u64, Bytes)>) {
+    pub fn cache_written(&mut self, pages: Vec<(u64, Bytes)>) {
         for (_, bytes) in pages {
             self.cache.put(Page::encoded(bytes));
         }

@@ -66,7 +66,7 @@ impl ReadTx {
     ///
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Result<Option<Bytes>, BoltError> {
-        let leaf = match self.start(bucket)? {
+        let leaf = match self.bucket_start(bucket)? {
             Start::Inline(page) => page,
             Start::Root(root) => self.leaf(root, key)?,
         };
@@ -89,7 +89,7 @@ impl ReadTx {
     ///
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn rows_from(&self, bucket: &[u8], key: &[u8]) -> Result<Rows<'_>, BoltError> {
-        Rows::begin(self, self.start(bucket)?, key)
+        Rows::begin(self, self.bucket_start(bucket)?, key)
     }
 
     /// All rows of a bucket, read at once.
@@ -98,7 +98,7 @@ impl ReadTx {
     ///
     /// If the bucket does not exist, or a page on the way is unreadable or damaged.
     pub fn leaves(&self, bucket: &[u8]) -> Result<Leaves, BoltError> {
-        let start = self.start(bucket)?;
+        let start = self.bucket_start(bucket)?;
         // Opening a mapped file walks all its leaves, and keeps them for the first reader of each
         // bucket, until the first commit.
         let opened = match start {
@@ -195,7 +195,7 @@ impl ReadTx {
         Err(self.fault(id, PageFault::TooDeep))
     }
 
-    fn start(&self, bucket: &[u8]) -> Result<Start, BoltError> {
+    fn bucket_start(&self, bucket: &[u8]) -> Result<Start, BoltError> {
         let leaf = self.leaf(self.meta.root, bucket)?;
         let index = leaf.find(bucket).ok().filter(|&index| leaf.is_bucket(index));
         let index = index.ok_or_else(|| BoltError::bucket_not_found(bucket))?;
@@ -333,9 +333,8 @@ impl Leaves {
     pub fn placed_rows(&self) -> impl Iterator<Item = (&[u8], &[u8], Option<u64>)> {
         self.positions().map(|(page, index)| {
             let range = page.value_range(index);
-            let is_inline = page.id() == 0;
-            let offset =
-                (!is_inline).then(|| page.id() * u64::from(self.page_bytes) + range.start as u64);
+            let offset = (!page.is_inline())
+                .then(|| page.id() * u64::from(self.page_bytes) + range.start as u64);
             (page.key(index), &page.bytes()[range], offset)
         })
     }

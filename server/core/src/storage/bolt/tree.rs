@@ -25,7 +25,7 @@ pub(super) struct Work<'a> {
     pub pager: &'a mut Pager,
     pub free: &'a mut Freelist,
     /// The high water mark at the start of the transaction. Only pages below it are read.
-    pub base: u64,
+    pub committed_high_water: u64,
     /// The current high water mark.
     pub high_water: u64,
     /// The pages taken from the freelist, to which a failed commit returns them.
@@ -43,9 +43,9 @@ fn source_page(node: &TreeNode) -> u64 {
 
 impl Work<'_> {
     /// The node of a link, loaded on first use.
-    pub fn node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
+    pub fn load_node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
         if let Link::Page(id) = *link {
-            let page = self.pager.load_to_replace(id, self.base)?;
+            let page = self.pager.load_to_replace(id, self.committed_high_water)?;
             let pages = (page.bytes().len() / self.pager.page_bytes()) as u64;
             let node = TreeNode::from_page(page, Some(Extent { id, pages }));
             *link = Link::TreeNode(Box::new(node));
@@ -90,7 +90,7 @@ impl Work<'_> {
 
     fn get_from_page(&mut self, mut id: u64, key: &[u8]) -> Result<Option<Row>, BoltError> {
         for _ in 0..DEPTH_MAX {
-            let page = self.pager.load(id, self.base)?;
+            let page = self.pager.load(id, self.committed_high_water)?;
             if !page.is_leaf() {
                 id = page.child_for(key);
                 continue;
@@ -101,14 +101,18 @@ impl Work<'_> {
     }
 
     /// The leaf that covers `key`. Loads all nodes on the path to it.
-    fn leaf<'l>(&mut self, root: &'l mut Link, key: &[u8]) -> Result<&'l mut TreeNode, BoltError> {
+    fn load_leaf<'l>(
+        &mut self,
+        root: &'l mut Link,
+        key: &[u8],
+    ) -> Result<&'l mut TreeNode, BoltError> {
         let mut link = root;
         for _ in 0..DEPTH_MAX {
-            let node = self.node(link)?;
+            let node = self.load_node(link)?;
             if node.is_leaf() {
                 return Ok(node);
             }
-            link = node.below(key);
+            link = node.child_link(key);
         }
         Err(self.too_deep(link))
     }
@@ -116,7 +120,7 @@ impl Work<'_> {
     /// Puts a row into the tree of the bucket `name`. A bucket cannot replace a value, or the
     /// reverse.
     pub fn put(&mut self, name: &[u8], root: &mut Link, mut row: Row) -> Result<(), BoltError> {
-        let leaf = self.leaf(root, &row.key)?;
+        let leaf = self.load_leaf(root, &row.key)?;
         if let Elements::EditedLeaf(edit) = &mut leaf.elements {
             row = match edit.put(row) {
                 edit::Put::Done => return Ok(()),
@@ -124,7 +128,7 @@ impl Work<'_> {
                 edit::Put::NeedsUnpacking(row) => row,
             };
         }
-        let rows = leaf.rows();
+        let rows = leaf.unpacked_rows();
         // Fast path: most keys are appended.
         if rows.last().is_none_or(|last| last.key < row.key) {
             rows.push(row);
@@ -151,8 +155,8 @@ impl Work<'_> {
         let mut keys = keys.peekable();
         let mut has_deleted = false;
         while let Some(key) = keys.next() {
-            let leaf = self.leaf(root, &key)?;
-            let rows = leaf.rows();
+            let leaf = self.load_leaf(root, &key)?;
+            let rows = leaf.unpacked_rows();
             let Ok(from) = rows.binary_search_by(|row| row.key.cmp(&key)) else { continue };
             let mut end = from + 1;
             while end < rows.len() && keys.peek() == Some(&rows[end].key) {
@@ -185,7 +189,7 @@ impl Work<'_> {
             match children.pop() {
                 Some(mut only) => {
                     let source = node.source;
-                    let below = self.node(&mut only.link)?;
+                    let below = self.load_node(&mut only.link)?;
                     below.is_unbalanced = true;
                     self.freed.extend(source);
                     *root = only.link;
@@ -240,8 +244,8 @@ impl Work<'_> {
     /// Merges child `left + 1` into child `left`.
     fn join(&mut self, children: &mut Vec<Child>, left: usize) -> Result<(), BoltError> {
         let mut right = children.remove(left + 1);
-        let right = self.node(&mut right.link)?;
-        let node = self.node(&mut children[left].link)?;
+        let right = self.load_node(&mut right.link)?;
+        let node = self.load_node(&mut children[left].link)?;
         right.unpack();
         node.unpack();
         match (&mut node.elements, &mut right.elements) {
@@ -393,7 +397,10 @@ impl Work<'_> {
     /// Takes contiguous pages from the freelist, or else from above the high water mark.
     fn allocate(&mut self, pages: u64) -> u64 {
         if let Some(id) = self.free.take(pages) {
-            assert!(id + pages <= self.base, "free pages lie below the high water mark");
+            assert!(
+                id + pages <= self.committed_high_water,
+                "free pages lie below the high water mark"
+            );
             self.allocated.push(Extent { id, pages });
             return id;
         }

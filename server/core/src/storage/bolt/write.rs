@@ -67,7 +67,7 @@ impl<'a> Transaction<'a> {
         let work = Work {
             pager,
             free,
-            base: high_water,
+            committed_high_water: high_water,
             high_water,
             allocated: Vec::new(),
             freed: Vec::new(),
@@ -168,10 +168,11 @@ impl<'a> Transaction<'a> {
         Ok(self.open.len() - 1)
     }
 
-    /// Rebalances and spills all changes to pages, and collects the new leaves of `bucket`.
-    pub fn finish(mut self, bucket: &str) -> Result<PendingCommit, Aborted> {
+    /// Rebalances and spills all changes to pages, and collects the new leaves of
+    /// `reported_bucket`, from which the caller learns where its rows have moved.
+    pub fn finish(mut self, reported_bucket: &str) -> Result<PendingCommit, Aborted> {
         let mut leaves = Vec::new();
-        match self.lay_out(bucket, &mut leaves) {
+        match self.lay_out(reported_bucket, &mut leaves) {
             Ok(meta) => {
                 let Work { mut pages, freed, .. } = self.work;
                 pages.sort_by_key(|(id, _)| *id);
@@ -182,14 +183,18 @@ impl<'a> Transaction<'a> {
     }
 
     /// Spills the changed buckets and then the root bucket, and returns the new meta page. The new
-    /// leaves of `bucket` are added to `leaves`.
-    fn lay_out(&mut self, bucket: &str, leaves: &mut Vec<Page>) -> Result<Meta, BoltError> {
+    /// leaves of `reported_bucket` are added to `leaves`.
+    fn lay_out(
+        &mut self,
+        reported_bucket: &str,
+        leaves: &mut Vec<Page>,
+    ) -> Result<Meta, BoltError> {
         for mut open in std::mem::take(&mut self.open).into_iter().filter(|open| open.is_changed) {
             self.work.rebalance(&mut open.tree)?;
-            let before = self.work.pages.len();
+            let first_new = self.work.pages.len();
             let value = self.bucket_value(open.tree, open.sequence, open.fill_percent)?;
-            if open.name == bucket {
-                let pages = self.work.pages[before..].iter().map(|(_, bytes)| bytes.clone());
+            if open.name == reported_bucket {
+                let pages = self.work.pages[first_new..].iter().map(|(_, bytes)| bytes.clone());
                 let inline = (value.len() > BUCKET_HEAD).then(|| value.slice(BUCKET_HEAD..));
                 leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
             }
@@ -202,8 +207,7 @@ impl<'a> Transaction<'a> {
         // A freelist that bbolt has persisted is dropped by the first commit.
         if self.meta.freelist != NO_FREELIST {
             let id = self.meta.freelist;
-            let base = self.work.base;
-            let (_, pages) = self.work.pager.read_freelist(id, base)?;
+            let (_, pages) = self.work.pager.read_freelist(id, self.work.committed_high_water)?;
             self.work.freed.push(Extent { id, pages });
         }
         Ok(Meta {
@@ -223,7 +227,7 @@ impl<'a> Transaction<'a> {
         fill_percent: usize,
     ) -> Result<Bytes, BoltError> {
         if let Link::TreeNode(node) = &tree
-            && let Some(value) = node.inline(sequence, self.work.pager.page_bytes())
+            && let Some(value) = node.encode_inline(sequence, self.work.pager.page_bytes())
         {
             self.work.freed.extend(node.source);
             return Ok(value);

@@ -27,10 +27,10 @@ pub fn migration(from: &Version, to: &Version) -> Vec<(Version, BucketChange)> {
 /// The error message if the log has entries too new for a downgrade to `target`. `log_version`
 /// is the oldest version that can read all entries, if they need a particular one.
 pub fn downgrade_refusal(target: &Version, log_version: Option<Version>) -> Option<String> {
-    let newest = log_version.filter(|newest| target < newest)?;
+    let required = log_version.filter(|required| target < required)?;
     Some(format!(
         "cannot downgrade storage, WAL contains newer entries, as the target version ({target}) is \
-         lower than the version ({newest}) detected from WAL logs"
+         lower than the version ({required}) detected from WAL logs"
     ))
 }
 

@@ -230,10 +230,9 @@ impl Wal {
         self.needs_sync = true;
         self.guarded(Wal::sync)?;
         // A segment is obsolete if its successor begins at or below the snapshot's index.
-        let later = self.held.iter().skip(1).map(|(name, _)| name).chain([&self.tail_name]);
-        let below = later.take_while(|name| name.first_index <= index).count();
-        // The tail counts in `below` even if no segment is held before it.
-        self.held.drain(..below.min(self.held.len()));
+        let successors = self.held.iter().map(|(name, _)| name).chain([&self.tail_name]).skip(1);
+        let obsolete = successors.take_while(|name| name.first_index <= index).count();
+        self.held.drain(..obsolete);
         assert!(
             self.held.last().is_none_or(|(name, _)| *name < self.tail_name),
             "the tail is newest"

@@ -60,7 +60,7 @@ impl<'a> Reader<'a> {
             window: Vec::new(),
             window_start: 0,
         };
-        reader.enter(0)?;
+        reader.enter_segment(0)?;
         Ok(reader)
     }
 
@@ -74,7 +74,7 @@ impl<'a> Reader<'a> {
         self.chain.unwrap_or(0)
     }
 
-    fn enter(&mut self, segment: usize) -> Result<(), WalError> {
+    fn enter_segment(&mut self, segment: usize) -> Result<(), WalError> {
         self.current = segment;
         self.offset = 0;
         self.window.clear();
@@ -85,7 +85,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `needed` bytes at offset `at` of the current segment; fewer at the end of the file.
-    fn bytes(&mut self, at: u64, needed: u64) -> Result<&[u8], WalError> {
+    fn read_bytes(&mut self, at: u64, needed: u64) -> Result<&[u8], WalError> {
         let needed = needed.min(self.length.saturating_sub(at));
         let held = self.window_start..self.window_start + self.window.len() as u64;
         if !(held.start <= at && at + needed <= held.end) {
@@ -123,7 +123,7 @@ impl<'a> Reader<'a> {
     /// Finds the next record, moving to later segments as needed, and updates the checksum chain.
     fn advance(&mut self) -> Result<Option<(Frame, Parsed, RecordKind)>, WalError> {
         loop {
-            if let Some(frame) = self.frame()? {
+            if let Some(frame) = self.read_frame()? {
                 let parsed = self.parse(frame)?;
                 let kind = self.follow_chain(&parsed)?;
                 return Ok(Some((frame, parsed, kind)));
@@ -134,14 +134,14 @@ impl<'a> Reader<'a> {
             if self.current + 1 == self.sources.len() {
                 return Ok(None);
             }
-            self.enter(self.current + 1)?;
+            self.enter_segment(self.current + 1)?;
         }
     }
 
     /// The frame at the offset, or nothing if the segment ends here.
-    fn frame(&mut self) -> Result<Option<Frame>, WalError> {
+    fn read_frame(&mut self) -> Result<Option<Frame>, WalError> {
         let at = self.offset;
-        let header = self.bytes(at, HEADER)?;
+        let header = self.read_bytes(at, HEADER)?;
         if header.is_empty() {
             return Ok(None);
         }
@@ -152,7 +152,7 @@ impl<'a> Reader<'a> {
         if field == 0 {
             // A lost sector is zero to its end; a frame never straddles two.
             let rest = (at + HEADER).next_multiple_of(SECTOR) - (at + HEADER);
-            if self.bytes(at + HEADER, rest)?.iter().any(|&byte| byte != 0) {
+            if self.read_bytes(at + HEADER, rest)?.iter().any(|&byte| byte != 0) {
                 return Err(self.damaged("bytes after a length of zero"));
             }
             return Ok(None);
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
 
     /// Parses the record in a frame, and verifies its checksum.
     fn parse(&mut self, frame: Frame) -> Result<Parsed, WalError> {
-        let body = self.bytes(self.offset + HEADER, frame.body())?;
+        let body = self.read_bytes(self.offset + HEADER, frame.body())?;
         if (body.len() as u64) < frame.body() {
             if self.body_is_whole()? {
                 return Err(self.damaged("the length does not fit the record"));
@@ -228,7 +228,7 @@ impl<'a> Reader<'a> {
     fn body_is_whole(&mut self) -> Result<bool, WalError> {
         let chain = self.chain();
         let rest = self.length - self.offset;
-        let bytes = self.bytes(self.offset + HEADER, rest)?;
+        let bytes = self.read_bytes(self.offset + HEADER, rest)?;
         Ok(record::begins_with_whole_record(bytes, chain))
     }
 
@@ -243,7 +243,7 @@ impl<'a> Reader<'a> {
         let end = at.saturating_add(frame.body()).min(self.length);
         while at < end {
             let next = (at + 1).next_multiple_of(SECTOR);
-            if self.bytes(at, next - at)?.iter().all(|&byte| byte == 0) {
+            if self.read_bytes(at, next - at)?.iter().all(|&byte| byte == 0) {
                 return Ok(true);
             }
             at = next;

@@ -142,8 +142,9 @@ impl Places {
         *table = moved;
     }
 
-    /// Forgets rows that the next commit removes. Their pages must not be reused for as long as the
-    /// result can be upgraded.
+    /// Forgets rows that the next commit removes. Earlier eras that are still in use keep the
+    /// rows' locations, and the result is a weak reference to those. Until it has expired, the
+    /// caller must not reuse the rows' pages.
     pub fn remove(&self, ids: &[RowId]) -> Weak<Removed> {
         // The newest era began with the compaction, so its views cannot read the removed rows.
         let eras: Vec<_> =
@@ -173,7 +174,8 @@ impl Places {
         era
     }
 
-    /// Whether all rows up to `id` are committed. Returns false instead of waiting for the lock.
+    /// Whether all rows up to `id` are known to be committed. It is false while the database
+    /// worker holds the lock, because a step of the member must not wait.
     pub fn reaches(&self, id: RowId) -> bool {
         self.0.table.try_read().is_ok_and(|table| id <= table.last)
     }

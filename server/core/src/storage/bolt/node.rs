@@ -183,7 +183,8 @@ impl TreeNode {
     }
 }
 
-/// The index of the branch element whose subtree covers `key`.
+/// The index of the branch element whose subtree covers `key`. The first child also covers the keys
+/// below its own.
 pub(super) fn child_index(children: &[Child], key: &[u8]) -> usize {
     match children.binary_search_by(|child| child.key[..].cmp(key)) {
         Ok(index) => index,
@@ -214,7 +215,8 @@ impl Row {
     }
 }
 
-/// Whether `len` elements of total `size`, including the page header, need no split.
+/// Whether `len` elements of total `size`, including the page header, need no split. As in
+/// bbolt, a node with few elements is never split, and gets overflow pages if it is too large.
 pub(super) fn fits_one_page(len: usize, size: usize, page_bytes: usize) -> bool {
     len <= KEYS_MIN * 2 || size < page_bytes
 }
@@ -232,6 +234,9 @@ pub(super) fn split(
     while !fits_one_page(sizes.len(), size_left, page_bytes) {
         let len = sizes.len();
         let mut size = HEADER;
+        // This is bbolt's `splitIndex`. The page ends before the first element that would pass the
+        // threshold, or else before the last one that is examined. The last `KEYS_MIN` elements are
+        // not examined, so that the next page has enough.
         let mut taken = 0;
         for (index, element) in sizes.clone().take(len - KEYS_MIN).enumerate() {
             taken = index;
@@ -280,6 +285,7 @@ pub(super) fn put_leaf_table(to: &mut BytesMut, mut distance: usize, rows: &[Row
         to.put_u32_le(distance as u32);
         to.put_u32_le(row.key.len() as u32);
         to.put_u32_le(row.value.len() as u32);
+        // An offset is relative to its own table entry, and the next entry is `ELEMENT` further on.
         distance = distance + row.key.len() + row.value.len() - ELEMENT;
     }
 }
@@ -306,6 +312,7 @@ pub(super) fn put_branch_table(to: &mut BytesMut, mut distance: usize, children:
         to.put_u32_le(distance as u32);
         to.put_u32_le(key.len() as u32);
         to.put_u64_le(*id);
+        // An offset is relative to its own table entry, and the next entry is `ELEMENT` further on.
         distance = distance + key.len() - ELEMENT;
     }
 }

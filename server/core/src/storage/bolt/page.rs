@@ -102,6 +102,7 @@ impl Page {
         if !self.is_leaf && self.count == 0 {
             return Err(PageFault::EmptyBranch);
         }
+        // Unused space is zero, so data in the first table entry means that the count is damaged.
         if self.count == 0 && self.bytes[HEADER..].iter().take(ELEMENT).any(|byte| *byte != 0) {
             return Err(PageFault::Uncounted);
         }
@@ -160,6 +161,7 @@ impl Page {
     /// even if the page is damaged.
     fn key_range(&self, index: usize) -> Range<usize> {
         let at = HEADER + index * ELEMENT;
+        // A leaf element has its flags before the key offset, which is relative to the element.
         let field = if self.is_leaf { at + 4 } else { at };
         let from = at + u32_at(&self.bytes, field) as usize;
         from..from + u32_at(&self.bytes, field + 4) as usize

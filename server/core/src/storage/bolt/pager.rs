@@ -18,11 +18,13 @@ use crate::stored::Reader;
 /// Valid page sizes are powers of two within these bounds.
 const PAGE_BYTES_MIN: u32 = 512;
 const PAGE_BYTES_MAX: u32 = 1 << 20;
-/// Adjacent pages are coalesced into writes of about this size at most.
+/// A run of adjacent pages is written as soon as it exceeds this size. Longer runs would save
+/// system calls, but need a larger buffer.
 const RUN_BYTES_MAX: usize = 64 << 10;
 /// The most bytes that are read ahead, which is few enough to stay in the CPU's cache.
 const AHEAD_BYTES_MAX: usize = 128 << 10;
-/// How many buffers of evicted pages are kept for reuse.
+/// How many buffers of evicted pages are kept for reuse. They save allocations, but do not count
+/// towards the cache's limit.
 const SPARE_MAX: usize = 8;
 
 /// An open file of pages.
@@ -32,6 +34,7 @@ pub(super) struct Pager {
     map: Option<Map>,
     file: Box<dyn File>,
     path: String,
+    /// The page size. It is 0 until `read_meta` or `format` has set it.
     page_bytes: usize,
     cache: Cache,
     /// A buffer for coalescing adjacent pages into one write.
@@ -263,6 +266,7 @@ impl Pager {
 
     /// Reads a page with its overflow. Its type must be one of `types`.
     fn read_raw(&self, id: u64, high_water: u64, types: &[u16]) -> Result<Bytes, BoltError> {
+        // Pages 0 and 1 are the meta pages.
         if id < 2 || id >= high_water {
             return Err(self.fault(id, PageFault::OutOfBounds { high_water }));
         }
@@ -283,7 +287,8 @@ impl Pager {
             });
         }
         let bytes = self.peek_pages(id, pages)?;
-        // The read-ahead buffer moves past the page.
+        // The read-ahead buffer moves past the page. Only pages with overflow widen the read-ahead,
+        // because only those are mostly read in file order.
         let mut ahead = self.ahead.borrow_mut();
         ahead.at += bytes.len() as u64;
         ahead.bytes = ahead.bytes.slice(bytes.len()..);
@@ -291,7 +296,9 @@ impl Pager {
         Ok(bytes)
     }
 
-    /// Reads contiguous pages through the read-ahead buffer, and leaves them at its front.
+    /// Reads contiguous pages through the read-ahead buffer, and leaves them at its front, so that
+    /// a page's first part is not read again when its header has revealed the overflow. A read that
+    /// begins neither within the buffer nor at its end resets the buffer.
     fn peek_pages(&self, id: u64, pages: u64) -> Result<Bytes, BoltError> {
         let at = id * self.page_bytes as u64;
         let len = pages as usize * self.page_bytes;
@@ -371,6 +378,7 @@ impl Pager {
             assert!(bytes.len().is_multiple_of(self.page_bytes), "pages are written whole");
             assert!(next.is_none_or(|next| at + bytes.len() as u64 <= next), "pages are disjoint");
             let is_joined = next == Some(at + bytes.len() as u64);
+            // A page without a neighbour, or a very large one, is not worth copying into a run.
             if run.is_empty() && (!is_joined || bytes.len() > RUN_BYTES_MAX) {
                 self.write_at(at, bytes)?;
                 continue;
@@ -439,6 +447,8 @@ struct Cache {
 #[derive(Debug)]
 struct Slot {
     page: Page,
+    /// Whether the page was read since it last entered the eviction queue. If so, it is queued
+    /// again instead of being evicted.
     is_used: bool,
 }
 

@@ -28,6 +28,7 @@ enum Start {
 
 impl ReadTx {
     /// Registers a reader of the state `meta`, which must be the newest or have another reader.
+    /// The pages of any other state may already have been reused.
     pub(super) fn pin(shared: &Rc<RefCell<Shared>>, meta: Meta) -> ReadTx {
         *shared.borrow_mut().readers.entry(meta.txid).or_default() += 1;
         ReadTx { shared: Rc::clone(shared), meta }
@@ -167,9 +168,10 @@ impl ReadTx {
 
     /// The two meta pages of a snapshot.
     fn metas(&self) -> BytesMut {
-        // A snapshot has only what bbolt would write.
+        // bbolt writes 0 where we keep `pages_sum`, and a snapshot must match bbolt's.
         let meta = Meta { pages_sum: 0, ..self.meta };
         let mut bytes = meta.encode(0);
+        // As in bbolt's `Tx.WriteTo`, the second page gets a lower ID, so that the first is chosen.
         let before = Meta { txid: meta.txid.saturating_sub(1), ..meta };
         before.encode_to(1, &mut bytes);
         bytes
@@ -281,7 +283,8 @@ impl<'t> Rows<'t> {
         Ok(None)
     }
 
-    /// The next leaf page. None of its elements may have been consumed.
+    /// The next whole leaf page. It ignores the position within the leaf, so it must not be mixed
+    /// with `next_element` on one iterator.
     fn next_leaf(&mut self) -> Result<Option<Page>, BoltError> {
         while let Some((page, index)) = self.stack.pop() {
             if page.is_leaf() {

@@ -16,7 +16,8 @@ use super::node::{
 use super::page::{BRANCH, HEADER, LEAF};
 use super::pager::Pager;
 
-/// No valid tree is this deep, because every branch has at least two children.
+/// The depth at which a descent gives up, so that a cycle of damaged pages cannot make it loop. A
+/// tree gains a level only when its root splits, so no valid tree comes near this depth.
 pub(super) const DEPTH_MAX: usize = 100;
 
 /// The pages that a transaction allocates, frees and writes.
@@ -190,6 +191,7 @@ impl Work<'_> {
                 Some(mut only) => {
                     let source = node.source;
                     let below = self.load_node(&mut only.link)?;
+                    // The new root may have only one child too, so the loop must examine it.
                     below.is_unbalanced = true;
                     self.freed.extend(source);
                     *root = only.link;
@@ -235,6 +237,7 @@ impl Work<'_> {
                 let left = index.saturating_sub(1);
                 self.join(children, left)?;
                 node.is_unbalanced = true;
+                // The merged node is not examined again. If it is too large, spilling splits it.
                 index = left + 1;
             }
         }
@@ -251,6 +254,7 @@ impl Work<'_> {
         match (&mut node.elements, &mut right.elements) {
             (Elements::Leaf(rows), Elements::Leaf(more)) => rows.append(more),
             (Elements::Branch(below), Elements::Branch(more)) => below.append(more),
+            // All leaves have the same depth, so siblings of different types mean a damaged file.
             _ => {
                 let flags = if right.is_leaf() { LEAF } else { BRANCH };
                 return Err(self.pager.fault(source_page(right), PageFault::InvalidType { flags }));
@@ -267,6 +271,7 @@ impl Work<'_> {
             Link::TreeNode(node) => *node,
         };
         let mut parts = self.spill_node(node, fill_percent)?;
+        // A root that has split needs new branches above it, until one page remains.
         while parts.len() > 1 {
             parts = self.write_branches(&parts, fill_percent);
         }
@@ -325,6 +330,7 @@ impl Work<'_> {
                 spilled.push((index, self.spill_node(*node, fill_percent)?));
             }
         }
+        // Fast path: the old page is patched if it needs only new page IDs and appended children.
         if let Some(appended) = edit::appended(&page, &spilled) {
             let more = appended.iter().map(StoredChild::size).sum::<usize>();
             let len = page.len() + appended.len();

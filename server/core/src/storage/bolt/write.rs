@@ -195,6 +195,7 @@ impl<'a> Transaction<'a> {
             let value = self.bucket_value(open.tree, open.sequence, open.fill_percent)?;
             if open.name == reported_bucket {
                 let pages = self.work.pages[first_new..].iter().map(|(_, bytes)| bytes.clone());
+                // An inline bucket's only leaf follows the bucket header in its value.
                 let inline = (value.len() > BUCKET_HEAD).then(|| value.slice(BUCKET_HEAD..));
                 leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
             }
@@ -202,9 +203,12 @@ impl<'a> Transaction<'a> {
             self.work.put(ROOT_NAME, &mut self.root, row)?;
         }
         self.work.rebalance(&mut self.root)?;
+        // Spilling consumes the tree. The placeholder is never read, because `finish` ends the
+        // transaction.
         let root = std::mem::replace(&mut self.root, Link::Page(0));
         let root = self.work.spill(root, FILL_PERCENT)?;
-        // A freelist that bbolt has persisted is dropped by the first commit.
+        // detcd never persists the freelist, because it rebuilds the list when it opens the file. A
+        // list that bbolt has persisted is outdated by this commit, so its pages are freed.
         if self.meta.freelist != NO_FREELIST {
             let id = self.meta.freelist;
             let (_, pages) = self.work.pager.read_freelist(id, self.work.committed_high_water)?;

@@ -78,6 +78,7 @@ impl DatabaseImage {
     pub fn auth_enabled(&self) -> Result<bool, SchemaError> {
         match self.get(AUTH, ENABLED).map(|value| &value[..]) {
             None => Ok(false),
+            // As in etcd, any byte other than 1 means that authentication is off.
             Some([flag]) => Ok(*flag == 1),
             Some(other) => {
                 let problem = Problem::Length { expected: 1, found: other.len() };

@@ -132,6 +132,7 @@ struct Queue<'a> {
 
 #[derive(Serialize)]
 struct RaftAttributes<'a> {
+    /// This is `None` for a member without URLs, because Go encodes a nil slice as `null`.
     #[serde(rename = "peerURLs")]
     peer_urls: Option<&'a [String]>,
     #[serde(rename = "isLearner", skip_serializing_if = "json::is_false")]
@@ -182,8 +183,8 @@ impl Default for Draft {
 }
 
 impl MembersImage {
-    /// The store after a cluster's initial entries, which add its members. `lookups_failed` is the
-    /// number of failed member lookups in the store's statistics (one since 3.6).
+    /// The store after a cluster's initial entries, which add its members. `lookups_failed` becomes
+    /// `getsFail` in the store's statistics, where `etcdutl snapshot restore` writes 1 since 3.6.
     pub fn founded(members: &[MemberInfo], lookups_failed: u64) -> MembersImage {
         let mut draft = Draft::default();
         for member in members {

@@ -158,7 +158,9 @@ impl Wal {
         // before syncing the last records or the directory.
         file.sync_data().map_err(WalError::io("fdatasync", &path))?;
         disk.sync_dir(dir).map_err(WalError::io("fsync", dir))?;
-        // If the log has seen no election yet, the rename that created it may be unsynced too.
+        // That process may also have been killed between the rename that created the log and the
+        // sync of that rename. The log then holds only its first write, which has no snapshot above
+        // index 0, and a term of 1 for a founding member or 0 for a joining one.
         if image.hard_state.term <= 1 && image.snapshot.index == 0 {
             sync_ancestors(&*disk, dir)?;
         }
@@ -239,6 +241,7 @@ fn repair(
     let path = join(dir, &sources[0].name);
     notes.push(format!("repairing: {path}"));
     let mut reader = Reader::new(&sources)?;
+    // This is the offset at which the torn record begins, if there is one.
     let torn = loop {
         match reader.next() {
             Ok(Some(_)) => {}

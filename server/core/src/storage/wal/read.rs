@@ -167,6 +167,8 @@ impl<'a> Reader<'a> {
             }
             return Err(self.unreadable(frame, self.damaged("wrong padding")));
         }
+        // The length reaches past the end of the file. If an intact record follows all the same,
+        // the length is corrupt, and a repair would cut off records that may be acknowledged.
         if self.body_is_whole()? {
             return Err(self.damaged("the length does not fit the record"));
         }
@@ -216,6 +218,7 @@ impl<'a> Reader<'a> {
         if kind == RecordKind::Crc && self.chain.is_some_and(|chain| chain != parsed.crc) {
             return Err(self.checksum_mismatch());
         }
+        // Every segment begins with a CRC record, and has no other one.
         if (kind == RecordKind::Crc) != (self.offset == 0) {
             return Err(self.damaged("not a checksum record at the head of its segment"));
         }
@@ -241,6 +244,8 @@ impl<'a> Reader<'a> {
         }
         let mut at = self.offset + HEADER;
         let end = at.saturating_add(frame.body()).min(self.length);
+        // Each sector is checked to its end, even beyond the record, because a lost sector is zero
+        // to its end. The record's own last bytes may be zeros of padding.
         while at < end {
             let next = (at + 1).next_multiple_of(SECTOR);
             if self.read_bytes(at, next - at)?.iter().all(|&byte| byte == 0) {

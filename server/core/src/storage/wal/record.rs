@@ -59,7 +59,7 @@ pub(super) struct Frame {
 }
 
 impl Frame {
-    /// The frame of a record with this many bytes.
+    /// The frame of a record with this many bytes, padded to the next multiple of 8.
     pub fn of(record: u64) -> Frame {
         Frame { record, padding: record.wrapping_neg() % 8 }
     }

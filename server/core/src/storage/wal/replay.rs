@@ -103,7 +103,9 @@ struct Replay {
     metadata: Option<Bytes>,
     state: HardState,
     entries: Vec<LogEntry>,
+    /// The index of the entry that was read last. It is tracked only if there is a `start`.
     last_index: u64,
+    /// All snapshot records. They are collected only if there is no `start`.
     snapshots: Vec<SnapshotMark>,
 }
 
@@ -156,6 +158,8 @@ impl Replay {
             self.term_at_start = (entry.index == start.index).then_some(entry.term);
             return Ok(());
         }
+        // `entries[0]` has the index after the snapshot's. An index that is already held replaces
+        // that entry and all later ones.
         let position = usize::try_from(entry.index - start.index - 1).unwrap_or(usize::MAX);
         if position > self.entries.len() {
             return Err(WalError::Gap {
@@ -195,7 +199,10 @@ impl Replay {
                 return Err(WalError::SnapshotMismatch { file: record.file.to_owned() });
             }
             Some(start) => {
-                // A conflicting term means that a leader's snapshot replaced the whole log.
+                // If the log's own entry at the snapshot's index has another term, a leader's
+                // snapshot has replaced the whole log, and the entries read so far are stale. This
+                // applies only to the snapshot's first record: the entries between it and a
+                // repeated record follow the snapshot, and must stay.
                 let conflicts = self.term_at_start.is_some_and(|term| term != start.term);
                 if self.matched.is_none() && conflicts {
                     self.entries.clear();
@@ -211,6 +218,8 @@ fn decode_state(record: &Record<'_>) -> Result<HardState, WalError> {
     let decoded = raftpb::HardState::decode(record.data);
     let decoded = decoded.map_err(|_| damaged(record, "not a hard state"))?;
     let state = HardState { term: decoded.term(), vote: decoded.vote(), commit: decoded.commit() };
+    // Decoding skips unknown fields, so another kind of record can pass for a hard state. Its
+    // skipped fields make the record longer than the state's encoding.
     if decoded.encoded_len() != record.data.len() {
         return Err(damaged(record, "a hard state with unknown fields"));
     }

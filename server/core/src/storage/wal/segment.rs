@@ -12,8 +12,8 @@ use crate::storage::disk::{Disk, File, Path};
 const PAGE: u64 = 4096;
 /// The buffer is written to the file when it reaches this size.
 const BUFFER_MAX: usize = 128 * 1024;
-/// The buffer shrinks to this capacity at each sync. It grows far larger while a follower catches
-/// up.
+/// The buffer shrinks to this capacity at each sync. It must hold a whole record, so one very large
+/// entry would otherwise keep its memory allocated.
 const BUFFER_KEPT: usize = 2 << 20;
 
 /// A parsed segment file name.

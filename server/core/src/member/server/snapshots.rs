@@ -449,7 +449,7 @@ impl Server {
         if recovered.mark.index > 0 {
             self.note_loaded(&recovered.mark, out);
         }
-        self.hub.on_snapshot_installed(&self.state.store, now.monotonic);
+        self.hub.resync_all(&self.state.store, now.monotonic);
         // Apply changed passwords and permissions before anything is sent from the new state.
         for user in self.state.auth.passwords_changed_since(&before.auth) {
             self.logins.log_out(&user, self.state.auth.revision());

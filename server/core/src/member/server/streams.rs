@@ -182,7 +182,7 @@ impl Server {
     /// Grows a stream's flow-control window.
     pub(super) fn stream_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         match self.streams.open.get(&id).map(|stream| stream.kind) {
-            Some(StreamKind::Watch) => self.hub.window(id, bytes, now.monotonic, out),
+            Some(StreamKind::Watch) => self.hub.grow_window(id, bytes, now.monotonic, out),
             Some(StreamKind::Snapshot) => self.maintenance.exports.grow_window(id, bytes, out),
             Some(StreamKind::Observe) => self.observe_window(id, bytes, now, out),
             Some(StreamKind::Range) => self.range_window(id, bytes, out),

@@ -49,7 +49,7 @@ impl WatchHub {
         }
         // Some revisions were compacted before they were sent, so all watchers must resync.
         if self.notified + 1 < history.compact_revision() {
-            return self.on_snapshot_installed(history, now);
+            return self.resync_all(history, now);
         }
         if self.synced.is_empty() {
             self.notified = revision;

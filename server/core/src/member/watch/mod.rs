@@ -264,7 +264,7 @@ impl WatchHub {
     }
 
     /// Grows a stream's flow-control window.
-    pub fn window(&mut self, id: StreamId, bytes: u64, now: Monotonic, out: &mut Outputs) {
+    pub fn grow_window(&mut self, id: StreamId, bytes: u64, now: Monotonic, out: &mut Outputs) {
         let Some(stream) = self.streams.get_mut(&id) else {
             return;
         };
@@ -358,7 +358,7 @@ impl WatchHub {
 
     /// Resyncs all watchers after the store was replaced, or has compacted revisions that they were
     /// not notified of.
-    pub fn on_snapshot_installed(&mut self, history: &impl History, now: Monotonic) {
+    pub fn resync_all(&mut self, history: &impl History, now: Monotonic) {
         let notified = std::mem::replace(&mut self.notified, history.revision());
         if self.settings.defect.is(Defect::WatchRestoreSilent) {
             return;

@@ -80,8 +80,8 @@ struct Reader {
     events: Vec<Event>,
     /// The number of revisions in `events`.
     revisions: usize,
-    /// The revision of the last event found in this turn; 0 if there was none.
-    last_revision: i64,
+    /// The revision of the last event found in this turn.
+    last_revision: Option<i64>,
     /// The first revision that did not fit into its stream's window.
     blocked_at: Option<i64>,
 }
@@ -162,9 +162,9 @@ impl WatchHub {
             self.cancel_compacted(slot, history.compact_revision(), out);
             spent += 1;
         }
-        // Watchers queued after this point have already had a turn in this tick.
-        let had_turn = self.last_turn;
-        let mut watchers = 0;
+        // A watcher with a higher turn number has been requeued after a turn in this slice.
+        let turn_max = self.last_turn;
+        let mut readers = 0;
         // The values that a job has loaded are read first, and are unpinned after that one turn.
         if let JobState::Done(revision, _) = self.job
             && spent < budget
@@ -172,19 +172,19 @@ impl WatchHub {
             if let Some(&(_, slot)) = self.waiting.at_or_after(revision, 1).first() {
                 let cost = self.take_turn(slot, history, now, budget - spent, out);
                 spent += cost.units;
-                watchers = cost.readers;
+                readers = cost.readers;
             }
             self.job = JobState::Idle;
         }
         while spent < budget
             && !self.job.is_pending()
-            && watchers < self.settings.sync_watchers_max
+            && readers < self.settings.sync_watchers_max
             && let Some((turn, slot)) = self.waiting.first()
-            && turn <= had_turn
+            && turn <= turn_max
         {
             let cost = self.take_turn(slot, history, now, budget - spent, out);
             spent += cost.units;
-            watchers += cost.readers;
+            readers += cost.readers;
         }
         let has_turns = match self.job {
             JobState::Idle => self.waiting.first().is_some(),
@@ -270,7 +270,7 @@ impl WatchHub {
         let mut joining = self.candidates(head).peekable();
         let mut changes = history.events(from).peekable();
         let mut of_revision = Vec::new();
-        let mut is_large = false;
+        let mut large_at = None;
         // Read one revision at a time. The loop yields the last revision that was read completely.
         let up_to = loop {
             let next = changes.peek().map(|change| change.revision().main);
@@ -288,8 +288,8 @@ impl WatchHub {
                 std::iter::from_fn(|| changes.next_if(|change| change.revision().main == revision));
             of_revision.extend(all.take(self.settings.step_keys_max + 1));
             let borrowed = of_revision.iter().map(|change| &**change);
-            is_large = self.is_large(borrowed, &turn.matcher, UNSYNCED_FACTOR);
-            if is_large {
+            if self.is_large(borrowed, &turn.matcher, UNSYNCED_FACTOR) {
+                large_at = Some(revision);
                 turn.units += of_revision.len() as u64;
                 break revision - 1;
             }
@@ -316,9 +316,12 @@ impl WatchHub {
         for reader in turn.readers {
             self.end_turn(reader, up_to, now, out);
         }
-        if is_large && self.job.is_idle() {
-            let job = Job::Events(self.large_revision(up_to + 1));
-            self.job = JobState::Wanted(up_to + 1, Box::new(job));
+        // This job is made last, because it takes the watchers that `end_turn` has requeued.
+        if let Some(revision) = large_at
+            && self.job.is_idle()
+        {
+            let job = Job::Events(self.large_revision(revision));
+            self.job = JobState::Wanted(revision, Box::new(job));
         }
         cost
     }
@@ -393,7 +396,7 @@ impl WatchHub {
                 stream: watcher.stream,
                 events: Vec::new(),
                 revisions: 0,
-                last_revision: 0,
+                last_revision: None,
                 blocked_at,
             };
             turn.readers.push(reader);
@@ -436,8 +439,8 @@ impl WatchHub {
             return;
         }
         let revision = change.revision().main;
-        assert!(revision >= last_revision, "a watcher's events are in order");
-        if last_revision != revision {
+        assert!(last_revision <= Some(revision), "a watcher's events are in order");
+        if last_revision != Some(revision) {
             if revisions == self.settings.response_revisions_max {
                 self.send_found(turn, at, out);
             }
@@ -448,7 +451,7 @@ impl WatchHub {
                 return;
             }
             turn.readers[at].revisions += 1;
-            turn.readers[at].last_revision = revision;
+            turn.readers[at].last_revision = Some(revision);
         }
         let mut event = self.watchers.get(slot).event(change, history);
         if self.settings.defect.is(Defect::WatchHistoryNoPrev) {
@@ -480,7 +483,7 @@ impl WatchHub {
         let next = reader.blocked_at.unwrap_or(up_to.saturating_add(1));
         assert!(watcher.next <= next, "a turn never rewinds a watcher");
         let is_starved =
-            self.settings.defect.is(Defect::WatchProgressStarve) && reader.last_revision == 0;
+            self.settings.defect.is(Defect::WatchProgressStarve) && reader.last_revision.is_none();
         watcher.next = if is_starved { next.min(self.notified) } else { next };
         self.attach(reader.slot, now.after(self.settings.slice_period));
     }

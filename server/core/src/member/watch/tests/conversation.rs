@@ -80,7 +80,7 @@ impl Talk {
             "close" => self.hub.close(stream()),
             "window" => {
                 let bytes = rest[1].parse().expect("bytes");
-                self.hub.window(stream(), bytes, self.now, &mut self.out);
+                self.hub.grow_window(stream(), bytes, self.now, &mut self.out);
             }
             "write" => self.write(&rest),
             "many" => (0..rest[0].parse().expect("a count")).for_each(|_| self.write(&rest[1..])),
@@ -88,7 +88,7 @@ impl Talk {
             // The store advances without notifying the hub, as with a snapshot.
             "unseen" => self.tape.write(&writes(&rest)),
             "forget" => self.tape = Tape::blank(),
-            "install" => self.hub.on_snapshot_installed(&self.tape, self.now),
+            "install" => self.hub.resync_all(&self.tape, self.now),
             "advance" => self.advance(rest[0].parse().expect("milliseconds")),
             "fragments" => self.hub.sender.fragment_bytes = rest[0].parse().expect("bytes"),
             "refuse" => {

@@ -154,7 +154,7 @@ impl<H: Written> Run<H> {
         if self.below(3) == 0 {
             self.compact();
         }
-        self.hub.on_snapshot_installed(&self.history, self.now);
+        self.hub.resync_all(&self.history, self.now);
     }
 
     fn compact(&mut self) {
@@ -260,7 +260,7 @@ impl<H: Written> Run<H> {
         // One stream starts without a window and is given one.
         let gift = if listener.window <= 0 && listener.untaken == 0 { 50 } else { 0 };
         listener.window += bytes + gift;
-        self.hub.window(id, (bytes + gift) as u64, self.now, &mut self.out);
+        self.hub.grow_window(id, (bytes + gift) as u64, self.now, &mut self.out);
     }
 
     fn close(&mut self) {
@@ -321,7 +321,7 @@ impl<H: Written> Run<H> {
         for id in &ids {
             let listener = self.streams.get_mut(id).expect("an open stream");
             listener.window += 1 << 30;
-            self.hub.window(*id, 1 << 30, self.now, &mut self.out);
+            self.hub.grow_window(*id, 1 << 30, self.now, &mut self.out);
         }
         for _ in 0..2_000 {
             self.now = self.now.after(Duration::from_millis(10));

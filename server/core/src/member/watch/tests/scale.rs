@@ -104,7 +104,7 @@ fn ten_thousand_watchers_recover_from_a_snapshot_in_bounded_slices() {
     for number in 0..3_000 {
         stage.put(&format!("key{number:05}"));
     }
-    stage.hub.on_snapshot_installed(&stage.tape, stage.now);
+    stage.hub.resync_all(&stage.tape, stage.now);
     assert_eq!(stage.hub.counts().unsynced, 10_000);
     let mut events = 0;
     let mut ticks = 0;
@@ -159,7 +159,7 @@ fn a_client_that_does_not_read_costs_nothing_and_blocks_no_others() {
     assert_eq!(stage.hub.next_deadline(), None);
 
     // With a small window a few watchers advance, the rest stay parked, and the hub goes idle.
-    stage.hub.window(StreamId(1), 200_000, stage.now, &mut stage.out);
+    stage.hub.grow_window(StreamId(1), 200_000, stage.now, &mut stage.out);
     let mut spent = 0;
     while stage.hub.next_deadline().is_some() {
         spent += stage.tick(5_000);

@@ -31,6 +31,14 @@ struct Execution {
     is_answered: bool,
 }
 
+/// What a put stores under its key, after `ignore_value` and `ignore_lease` are resolved.
+#[derive(Clone, Copy)]
+struct Put<'v> {
+    value: &'v Bytes,
+    /// 0 for no lease.
+    lease: i64,
+}
+
 impl Store {
     /// Applies a put.
     ///
@@ -94,7 +102,8 @@ impl Store {
         self.apply_txn(request, lessor, execution).map(drop)
     }
 
-    /// Deletes the keys of a revoked lease, ascending, in one revision (none for no keys).
+    /// Deletes the keys of a revoked lease, ascending, in one revision (none for no keys). The
+    /// keys are not detached from the lease, which ceases to exist.
     pub fn delete_leased(&mut self, keys: &[Bytes]) {
         let execution = self.begin();
         self.spend(keys.len() as u64);
@@ -219,7 +228,7 @@ impl Store {
         } else {
             request.lease
         };
-        let old_lease = self.record(execution, &request.key, Some((value, lease)));
+        let old_lease = self.record(execution, &request.key, Some(Put { value, lease }));
         if old_lease != lease {
             if old_lease != 0 && !self.state.defect.is(Defect::LeaseNeverDetached) {
                 lessor.detach(old_lease, &request.key);
@@ -255,9 +264,10 @@ impl Store {
         Ok(response)
     }
 
-    /// Records a put of a value and a lease, or the delete of a live key. Returns the lease that
-    /// the key was attached to.
-    fn record(&mut self, execution: Execution, key: &Bytes, put: Option<(&Bytes, i64)>) -> i64 {
+    /// Records a put, or the delete of a live key if `put` is `None`. Returns the lease that the
+    /// key was attached to, or 0 if it had none.
+    fn record(&mut self, execution: Execution, key: &Bytes, put: Option<Put<'_>>) -> i64 {
+        // The first change of a request opens the revision, which its later changes share.
         if self.state.revision == execution.revision_before {
             self.state.revision += 1;
             self.last.clear();
@@ -273,7 +283,7 @@ impl Store {
             "a new revision is not compacted"
         );
         let revision = Revision::new(self.state.revision, self.last.len() as i64);
-        let lease = put.map_or(0, |(_, lease)| lease);
+        let lease = put.map_or(0, |put| put.lease);
         let mut lease_before = 0;
         let change = self.append(key, |newest| {
             let mut kv = KeyValue {
@@ -281,7 +291,7 @@ impl Store {
                 create_revision: revision.main,
                 mod_revision: revision.main,
                 version: 1,
-                value: put.map_or_else(Bytes::new, |(value, _)| value.clone()),
+                value: put.map_or_else(Bytes::new, |put| put.value.clone()),
                 lease,
             };
             match newest {
@@ -313,6 +323,8 @@ impl Store {
         key: &[u8],
         make: impl FnOnce(Option<&Change>) -> Change,
     ) -> Change {
+        // The digest of the live pair that the change replaces. It stays 0 if there is none, which
+        // leaves the sum in `live_digest` as it is.
         let mut replaced = 0;
         let change = self.state.keys.append(key, |newest| {
             if let Some(put) = newest

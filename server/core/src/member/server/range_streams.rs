@@ -38,9 +38,20 @@ pub struct RangeStream {
 }
 
 impl RangeStream {
+    /// Whether the request has arrived. `check::range_stream` refuses one with an empty key.
+    fn has_request(&self) -> bool {
+        !self.rest.key.is_empty()
+    }
+
+    /// Whether `range_begin` has fixed the revision. It ends a stream that it cannot authorize.
+    fn has_begun(&self) -> bool {
+        self.header.is_some()
+    }
+
     /// The request for the next chunk. Only the last chunk counts the rest of the range, because
     /// the response's `count` includes the keys beyond the limit.
     fn next_chunk(&self) -> (pb::RangeRequest, Counting) {
+        // A positive limit that fits into one chunk ends the stream. So does a mere count.
         let is_last = (1..=self.chunk_keys).contains(&self.rest.limit) || self.rest.count_only;
         if is_last {
             (self.rest.clone(), Counting::Range)
@@ -71,7 +82,7 @@ impl Server {
     /// The key and range end of what a stream has yet to send, once it is authorized.
     pub(super) fn unsent_range(&self, id: StreamId) -> Option<(Bytes, Bytes)> {
         let stream = self.waiting.range_streams.get(&id)?;
-        stream.header.map(|_| (stream.rest.key.clone(), stream.rest.range_end.clone()))
+        stream.has_begun().then(|| (stream.rest.key.clone(), stream.rest.range_end.clone()))
     }
 
     /// Handles the request that names the range.
@@ -87,7 +98,7 @@ impl Server {
         }
         let Some(stream) = self.waiting.range_streams.get_mut(&id) else { return };
         // The method accepts only one request, so later ones are ignored.
-        if !stream.rest.key.is_empty() {
+        if stream.has_request() {
             return;
         }
         let is_serializable = request.serializable;
@@ -130,12 +141,13 @@ impl Server {
     /// Reads and sends chunks until the window is exhausted, or a worker has to read one.
     fn range_resume(&mut self, id: StreamId, out: &mut Outputs) {
         while let Some(stream) = self.waiting.range_streams.get(&id)
-            && stream.header.is_some()
+            && stream.has_begun()
             && stream.window.is_open()
             && stream.reading.is_none()
         {
             let store = &self.state.store;
             let (request, counting) = stream.next_chunk();
+            // A step must not wait for the disk, so a worker reads if any value may be there.
             if !store.has_stored_values() && out.affords(store.range_cost(&request, counting)) {
                 let chunk = store.range_counting(&request, counting);
                 out.spend(store.take_units());
@@ -203,10 +215,11 @@ impl Server {
         let response = pb::RangeStreamResponse { range_response: Some(response) };
         let bytes = response.encoded_len();
         // Aim for chunks between half and twice the size limit of a request.
-        let low = self.config.max_request_bytes / 2;
-        if bytes < low {
+        let bytes_min = self.config.max_request_bytes / 2;
+        let bytes_max = 4 * bytes_min;
+        if bytes < bytes_min {
             stream.chunk_keys *= 2;
-        } else if bytes > low * 4 {
+        } else if bytes > bytes_max {
             stream.chunk_keys = (stream.chunk_keys / 2).max(1);
         }
         stream.window.charge(bytes as u64);

@@ -106,6 +106,8 @@ impl MemberChange {
             ConfChangeType::ConfChangeUpdateNode => {
                 MemberChange::Update { id: entry, peer_urls: member.peer_urls }
             }
+            // The two types that add a node remain. As in etcd, the context and not the type says
+            // whether a learner is promoted, or whether the new member is a learner.
             _ if is_promote => MemberChange::Promote(entry),
             _ => MemberChange::Add(member),
         })

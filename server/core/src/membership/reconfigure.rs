@@ -80,6 +80,8 @@ impl Membership {
         if !member.is_learner && !is_from_survivor {
             request.require_started(started, needed, identity)?;
         }
+        // As in etcd, a learner too needs a healthy quorum of a cluster with one more voter. A
+        // single voter is exempt, because it alone can never be a quorum of two.
         if is_single || connectivity.count_healthy(identity.member, &voters) >= needed {
             return Ok(());
         }
@@ -116,7 +118,8 @@ impl Membership {
         }
         let voters: Vec<&MemberInfo> = self.voters().collect();
         let active = connectivity.count_healthy(identity.member, &voters);
-        // As in etcd, `active - 1` members must be a quorum of the remaining voters.
+        // The removed member is assumed to be one of the healthy ones. As in etcd, the others must
+        // be a quorum of the remaining voters: `active - 1 >= quorum`.
         if active > quorum(voters.len().saturating_sub(1)) {
             return Ok(());
         }

@@ -80,7 +80,8 @@ impl Compaction {
     }
 
     /// Visits changes until the budget is spent, and passes each removed one to `on_removed`.
-    /// Returns whether the compaction is finished.
+    /// Returns true once it finds no change left. If the budget ends with the last change, only the
+    /// next call finds that.
     pub fn advance(
         &mut self,
         state: &mut StoreState,
@@ -147,6 +148,7 @@ impl Compaction {
 fn prefetch(state: &StoreState, changes: &[Change]) {
     if !state.keys.is_small() {
         for history in state.keys.prefetch(changes.iter().map(Change::key)) {
+            // `black_box` keeps the compiler from removing the read, whose result is unused.
             black_box(history.oldest());
         }
     }

@@ -1,5 +1,6 @@
-//! Computes an upper bound on a request's cost before it runs. A member hands costly requests to a
-//! worker, so that they do not block its event loop.
+//! Predicts the work of a request before it runs. A *cost* is an upper bound: a member hands costly
+//! requests to a worker, so that they do not block its event loop. A *weight* is only an estimate,
+//! by which jobs for workers are queued.
 //!
 //! The unit is a key visited, or a kibibyte that is hashed, copied or compared. The bounds leave
 //! out reads of the database's file (`FILE_READ_UNITS`), which `pins` rules out separately.
@@ -45,12 +46,15 @@ impl Store {
         // A request for an unreadable revision fails before it visits a key.
         let Ok(revision) = state.readable(request.revision) else { return 1 };
         let count = state.count(KeyRange::new(&request.key, &request.range_end), state.revision);
-        // Each later change may hide a key from the walk, and outdate the census of a split leaf.
+        // Besides the keys that it fetches, the walk passes those that do not exist at `revision`.
+        // Each of them is deleted now, or was created by a change after `revision`.
         let later = state.log.count_after(revision) as u64;
         let hidden = count.keys - count.live + later;
         let walked = count.keys.min((range::fetched_max(request) as u64).saturating_add(hidden));
         let counted = match counting {
-            // A count visits the leaves at both ends of the range, and those that are outdated.
+            // A count takes the totals of whole subtrees from their census (`index::census`). It
+            // visits keys only in the two leaves at the ends of the range, and in leaves that have
+            // changed after `revision`: two for each change, which may have split its leaf.
             Counting::Range => count.keys.min(2 * FANOUT as u64 * (1 + later)),
             Counting::Chunk => 0,
         };
@@ -93,7 +97,8 @@ impl Store {
         self.visited_max(&request.key, &request.range_end, 0)
     }
 
-    /// The most units that a transaction would spend, or any number above `enough` if that is more.
+    /// The most units that a transaction would spend. The sum stops early once it exceeds `enough`,
+    /// so a result above `enough` says only that the bound is above it too.
     pub fn txn_cost(&self, request: &pb::TxnRequest, enough: u64) -> u64 {
         let mut sum = Sum::default();
         self.add_cost(request, enough, &mut sum);
@@ -104,6 +109,8 @@ impl Store {
     /// be expensive.
     fn add_cost(&self, request: &pb::TxnRequest, enough: u64, sum: &mut Sum) {
         for compare in &request.compare {
+            // Only the values of a range are charged. A single value is compared with an operand in
+            // the request, so the request's size limits that work.
             let reads_values = compare.target() == CompareTarget::Value;
             sum.units += self.visited_max(&compare.key, &compare.range_end, 0)
                 * self.key_units(reads_values && !compare.range_end.is_empty());

@@ -52,6 +52,10 @@ impl KeyHasher {
     }
 
     /// Adds a change. `is_newest` says whether it is its key's last one up to the hashed revision.
+    ///
+    /// As in etcd, the hash skips changes after the hashed revision, tombstones of exactly the
+    /// compacted revision, and the other changes up to the compacted revision unless they are puts
+    /// that are still live at the hashed revision. `Keep` describes the exception to the last rule.
     pub fn feed(&mut self, change: &Change, is_newest: impl FnOnce() -> bool) {
         let main = change.revision().main;
         let is_tombstone_at_compaction = change.is_delete() && main == self.compact_revision;
@@ -67,6 +71,7 @@ impl KeyHasher {
         }
         let head = change.head();
         let key = change.bucket_key();
+        // This continues a CRC over the row's key and its value, of which only the CRC is at hand.
         let add = |hash| shifted(crc32c::crc32c_append(hash, &key), head.row_bytes) ^ head.checksum;
         if let Keep::Nothing(all) = &mut self.keep {
             *all = add(*all);
@@ -124,6 +129,8 @@ fn compute(state: &StoreState, revision: i64) -> Result<CompactionHash, ApiError
     let changes = state.log.iter_from(Revision::default());
     for change in changes.take_while(|change| change.revision().main <= revision) {
         let is_old = change.revision().main <= state.compact_revision;
+        // Changes that a compaction has yet to remove are skipped, so that the hash does not depend
+        // on the progress of the removal.
         if !is_old || state.survives(&change, state.compact_revision) {
             hasher.feed(&change, || state.is_newest_at(&change, revision));
         }

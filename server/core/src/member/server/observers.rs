@@ -162,6 +162,7 @@ impl Server {
             .is_some_and(|last| last.create_revision == kv.create_revision);
         // Planted defect: a new value of the same leader is not reported.
         let is_unseen = is_same_leader && self.config.planted.is(Defect::ElectionProclaimUnseen);
+        // Each put raises `mod_revision`, so equal fields imply an equal value.
         if observer.reported == without_value || is_unseen {
             return;
         }

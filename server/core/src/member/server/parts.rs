@@ -76,6 +76,8 @@ impl Server {
             Action::Read(waiter) => self.register_read(waiter, now, out),
             Action::Work(waiter, job) => self.start_work(waiter, job, out),
             Action::Database(client, id, task) => {
+                // The task reads the database, which must first get the changes applied so far.
+                // The two writes differ only in the planted defect that they are subject to.
                 match task {
                     DatabaseTask::Defragment => {
                         self.persistence.write_before_copy(&self.consensus, out)
@@ -127,6 +129,7 @@ impl Server {
             let _ = self.consensus.propose([(kind, data.into())]);
             return;
         };
+        // The note lets the simulator link the entry to the client's operation that it performs.
         if matches!(waiter, ProposalWaiter::Client(_) | ProposalWaiter::Downgrade(_))
             && let Some(request) = waiter.client()
         {
@@ -261,7 +264,8 @@ impl Server {
         }
     }
 
-    /// Advances a lease task. Returns the stream whose renewal this answered, if any.
+    /// Advances a lease task. If that answers a stream's renewal, it returns the stream instead of
+    /// beginning the next renewal, so that `renew` can call it without recursion.
     fn step_lease(&mut self, task: u64, now: Now, out: &mut Outputs) -> Option<StreamId> {
         let facts = &self.facts(now);
         let State { lessor, auth, membership, .. } = &mut self.state;

@@ -1,5 +1,8 @@
 //! Unary requests of clients. Each is admitted, authorized and checked against the quota. It then
 //! becomes a proposal, a read, or an input of a part.
+//!
+//! `route`, `route_concurrency` and `route_cluster` are one `match`, divided by service: each
+//! passes the requests that it does not know to the next.
 
 use super::Server;
 use super::concurrency::Primitive;
@@ -42,7 +45,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
-        // Charge for the work that is done even if the request is refused.
+        // Checking a transaction and listing all leases cannot be split across steps, so their cost
+        // is exempt from the step's budget. It is spent up front, even if the request is refused.
         let units = match &request {
             Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
             Request::Txn(txn) => OPERATION_CHECK_UNITS * check::operations(txn),
@@ -58,6 +62,7 @@ impl Server {
         }
         let cost = quota::request_cost(&request, &self.state, self.config.planted);
         if !quota::has_space(cost, &self.config, &self.persistence) {
+            // The client gets `NoSpace` once the alarm's proposal is applied or has failed.
             self.perform(quota::raise_alarm(self.id(), Some(id)), now, out);
         } else if let Err(error) = self.route(id, request, &options.credentials, now, out) {
             self.reply(id, Err(error), out);
@@ -286,6 +291,7 @@ impl Server {
         Ok(())
     }
 
+    /// Proposes an alarm request. It is an ordinary write, except under a planted defect.
     fn alarm(
         &mut self,
         id: RequestId,
@@ -325,6 +331,7 @@ impl Server {
     /// Planted defect: treats a quorum's confirmation as a wall-clock lease of one election
     /// timeout.
     pub(super) fn extend_read_lease(&mut self, requested_at: Monotonic, now: Now) {
+        // The lease runs from the wall-clock time at which the confirmation was requested.
         let since = now.wall.unix_nanos() - now.monotonic.since(requested_at).as_nanos() as i64;
         let timeout = self.config.election_timeout_ms as i64 * 1_000_000;
         let until = Wall::from_unix_nanos(since + timeout);
@@ -339,6 +346,7 @@ impl Server {
         self.start_reads(now, out);
     }
 
+    /// The response to `Maintenance.Status`, without the fields that the imitated version lacks.
     fn status(&self) -> pb::StatusResponse {
         let compat = self.config.compat;
         let mut errors = Vec::new();

@@ -22,7 +22,7 @@ use crate::report::LogLine;
 use crate::time::Now;
 
 impl Server {
-    /// Answers a client.
+    /// Answers a client. An error keeps its own gRPC code.
     pub(super) fn reply(
         &mut self,
         id: RequestId,
@@ -35,7 +35,7 @@ impl Server {
         self.answer(id, result.map_err(error), out);
     }
 
-    /// Like `reply`, but accepts any `CallError`.
+    /// Like `reply`, but also accepts disk errors, and relayed errors, which lose their gRPC code.
     pub(super) fn answer(
         &mut self,
         id: RequestId,
@@ -100,9 +100,10 @@ impl Server {
         }
     }
 
-    /// Fails all waiters and ends all streams.
+    /// Fails all waiters and ends all streams, when the member stops.
     pub(super) fn fail_all_waiters(&mut self, error: ApiError, now: Now, out: &mut Outputs) {
         for waiter in self.waiting.proposals.drain() {
+            // A failed publication would be logged and retried, but the member is stopping.
             if !matches!(waiter, ProposalWaiter::Publish) {
                 self.fail_proposal(waiter, error, now, out);
             }
@@ -178,6 +179,8 @@ impl Server {
     /// Answers the read of a single key within the step if possible. A worker reads anything else.
     fn serve_range(&mut self, id: RequestId, range: pb::RangeRequest, out: &mut Outputs) {
         let store = &self.state.store;
+        // A key whose value is in memory costs so little that it is read even without budget.
+        // Copying a value from the page cache does need budget.
         let is_cheap = range.range_end.is_empty()
             && (out.has_budget() || !store.has_stored_values_at(range.revision));
         let result = if is_cheap { store.try_get(&range) } else { None };
@@ -203,7 +206,9 @@ impl Server {
     fn serve_txn(&mut self, id: RequestId, txn: pb::TxnRequest, out: &mut Outputs) {
         let store = &self.state.store;
         let is_cheap = out.affords(store.txn_cost(&txn, SLICE_BUDGET));
-        let pins = if is_cheap { store.pin_txn(&txn, true) } else { None };
+        // The client gets the results of the ranges, so their values must be pinned too.
+        let is_answered = true;
+        let pins = if is_cheap { store.pin_txn(&txn, is_answered) } else { None };
         // The pins keep the values in memory until the read ends.
         let result = pins.map(|_pins| store.read_txn(&txn));
         out.spend(store.take_units());
@@ -304,6 +309,7 @@ impl Server {
         let result = done.result;
         match waiter {
             WorkWaiter::Client(id) => {
+                // `completed` keeps the revision at which the worker read, and ignores the 0.
                 let answer = result.map(|result| Some(self.work_response(result)));
                 self.reply(id, completed(answer, self.header(0)), out);
             }
@@ -344,6 +350,7 @@ impl Server {
                 let hashed = response.header.as_ref().map(|header| header.revision);
                 let is_newest = hashed == Some(response.hash_revision);
                 response.hash_revision = self.reported_hash_revision(&response);
+                // Planted defect: the hash is labeled with the revision at the time of the reply.
                 if self.config.planted.is(Defect::HashLateRevision) && is_newest {
                     response.hash_revision = self.state.store.revision();
                 }

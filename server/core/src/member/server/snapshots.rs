@@ -123,6 +123,8 @@ impl Snapshots {
 impl Server {
     /// Takes a snapshot if enough entries were applied since the last one, and compacts the log.
     pub(super) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
+        // After a restart or an install, the database may be ahead of the applied index. A snapshot
+        // would then pair that index with the membership of a later one.
         let is_replaying = self.applied.index() < self.persistence.consistent_index();
         let since = self.applied.index().saturating_sub(self.snapshots.saved);
         let is_enough =
@@ -213,6 +215,7 @@ impl Server {
 
     /// Compacts the log up to `index`, less the entries kept for slow followers.
     fn compact_log(&mut self, index: u64, now: Now, out: &mut Outputs) {
+        // A skipped attempt counts too, so that it is not repeated and logged at every step.
         self.snapshots.compacted_at = self.applied.index();
         if self.snapshots.holds_log(now.monotonic) {
             return out.log(LogLine::info("skip compaction since there is an inflight snapshot"));
@@ -284,7 +287,8 @@ impl Server {
         id
     }
 
-    /// Offers raft the mark of a pinned database.
+    /// Offers raft the mark of a pinned database. A pin that is not in `pins` has timed out, or
+    /// belongs to a client's snapshot stream.
     pub(super) fn snapshot_pinned(&mut self, id: PinId, mark: &SnapshotMark, out: &mut Outputs) {
         let Some(pin) = self.snapshots.pins.get(&id) else { return };
         if !self.consensus.offer_snapshot(pin.to, mark) {
@@ -366,6 +370,7 @@ impl Server {
         if let Err(refusal) = self.consensus.step_snapshot(message) {
             return self.message_refused(from, refusal, out);
         }
+        // Whether raft has accepted the snapshot shows only in its next `Ready`.
         self.pump(now, out);
         if let Some(mark) = self.consensus.take_accepted() {
             assert!(mark.index >= self.applied.index(), "an install undoes no applied entry");
@@ -434,6 +439,7 @@ impl Server {
     pub(super) fn adopt(&mut self, recovered: Recovered, now: Now, out: &mut Outputs) {
         out.extend_lines(recovered.lines(self.identity));
         let before = std::mem::replace(&mut self.state, recovered.state);
+        // The metrics count from the start of the process, so they outlive the store.
         self.state.store.counts = before.store.counts.clone();
         self.state.note_rows();
         self.begin_removal();

@@ -105,6 +105,7 @@ impl Server {
     ) -> Result<Server, Stop> {
         let [timeouts, jitter, logins, mut ids] = entropy(seed);
         let recovered = start.recover(&config)?;
+        // Since 3.6, etcd refuses to start if the database lists more learners than the limit.
         if config.compat > CompatVersion::V3_5
             && let Err(error) = recovered.membership().check_learners(config.max_learners, 0)
         {
@@ -113,8 +114,10 @@ impl Server {
             return Err(exit::fatal(reason));
         }
         let consensus = start.start_raft(&config, &recovered, timeouts, now.monotonic)?;
+        // The hub and the state begin empty. `adopt` below gives both the recovered store.
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);
+        // Planted defect: lease IDs do not depend on the start time, so a restart repeats them.
         let repeats_ids = config.planted.is(Defect::LeaseIdsRepeat);
         let ids_since = if repeats_ids { Wall::default() } else { now.wall };
         let mut server = Server {
@@ -134,6 +137,8 @@ impl Server {
             cluster: Default::default(),
             maintenance,
             leases: LeaseTasks::new(&config),
+            // An earlier process may have applied all entries up to the commit index. The database
+            // can be further still, because the log's commit index may lag.
             applied: AppliedPosition::new(
                 &start.snapshot,
                 start.hard_state.commit.max(recovered.mark.index),
@@ -158,6 +163,7 @@ impl Server {
             self.cluster.peers.change(PeerChange::Add { id: member.id, urls }, out);
         }
 
+        // The committed entries are replayed first, because they may change the membership.
         self.settle(now, out);
         self.fast_forward_alone(out);
         let action = self.cluster.publish.propose(&self.facts(now), &self.config);

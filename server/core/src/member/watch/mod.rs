@@ -6,6 +6,10 @@
 //! or a snapshot replaced the store. No events are buffered for it: its position is a single
 //! revision, `Watcher::next`.
 //!
+//! An unsynced watcher is *waiting* in a queue for its *turn* to read history, or *parked* while
+//! its stream's window is exhausted. When the window reopens, the stream *thaws*: its parked
+//! watchers join the queue, a limited number at a time.
+//!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
 //! only after all events up to it. Sources: contract-api.md, section 3.
@@ -163,6 +167,7 @@ pub struct WatchHub {
     /// The revision up to which synced watchers have been notified.
     notified: i64,
     synced: Matcher<Slot>,
+    /// The secret seed of `synced`, and of the matcher of each turn.
     matcher_seed: u64,
     waiting: Waiting,
     /// Streams with parked watchers whose window has reopened; some may be closed.
@@ -175,6 +180,7 @@ pub struct WatchHub {
     tickers: BTreeSet<(Monotonic, StreamId)>,
     /// Streams that the hub has ended since the last `take_ended`.
     ended: Vec<StreamId>,
+    /// The one job that a worker may be running for unsynced watchers.
     job: JobState,
 }
 
@@ -236,6 +242,7 @@ impl WatchHub {
     /// Opens a stream with its initial flow-control window. The ID must not be in use.
     pub fn open(&mut self, id: StreamId, window_bytes: u64, now: Monotonic) {
         let interval = self.settings.progress_interval.max(PROGRESS_INTERVAL_MIN);
+        // As in etcd, up to a tenth is added, so that streams do not all tick at the same time.
         let jitter_max = u64::try_from(interval.as_nanos() / 10).unwrap_or(u64::MAX);
         let jitter = Duration::from_nanos(self.entropy.next_u64() % jitter_max);
         let stream = Stream::new(id, window_bytes, Ticker::new(now, interval + jitter));
@@ -402,6 +409,7 @@ impl WatchHub {
             Ok(admitted) => admitted,
             Err(refusal) => return self.refuse(stream_id, refusal.text(), history, out),
         };
+        // A start revision of 0 asks for the changes after the current revision.
         let next = match request.start_revision {
             0 => revision + 1,
             start => start,

@@ -128,6 +128,7 @@ impl Stream {
         sender: &Sender,
         out: &mut Outputs,
     ) -> Result<(), Overflow> {
+        // The only other response with `NO_WATCHER` is a refusal, which has `created` set.
         let is_progress = |waiting: &WatchResponse| {
             waiting.watch_id == NO_WATCHER && !waiting.created && waiting.events.is_empty()
         };

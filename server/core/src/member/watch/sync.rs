@@ -34,7 +34,9 @@ const TURN_CHANGES: u64 = 4_096;
 /// Watchers that wait for a turn.
 #[derive(Debug, Default)]
 pub struct Waiting {
+    /// The watchers by turn number, which is the order in which they lead a turn.
     by_turn: BTreeSet<(u64, Slot)>,
+    /// The same watchers by next revision, to find those that can join a turn or are compacted.
     by_next: BTreeSet<(i64, Slot)>,
 }
 
@@ -154,7 +156,8 @@ impl WatchHub {
         }
         // Half of the budget is left for turns, so that requeueing cannot starve them.
         let mut spent = self.thaw(now, budget / 2);
-        // A running job may take its watchers past a compaction that came after it.
+        // No watcher is canceled while a job is pending. The job reads a view from before any newer
+        // compaction, so it may still advance its watchers to an uncompacted revision.
         while spent < budget
             && !self.job.is_pending()
             && let Some(slot) = self.waiting.below(history.compact_revision())
@@ -197,7 +200,7 @@ impl WatchHub {
     }
 
     /// Requeues the parked watchers of streams whose window has reopened. It moves a limited number
-    /// at a time, since the window may suffice for only a few.
+    /// at a time, since the window may suffice for only a few. Returns the units spent.
     fn thaw(&mut self, now: Monotonic, budget: u64) -> u64 {
         let mut spent = 0;
         for _ in 0..self.thawing.len() {
@@ -286,6 +289,7 @@ impl WatchHub {
             of_revision.clear();
             let all =
                 std::iter::from_fn(|| changes.next_if(|change| change.revision().main == revision));
+            // One change more than the limit is enough to tell that the revision is large.
             of_revision.extend(all.take(self.settings.step_keys_max + 1));
             let borrowed = of_revision.iter().map(|change| &**change);
             if self.is_large(borrowed, &turn.matcher, UNSYNCED_FACTOR) {

@@ -409,26 +409,6 @@ impl Consensus {
         Ok(())
     }
 
-    /// Requests a read index under `context`. Without a leader the request is dropped.
-    pub fn read_index(&mut self, context: u64, now: Monotonic) {
-        if self.is_leader() && self.confirms_alone() {
-            let index = self.commit();
-            self.unguarded.update(|reads| reads.push(ReadState { context, index }));
-            return;
-        }
-        if self.may_confirm_reads() {
-            let first = self.node.raft.msgs.len();
-            self.node.read_index(context.to_be_bytes().to_vec());
-            self.withhold_heartbeats(first, now);
-        }
-    }
-
-    /// With one voter left, raft-rs assumes that it is the leader and skips the quorum check, even
-    /// if the leader was removed and replaced (`findings/raft/rust/raft-removed-leader-reads.sh`).
-    fn may_confirm_reads(&self) -> bool {
-        !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
-    }
-
     /// Tells raft to hand leadership to a voter.
     pub fn transfer_leader(&mut self, to: MemberId) {
         self.node.transfer_leader(to.0);

@@ -1,18 +1,39 @@
-//! Read index requests from peers.
+//! Read index requests, from this member and from its peers.
 //!
-//! raft-rs identifies them by the sender's ID for the request, and counts acknowledgements of one
-//! request for a later one with the same ID, even if the leader was replaced in between
+//! raft-rs identifies a peer's request by the sender's ID for it, and counts acknowledgements of
+//! one request for a later one with the same ID, even if the leader was replaced in between
 //! (`findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
-//! ID. So the leader appends a unique number to each request, and strips it from the response.
+//! ID. So the leader appends a unique number to each such request, and strips it from the response.
 
 use raft::eraftpb::{Message, MessageType};
 
-use super::Consensus;
+use super::{Consensus, ReadState};
 use crate::planted::Defect;
+use crate::time::Monotonic;
 
 const NUMBER_BYTES: usize = size_of::<u64>();
 
 impl Consensus {
+    /// Requests a read index under `context`. Without a leader the request is dropped.
+    pub fn read_index(&mut self, context: u64, now: Monotonic) {
+        if self.is_leader() && self.confirms_alone() {
+            let index = self.commit();
+            self.unguarded.update(|reads| reads.push(ReadState { context, index }));
+            return;
+        }
+        if self.may_confirm_reads() {
+            let first = self.node.raft.msgs.len();
+            self.node.read_index(context.to_be_bytes().to_vec());
+            self.withhold_heartbeats(first, now);
+        }
+    }
+
+    /// With one voter left, raft-rs assumes that it is the leader and skips the quorum check, even
+    /// if the leader was removed and replaced (`findings/raft/rust/raft-removed-leader-reads.sh`).
+    pub(super) fn may_confirm_reads(&self) -> bool {
+        !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
+    }
+
     /// Whether this leader and the requesting follower form a quorum, as in a cluster of three.
     ///
     /// A read index is safe once a quorum is known to have been in no later term when the read

@@ -14,7 +14,7 @@ use crate::time::Monotonic;
 
 /// A proposal that waits for a leader.
 #[derive(Debug)]
-pub(in crate::member) struct Unsent {
+pub(in crate::member) struct Held {
     pub id: u64,
     pub kind: EntryKind,
     pub data: Bytes,
@@ -27,7 +27,7 @@ pub(in crate::member) struct Expired<W> {
     /// When the request began.
     pub since: Monotonic,
     /// The proposal never reached raft, so it certainly has no effect.
-    pub unsent: bool,
+    pub was_held: bool,
 }
 
 #[derive(Debug)]
@@ -37,7 +37,7 @@ struct Waiting<W> {
     /// The content of its entry.
     data: Bytes,
     /// The kind of the entry while it is held back; `None` once raft has it.
-    held: Option<EntryKind>,
+    held_kind: Option<EntryKind>,
 }
 
 /// Waiters of one kind, `W`, by the id of their entry. All wait equally long, so deadlines come in
@@ -49,7 +49,7 @@ pub(in crate::member) struct Proposals<W> {
     /// Each waiter's deadline and ID, oldest first. The front always belongs to a pending waiter.
     deadlines: VecDeque<(Monotonic, u64)>,
     /// Held proposals, in order. The front always belongs to a pending waiter.
-    unsent: VecDeque<u64>,
+    held_ids: VecDeque<u64>,
     /// How many proposals have timed out, were dropped by raft or were canceled by their clients.
     pub failed: u64,
 }
@@ -60,14 +60,14 @@ impl<W> Proposals<W> {
             timeout,
             waiting: BTreeMap::new(),
             deadlines: VecDeque::new(),
-            unsent: VecDeque::new(),
+            held_ids: VecDeque::new(),
             failed: 0,
         }
     }
 
     /// Registers a waiter for the result of the entry with this ID and content.
     pub fn register(&mut self, id: u64, data: Bytes, waiter: W, now: Monotonic) {
-        self.waiting.insert(id, Waiting { waiter, since: now, data, held: None });
+        self.waiting.insert(id, Waiting { waiter, since: now, data, held_kind: None });
         self.deadlines.push_back((now.after(self.timeout), id));
     }
 
@@ -75,22 +75,22 @@ impl<W> Proposals<W> {
     pub fn hold(&mut self, id: u64, kind: EntryKind) {
         let waiting =
             self.waiting.get_mut(&id).expect("a proposal is registered before it is held");
-        waiting.held = Some(kind);
-        self.unsent.push_back(id);
+        waiting.held_kind = Some(kind);
+        self.held_ids.push_back(id);
     }
 
     /// Takes the oldest held proposals until they total `enough_bytes`: at least one, if any.
-    pub fn take_unsent(&mut self, enough_bytes: usize) -> Vec<Unsent> {
+    pub fn take_held(&mut self, enough_bytes: usize) -> Vec<Held> {
         let mut batch = Vec::new();
         let mut bytes = 0;
         while bytes < enough_bytes
-            && let Some(id) = self.unsent.pop_front()
+            && let Some(id) = self.held_ids.pop_front()
         {
-            if let Some(Waiting { held, data, .. }) = self.waiting.get_mut(&id)
-                && let Some(kind) = held.take()
+            if let Some(Waiting { held_kind, data, .. }) = self.waiting.get_mut(&id)
+                && let Some(kind) = held_kind.take()
             {
                 bytes += data.len();
-                batch.push(Unsent { id, kind, data: data.clone() });
+                batch.push(Held { id, kind, data: data.clone() });
             }
         }
         self.skip_forgotten();
@@ -99,23 +99,25 @@ impl<W> Proposals<W> {
 
     /// Drops held proposals without a waiter from the front of the queue.
     fn skip_forgotten(&mut self) {
-        while self.unsent.front().is_some_and(|id| !self.waiting.contains_key(id)) {
-            self.unsent.pop_front();
+        while self.held_ids.front().is_some_and(|id| !self.waiting.contains_key(id)) {
+            self.held_ids.pop_front();
         }
     }
 
-    pub fn has_unsent(&self) -> bool {
-        !self.unsent.is_empty()
+    pub fn has_held(&self) -> bool {
+        !self.held_ids.is_empty()
     }
 
     /// Whether a waiter has proposed the entry with this ID and content.
-    pub fn has(&self, id: u64, data: &[u8]) -> bool {
-        self.waiting.get(&id).is_some_and(|waiting| waiting.held.is_none() && waiting.data == data)
+    pub fn awaits(&self, id: u64, data: &[u8]) -> bool {
+        self.waiting
+            .get(&id)
+            .is_some_and(|waiting| waiting.held_kind.is_none() && waiting.data == data)
     }
 
     /// Removes the waiter that has proposed this entry, and now gets its result.
     pub fn take(&mut self, id: u64, data: &[u8]) -> Option<W> {
-        if self.has(id, data) { Some(self.remove(id)?.waiter) } else { None }
+        if self.awaits(id, data) { Some(self.remove(id)?.waiter) } else { None }
     }
 
     /// Removes a waiter that will get no result. A proposal still held is dropped.
@@ -138,10 +140,10 @@ impl<W> Proposals<W> {
     /// Takes the next waiter that has timed out.
     pub fn expire(&mut self, now: Monotonic) -> Option<Expired<W>> {
         let (_, id) = *self.deadlines.front().filter(|(deadline, _)| *deadline <= now)?;
-        let Waiting { waiter, since, held, .. } =
+        let Waiting { waiter, since, held_kind, .. } =
             self.remove(id).expect("the first deadline is a waiter's");
         self.failed += 1;
-        Some(Expired { waiter, since, unsent: held.is_some() })
+        Some(Expired { waiter, since, was_held: held_kind.is_some() })
     }
 
     /// The number of waiters.
@@ -161,7 +163,7 @@ impl<W> Proposals<W> {
 
     /// Removes all waiters when the member stops.
     pub fn drain(&mut self) -> Vec<W> {
-        self.unsent.clear();
+        self.held_ids.clear();
         self.deadlines.clear();
         std::mem::take(&mut self.waiting).into_values().map(|waiting| waiting.waiter).collect()
     }
@@ -172,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proposal_without_a_leader_expires_as_unsent() {
+    fn a_proposal_without_a_leader_expires_as_held() {
         let mut proposals = Proposals::new(Duration::from_secs(7));
         let now = Monotonic::ZERO;
         for id in [1, 2] {
@@ -182,10 +184,10 @@ mod tests {
         let later = now.after(Duration::from_secs(7));
         assert!(proposals.expire(now).is_none());
         let first = proposals.expire(later).expect("due");
-        assert_eq!((first.waiter, first.unsent), (10, false));
+        assert_eq!((first.waiter, first.was_held), (10, false));
         let second = proposals.expire(later).expect("due");
-        assert_eq!((second.waiter, second.unsent), (20, true));
-        assert!(!proposals.has_unsent());
+        assert_eq!((second.waiter, second.was_held), (20, true));
+        assert!(!proposals.has_held());
         assert_eq!(proposals.next_deadline(), None);
     }
 
@@ -195,8 +197,8 @@ mod tests {
         proposals.register(1, "own".into(), 'a', Monotonic::ZERO);
         proposals.hold(1, EntryKind::Normal);
         assert_eq!(proposals.take(1, b"own"), None, "it has not left this member");
-        assert_eq!(proposals.take_unsent(usize::MAX).len(), 1);
-        assert!(!proposals.has(1, b"other"));
+        assert_eq!(proposals.take_held(usize::MAX).len(), 1);
+        assert!(!proposals.awaits(1, b"other"));
         assert_eq!(proposals.take(1, b"other"), None);
         assert_eq!(proposals.take(1, b"own"), Some('a'));
     }
@@ -209,10 +211,9 @@ mod tests {
             proposals.hold(id, EntryKind::Normal);
         }
         assert_eq!(proposals.give_up(2), Some(2));
-        let sent: Vec<u64> =
-            proposals.take_unsent(usize::MAX).iter().map(|unsent| unsent.id).collect();
+        let sent: Vec<u64> = proposals.take_held(usize::MAX).iter().map(|held| held.id).collect();
         assert_eq!(sent, [1, 3]);
-        assert!(proposals.take_unsent(usize::MAX).is_empty() && !proposals.has_unsent());
+        assert!(proposals.take_held(usize::MAX).is_empty() && !proposals.has_held());
         assert_eq!(proposals.take(1, b""), Some(1), "its entry may still have a result");
     }
 

@@ -148,7 +148,7 @@ impl Server {
         // etcd 3.5 never answers a downgrade request, so the client times out.
         let is_unanswered =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
-        let is_awaited = self.waiting.proposals.has(id, &entry.data);
+        let is_awaited = self.waiting.proposals.awaits(id, &entry.data);
         // The pins keep the values in memory until the command is applied.
         let Some(_pins) = self.pin_or_fork(&command, &caller, is_awaited, now, out) else { return };
         let waiter =

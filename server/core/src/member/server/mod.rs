@@ -41,7 +41,7 @@ use super::raft::applied::AppliedPosition;
 use super::raft::consensus::{Consensus, MAX_SIZE_PER_MESSAGE, ReadState};
 use super::raft::leadership::Leadership;
 use super::raft::linger::Linger;
-use super::raft::proposals::{Proposals, Unsent};
+use super::raft::proposals::{Held, Proposals};
 use super::raft::reads::{ReadAction, Reads};
 use super::shutdown::Shutdown;
 use super::watch::WatchHub;
@@ -290,7 +290,7 @@ impl Server {
         self.consensus.tick_if_due(now.monotonic);
         self.consensus.release_heartbeats(now.monotonic);
         while let Some(expired) = self.waiting.proposals.expire(now.monotonic) {
-            let error = if expired.unsent {
+            let error = if expired.was_held {
                 ApiError::DeadlineExceeded
             } else {
                 self.timeout_error(expired.since)
@@ -342,8 +342,8 @@ impl Server {
                 // Serving readers started another round, whose request must not wait for a tick.
                 continue;
             }
-            if self.waiting.proposals.has_unsent() && self.may_propose() {
-                let mut batch = self.waiting.proposals.take_unsent(MAX_SIZE_PER_MESSAGE as usize);
+            if self.waiting.proposals.has_held() && self.may_propose() {
+                let mut batch = self.waiting.proposals.take_held(MAX_SIZE_PER_MESSAGE as usize);
                 self.send_proposals(&mut batch, now, out);
                 continue;
             }
@@ -521,7 +521,7 @@ impl Server {
         self.waiting.pending_requests.enter(waiter.client(), WaitReason::Proposal(id));
         self.waiting.proposals.register(id, data.clone(), waiter, now.monotonic);
         if self.may_propose() {
-            self.send_proposals(&mut [Unsent { id, kind, data }], now, out);
+            self.send_proposals(&mut [Held { id, kind, data }], now, out);
         } else {
             self.waiting.proposals.hold(id, kind);
         }
@@ -532,12 +532,12 @@ impl Server {
     }
 
     /// Hands proposals to raft. If raft drops them, their waiters fail.
-    fn send_proposals(&mut self, batch: &mut [Unsent], now: Now, out: &mut Outputs) {
+    fn send_proposals(&mut self, batch: &mut [Held], now: Now, out: &mut Outputs) {
         let entries =
-            batch.iter_mut().map(|unsent| (unsent.kind, std::mem::take(&mut unsent.data)));
+            batch.iter_mut().map(|proposal| (proposal.kind, std::mem::take(&mut proposal.data)));
         if self.consensus.propose(entries).is_err() {
-            for unsent in batch {
-                if let Some(waiter) = self.waiting.proposals.give_up(unsent.id) {
+            for proposal in batch {
+                if let Some(waiter) = self.waiting.proposals.give_up(proposal.id) {
                     self.fail_proposal(waiter, ApiError::ProposalDropped, now, out);
                 }
             }

@@ -388,7 +388,9 @@ impl Member {
             Progress::Failed(stop) => self.stop(stop, out),
             Progress::Passed => {
                 let phase = std::mem::replace(&mut self.phase, Phase::Stopped);
-                let Phase::Checking(mut start, check) = phase else { return };
+                let Phase::Checking(mut start, check) = phase else {
+                    unreachable!("only a running check passes")
+                };
                 start.next_call = check.next_call;
                 self.run(*start, now, out);
             }

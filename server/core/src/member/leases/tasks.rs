@@ -474,7 +474,9 @@ impl LeaseTasks {
         let task = self.tasks.remove(&id).expect("a task finishes once");
         Some(match task.requester {
             Requester::Stream(stream) => self.answer_stream(stream, &task, outcome, out),
-            Requester::Client(id, caller) => Action::Reply(id, outcome.for_client(&caller, auth)),
+            Requester::Client(client, caller) => {
+                Action::Reply(client, outcome.for_client(&caller, auth))
+            }
             Requester::Peer(call) => Action::Emit(outcome.for_peer(call, task.lease)),
         })
     }

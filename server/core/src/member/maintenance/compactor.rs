@@ -87,8 +87,8 @@ impl Compactor {
         let interval = self.interval();
         if let AutoCompaction::Periodic(period) = self.mode {
             self.samples.push_back(revision);
-            let kept = period.as_nanos() / interval.as_nanos() + 1;
-            while self.samples.len() as u128 > kept {
+            let samples_max = period.as_nanos() / interval.as_nanos() + 1;
+            while self.samples.len() as u128 > samples_max {
                 self.samples.pop_front();
             }
         }
@@ -96,7 +96,7 @@ impl Compactor {
     }
 
     /// Begins a compaction if one is due, and returns its revision.
-    fn advance(&mut self, is_leader: bool, revision: i64, now: Monotonic) -> Option<i64> {
+    fn begin_if_due(&mut self, is_leader: bool, revision: i64, now: Monotonic) -> Option<i64> {
         let CompactorState::Waiting { until } = self.state else { return None };
         if self.mode == AutoCompaction::Off || now < until {
             return None;
@@ -126,7 +126,12 @@ impl Compactor {
     }
 
     /// Ends the running compaction, and returns it. `newest` is the store's revision.
-    fn ended(&mut self, result: Result<(), ApiError>, newest: i64, now: Monotonic) -> Compaction {
+    fn end_compaction(
+        &mut self,
+        result: Result<(), ApiError>,
+        newest: i64,
+        now: Monotonic,
+    ) -> Compaction {
         let CompactorState::Compacting(compaction) = self.state else {
             unreachable!("only a running compaction ends")
         };
@@ -159,7 +164,7 @@ impl Compactor {
         facts: &Facts,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let revision = self.advance(facts.is_leader, facts.revision, facts.now)?;
+        let revision = self.begin_if_due(facts.is_leader, facts.revision, facts.now)?;
         out.log(self.line(Level::Info, "starting", revision));
         if is_overloaded {
             self.compacted(Err(ApiError::TooManyRequests), facts, out);
@@ -172,7 +177,7 @@ impl Compactor {
     /// Handles the result of an automatic compaction. `Compacted` counts as success.
     pub fn compacted(&mut self, result: Result<(), ApiError>, facts: &Facts, out: &mut Outputs) {
         let result = if result == Err(ApiError::Compacted) { Ok(()) } else { result };
-        let Compaction { revision, since } = self.ended(result, facts.revision, facts.now);
+        let Compaction { revision, since } = self.end_compaction(result, facts.revision, facts.now);
         let line = match result {
             Err(error) => self
                 .line(Level::Warn, "failed", revision)
@@ -207,9 +212,9 @@ mod tests {
         let mut found = Vec::new();
         for second in 0..=seconds {
             let revision = second as i64 + 1;
-            if let Some(target) = compactor.advance(is_leader(second), revision, at(second)) {
+            if let Some(target) = compactor.begin_if_due(is_leader(second), revision, at(second)) {
                 found.push((second, target));
-                compactor.ended(Ok(()), revision, at(second));
+                compactor.end_compaction(Ok(()), revision, at(second));
             }
         }
         found
@@ -253,13 +258,13 @@ mod tests {
         let period = AutoCompaction::Periodic(Duration::from_secs(100));
         let mut compactor = Compactor::new(period, 1, at(0));
         for second in (10..100).step_by(10) {
-            assert_eq!(compactor.advance(true, second as i64, at(second)), None);
+            assert_eq!(compactor.begin_if_due(true, second as i64, at(second)), None);
         }
-        assert_eq!(compactor.advance(true, 100, at(100)), Some(1));
-        assert_eq!(compactor.advance(true, 120, at(120)), None, "nothing is noted meanwhile");
-        compactor.ended(Err(ApiError::Timeout), 125, at(125));
-        assert_eq!(compactor.advance(true, 134, at(134)), None);
-        assert_eq!(compactor.advance(true, 135, at(135)), Some(1));
+        assert_eq!(compactor.begin_if_due(true, 100, at(100)), Some(1));
+        assert_eq!(compactor.begin_if_due(true, 120, at(120)), None, "nothing is noted meanwhile");
+        compactor.end_compaction(Err(ApiError::Timeout), 125, at(125));
+        assert_eq!(compactor.begin_if_due(true, 134, at(134)), None);
+        assert_eq!(compactor.begin_if_due(true, 135, at(135)), Some(1));
     }
 
     /// The facts of a leader whose store stays at revision 500.

@@ -23,9 +23,9 @@ struct Running {
 /// The running tasks and their waiting clients.
 #[derive(Debug, Default)]
 pub struct DatabaseTasks {
-    waiting: BTreeMap<DatabaseTaskId, Running>,
+    running: BTreeMap<DatabaseTaskId, Running>,
     /// The ID of the last task.
-    last: u64,
+    last_id: u64,
     /// The feature gate `StopGRPCServiceOnDefrag`.
     stops_grpc: bool,
 }
@@ -37,20 +37,20 @@ impl DatabaseTasks {
 
     /// Whether the database is being copied: nothing is applied meanwhile.
     pub fn is_defragmenting(&self) -> bool {
-        self.waiting.values().any(|running| running.task == DatabaseTask::Defragment)
+        self.running.values().any(|running| running.task == DatabaseTask::Defragment)
     }
 
     /// Drops a task's waiter. The task keeps running.
     pub fn forget(&mut self, id: DatabaseTaskId) {
-        if let Some(running) = self.waiting.get_mut(&id) {
+        if let Some(running) = self.running.get_mut(&id) {
             running.client = None;
         }
     }
 
     /// Removes and returns all waiters.
     pub fn take_waiters(&mut self) -> Vec<RequestId> {
-        let waiting = std::mem::take(&mut self.waiting);
-        waiting.into_values().filter_map(|running| running.client).collect()
+        let running = std::mem::take(&mut self.running);
+        running.into_values().filter_map(|running| running.client).collect()
     }
 
     /// Begins a task for a client.
@@ -62,9 +62,9 @@ impl DatabaseTasks {
                 out.log(line.with("reason", "defrag is active"));
             }
         }
-        self.last += 1;
-        let id = DatabaseTaskId(self.last);
-        self.waiting.insert(id, Running { task, client: Some(request) });
+        self.last_id += 1;
+        let id = DatabaseTaskId(self.last_id);
+        self.running.insert(id, Running { task, client: Some(request) });
         Action::Database(request, id, task)
     }
 
@@ -76,7 +76,7 @@ impl DatabaseTasks {
         facts: &Facts,
         out: &mut Outputs,
     ) -> Option<Action> {
-        let Running { task, client } = self.waiting.remove(&id).expect("a task finishes once");
+        let Running { task, client } = self.running.remove(&id).expect("a task finishes once");
         let result = match answer {
             DatabaseAnswer::Defragmented(_) => {
                 assert_eq!(task, DatabaseTask::Defragment, "an answer is of its task's kind");

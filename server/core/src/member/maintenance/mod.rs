@@ -69,7 +69,7 @@ impl Maintenance {
     /// Logs the purge settings, and purges the files that an earlier process left.
     pub fn begin_purging(&mut self, config: &Config, now: Monotonic, out: &mut Outputs) {
         let Config { max_snapshots, max_wals, .. } = *config;
-        if max_snapshots.max(max_wals) == 0 {
+        if max_snapshots == 0 && max_wals == 0 {
             return;
         }
         let snap_dir = config.snap_dir();

@@ -80,7 +80,7 @@ impl Transfers {
             };
             match (transfer.request, result) {
                 (Some(id), result) => actions.push(Action::Reply(id, result)),
-                (None, Err(error)) => actions.push(Action::Emit(failure(error))),
+                (None, Err(error)) => actions.push(Action::Emit(failure_line(error))),
                 (None, Ok(_)) => {}
             }
         }
@@ -89,7 +89,7 @@ impl Transfers {
 }
 
 /// The line for a transfer that no client waits for.
-fn failure(error: ApiError) -> Output {
+fn failure_line(error: ApiError) -> Output {
     Output::LogLine(LogLine::warn("leadership transfer failed").with("error", error.text()))
 }
 
@@ -131,7 +131,7 @@ pub fn successor(
         peers.active_since().iter().filter(|(peer, _)| may_be_learner || is_voter(**peer));
     let longest = eligible.min_by_key(|(_, since)| **since).map(|(peer, _)| *peer);
     if longest.is_none() {
-        out.push(failure(ApiError::Unhealthy));
+        out.push(failure_line(ApiError::Unhealthy));
     }
     longest
 }

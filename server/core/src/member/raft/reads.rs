@@ -182,10 +182,10 @@ impl<W> Reads<W> {
         {
             return self.end_round(ReadAction::Serve { batch: round.batch, started: now }, now);
         }
-        self.fail(ApiError::LeaderChanged, now)
+        self.fail_unconfirmed(ApiError::LeaderChanged, now)
     }
 
-    fn fail(&mut self, error: ApiError, now: Monotonic) -> Vec<ReadAction<W>> {
+    fn fail_unconfirmed(&mut self, error: ApiError, now: Monotonic) -> Vec<ReadAction<W>> {
         // A confirmed index stays valid across leader changes; it only has to be applied.
         let Some(round) = self.round.take_if(|round| round.confirmed.is_none()) else {
             return Vec::new();
@@ -217,7 +217,7 @@ impl<W> Reads<W> {
             out.log(LogLine::warn(
                 "timed out waiting for read index response (local node might have slow network)",
             ));
-            return self.fail(ApiError::Timeout, now);
+            return self.fail_unconfirmed(ApiError::Timeout, now);
         }
         if now >= round.retry_at {
             round.retry_at = now.after(RETRY_INTERVAL);

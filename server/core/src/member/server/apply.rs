@@ -64,7 +64,7 @@ impl Server {
             return self.apply_again(&entry, now, out);
         }
         self.persistence.begin_entry();
-        let users_before = self.state.auth.revision();
+        let auth_revision_before = self.state.auth.revision();
         let had_auth = self.state.auth.is_enabled();
         match entry.entry_type {
             EntryType::EntryConfChange => self.apply_conf_change(&entry, now, out),
@@ -79,7 +79,7 @@ impl Server {
         }
         self.applied.advance(&entry);
         self.persistence.record_rows(&mut self.state);
-        let have_users_changed = self.state.auth.revision() != users_before;
+        let have_users_changed = self.state.auth.revision() != auth_revision_before;
         // Planted defect: a change of users or roles does not advance the consistent index.
         let skips_index = self.config.planted.is(Defect::AuthNoCi) && have_users_changed;
         if !skips_index {
@@ -131,8 +131,8 @@ impl Server {
         self.perform_read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
         if self.consensus.is_leader() && !self.shutdown.is_removed() {
-            let extend = Duration::from_millis(self.config.election_timeout_ms);
-            self.state.lessor.promote(now.monotonic, extend);
+            let grace = Duration::from_millis(self.config.election_timeout_ms);
+            self.state.lessor.promote(now.monotonic, grace);
             self.cluster.versions.check_now();
         }
     }
@@ -146,20 +146,20 @@ impl Server {
             self.check_v2_request(entry, out);
         }
         // etcd 3.5 never answers a downgrade request, so the client times out.
-        let is_unanswered =
+        let is_left_to_time_out =
             self.config.compat == CompatVersion::V3_5 && matches!(command, Command::Downgrade(_));
         let is_awaited = self.waiting.proposals.awaits(id, &entry.data);
         // The pins keep the values in memory until the command is applied.
         let Some(_pins) = self.pin_or_fork(&command, &caller, is_awaited, now, out) else { return };
         let waiter =
-            if is_unanswered { None } else { self.waiting.proposals.take(id, &entry.data) };
+            if is_left_to_time_out { None } else { self.waiting.proposals.take(id, &entry.data) };
         // Planted defect: a member without a waiter skips the transaction's reads.
         if self.config.planted.is(Defect::ApplySkipRangeRemote)
             && waiter.is_none()
             && let Command::Txn(txn) = &mut command
         {
-            txn.success.retain(is_effective);
-            txn.failure.retain(is_effective);
+            txn.success.retain(may_write);
+            txn.failure.retain(may_write);
         }
         let is_large = self.large_entry.is_some();
         let answer = self.apply_command(command, &caller, waiter.is_some(), now, out);
@@ -467,6 +467,6 @@ impl Server {
 }
 
 /// Whether an operation of a transaction can change anything.
-fn is_effective(op: &pb::RequestOp) -> bool {
+fn may_write(op: &pb::RequestOp) -> bool {
     !matches!(op.request, Some(pb::request_op::Request::RequestRange(_)))
 }

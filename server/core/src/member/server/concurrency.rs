@@ -59,7 +59,7 @@ struct Contender {
     /// The newest of the older keys, whose deletion the contender waits for.
     behind: Option<Bytes>,
     /// Later entries may have been applied since the put of the key, and may have deleted it.
-    is_delayed: bool,
+    needs_read_index: bool,
     /// The key already existed, so another request may be waiting with it.
     is_shared: bool,
     /// The client canceled while the put of its key was in flight.
@@ -103,7 +103,7 @@ impl Server {
             created: 0,
             header: None,
             behind: None,
-            is_delayed: false,
+            needs_read_index: false,
             is_shared: false,
             is_canceled: false,
         };
@@ -207,20 +207,20 @@ impl Server {
     /// Continues once the contender's key exists.
     fn entered(&mut self, client: RequestId, txn: pb::TxnResponse, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
-        let own = match txn.responses.first().and_then(|first| first.response.as_ref()) {
+        let existing = match txn.responses.first().and_then(|first| first.response.as_ref()) {
             Some(OpResponse::ResponseRange(range)) => range.kvs.first(),
             _ => None,
         };
         let revision = txn.header.as_ref().map_or(0, |header| header.revision);
-        contender.created = own.map_or(revision, |own| own.create_revision);
-        contender.is_shared = own.is_some();
+        contender.created = existing.map_or(revision, |kv| kv.create_revision);
+        contender.is_shared = existing.is_some();
         contender.header = txn.header;
         if contender.is_canceled {
             return self.withdraw(client, now, out);
         }
         if let Primitive::Election(value) = &contender.primitive
-            && let Some(own) = own
-            && own.value != *value
+            && let Some(existing) = existing
+            && existing.value != *value
         {
             let command =
                 proclaim(contender.key.clone(), contender.created, value.clone(), contender.lease);
@@ -252,7 +252,7 @@ impl Server {
         let created = contender.created;
         let work = self.search(Search::Predecessor(client, created), &name, now, out);
         if let Some(contender) = self.concurrency.contenders.get_mut(&client) {
-            contender.is_delayed |= work.is_some();
+            contender.needs_read_index |= work.is_some();
         }
     }
 
@@ -275,10 +275,10 @@ impl Server {
         match predecessor {
             Some(KeyValue { key, .. }) if !skips => {
                 contender.behind = Some(key.clone());
-                contender.is_delayed = true;
+                contender.needs_read_index = true;
                 self.concurrency.waiting.insert((key, client));
             }
-            _ if contender.is_delayed => {
+            _ if contender.needs_read_index => {
                 self.register_read(ReadWaiter::Contender(client), now, out)
             }
             _ => self.win(client, out),
@@ -378,12 +378,12 @@ impl Server {
         }
         let changes = self.state.store.last_changes().iter();
         let deleted = changes.filter(|change| change.is_delete()).map(|change| change.owned_key());
-        let mut free = Vec::new();
+        let mut woken = Vec::new();
         for key in deleted {
             let from = self.concurrency.waiting.range((key.clone(), RequestId(0))..);
-            free.extend(from.take_while(|(behind, _)| *behind == key).cloned());
+            woken.extend(from.take_while(|(behind, _)| *behind == key).cloned());
         }
-        for (key, client) in free {
+        for (key, client) in woken {
             self.concurrency.waiting.remove(&(key, client));
             self.check_predecessor(client, now, out);
         }

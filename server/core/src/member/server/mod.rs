@@ -203,8 +203,10 @@ impl Server {
     /// Accepts an input, fires the due timers, and settles. While requests are being gathered, the
     /// last two usually wait for the step that ends the batch.
     fn process(&mut self, now: Now, input: Input, out: &mut Outputs) {
-        let silent = now.monotonic.since(self.consensus.last_tick());
-        if self.consensus.is_leader() && silent > MISSED_TICKS_MAX * self.consensus.tick_interval {
+        let since_tick = now.monotonic.since(self.consensus.last_tick());
+        if self.consensus.is_leader()
+            && since_tick > MISSED_TICKS_MAX * self.consensus.tick_interval
+        {
             self.leadership.doubt(now.monotonic);
         }
         if self.state.auth.is_enabled() || !self.waiting.token_waiters.is_empty() {
@@ -335,7 +337,7 @@ impl Server {
     /// Alternates between raft's readies, held proposals and committed entries, until no work is
     /// left or the step's budget is spent.
     fn settle(&mut self, now: Now, out: &mut Outputs) {
-        let mut slice = APPLY_SLICE;
+        let mut entries_left = APPLY_SLICE;
         while self.shutdown.stop_reason().is_none() {
             self.pump(now, out);
             if self.consensus.has_ready() {
@@ -347,10 +349,10 @@ impl Server {
                 self.send_proposals(&mut batch, now, out);
                 continue;
             }
-            if slice == 0 || !out.has_budget() || !self.may_apply() {
+            if entries_left == 0 || !out.has_budget() || !self.may_apply() {
                 break;
             }
-            slice -= self.apply_slice(slice, now, out);
+            entries_left -= self.apply_slice(entries_left, now, out);
         }
         if self.shutdown.stop_reason().is_none() {
             self.take_snapshots(now, out);
@@ -402,7 +404,8 @@ impl Server {
             self.streams.remove(id);
         }
         if let Some(stop) = self.shutdown.stop_reason() {
-            if stop.exit_code == 0 {
+            let is_graceful = stop.exit_code == 0;
+            if is_graceful {
                 self.persistence.write_changes(&self.consensus, out);
             }
             self.fail_all_waiters(ApiError::Stopped, now, out);
@@ -558,7 +561,8 @@ impl Server {
                 let voters = || self.state.membership.voters();
                 let connected =
                     voters().filter(|voter| voter.id == leader || connected_since(voter.id));
-                connected.count() <= voters().count() / 2
+                let quorum = voters().count() / 2 + 1;
+                connected.count() < quorum
             }
             Some(leader) => !connected_since(leader),
         };

@@ -44,7 +44,7 @@ struct Round {
     /// The hashes left to check, newest first.
     rest: VecDeque<CompactionHash>,
     /// The number of hashes checked, including the current one.
-    count: usize,
+    hashes_checked: usize,
 }
 
 impl CompactCheck {
@@ -80,41 +80,41 @@ impl CompactCheck {
         let stored = store.compaction_hashes().iter().rev();
         let unchecked = stored.take_while(|hash| hash.revision > self.agreed_revision);
         let rest = unchecked.copied().collect();
-        self.next_hash(rest, 0, facts, membership, calls, out);
+        self.ask_for_next_hash(rest, 0, facts, membership, calls, out);
     }
 
     fn wait(&mut self, facts: &Facts) {
         self.stage = CompactCheckStage::Waiting(facts.now.after(self.interval));
     }
 
-    fn finish(&mut self, count: usize, facts: &Facts, out: &mut Outputs) {
+    fn finish(&mut self, hashes_checked: usize, facts: &Facts, out: &mut Outputs) {
         let line = LogLine::info("finished compaction hash check");
-        out.log(line.with("number-of-hashes-checked", count));
+        out.log(line.with("number-of-hashes-checked", hashes_checked));
         self.wait(facts);
     }
 
-    /// Asks the peers for the next hash, after `count` others. Finishes if there are no more
+    /// Asks the peers for the next hash, after `hashes_checked` others. Finishes if there are no more
     /// hashes, or no peers.
-    fn next_hash(
+    fn ask_for_next_hash(
         &mut self,
         mut rest: VecDeque<CompactionHash>,
-        count: usize,
+        hashes_checked: usize,
         facts: &Facts,
         membership: &Membership,
         calls: &mut Calls,
         out: &mut Outputs,
     ) {
         let Some(current) = rest.pop_front() else {
-            return self.finish(count, facts, out);
+            return self.finish(hashes_checked, facts, out);
         };
         assert!(current.revision > self.agreed_revision, "an agreed hash is not checked again");
         let mut survey = Survey::new(current.revision, facts.identity, membership.members());
         if survey.ask_next(calls, out) {
-            let round = Round { current, survey, rest, count: count + 1 };
+            let round = Round { current, survey, rest, hashes_checked: hashes_checked + 1 };
             self.stage = CompactCheckStage::Asking(round);
         } else {
             // Without peers, all remaining hashes count as checked.
-            self.finish(count + 1 + rest.len(), facts, out);
+            self.finish(hashes_checked + 1 + rest.len(), facts, out);
         }
     }
 
@@ -140,15 +140,17 @@ impl CompactCheck {
             self.stage = CompactCheckStage::Asking(round);
             return Vec::new();
         }
-        let Round { current, survey, rest, count } = round;
+        let Round { current, survey, rest, hashes_checked } = round;
         match compare_hashes(current, &survey.hashes, facts, out) {
-            Verdict::Incomplete => self.next_hash(rest, count, facts, membership, calls, out),
+            Verdict::Incomplete => {
+                self.ask_for_next_hash(rest, hashes_checked, facts, membership, calls, out)
+            }
             Verdict::Agreed => {
                 self.agreed_revision = self.agreed_revision.max(current.revision);
-                self.finish(count, facts, out);
+                self.finish(hashes_checked, facts, out);
             }
             Verdict::Differs(blamed) => {
-                self.finish(count, facts, out);
+                self.finish(hashes_checked, facts, out);
                 return blamed.into_iter().map(|member| raise_corrupt(member, facts)).collect();
             }
         }
@@ -169,9 +171,10 @@ enum Verdict {
 }
 
 /// The log line for a hash without mismatches. Some peers may not have responded.
-fn agreed_line(own: CompactionHash, checked: usize, peers: usize) -> LogLine {
-    let line = |level, text| LogLine::new(level, text).with("number-of-peers-checked", checked);
-    let line = if checked == peers {
+fn agreed_line(own: CompactionHash, peers_checked: usize, peers: usize) -> LogLine {
+    let line =
+        |level, text| LogLine::new(level, text).with("number-of-peers-checked", peers_checked);
+    let line = if peers_checked == peers {
         line(Level::Info, "successfully checked hash on whole cluster")
     } else {
         let text = "skipped revision in compaction hash check; was not able to check all peers";
@@ -189,7 +192,7 @@ fn compare_hashes(
     out: &mut Outputs,
 ) -> Verdict {
     let mut groups = BTreeMap::from([(own.hash, vec![facts.id()])]);
-    let mut checked = 0;
+    let mut peers_checked = 0;
     for peer in peers {
         let reason = match &peer.answer {
             Err(_) => "no response".to_owned(),
@@ -199,18 +202,18 @@ fn compare_hashes(
             ),
             Ok(answer) => {
                 groups.entry(answer.hash).or_default().push(peer.member);
-                checked += 1;
+                peers_checked += 1;
                 continue;
             }
         };
         if facts.defect.is(Defect::HashIgnoreErrors) {
-            checked += 1;
+            peers_checked += 1;
         }
         out.log(skipped_line(facts, peer, peers.len(), reason));
     }
     if groups.len() == 1 {
-        out.log(agreed_line(own, checked, peers.len()));
-        return if checked == peers.len() { Verdict::Agreed } else { Verdict::Incomplete };
+        out.log(agreed_line(own, peers_checked, peers.len()));
+        return if peers_checked == peers.len() { Verdict::Agreed } else { Verdict::Incomplete };
     }
     Verdict::Differs(blame(groups, peers.len() + 1, own, facts, out))
 }

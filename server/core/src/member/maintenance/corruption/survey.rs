@@ -74,7 +74,7 @@ pub(super) struct Survey {
     /// The members to ask, each with its peer URLs.
     members: Vec<(MemberId, Vec<String>)>,
     /// An index into the current member's URLs.
-    url: usize,
+    url_index: usize,
     call: Option<CallId>,
     /// The results so far. Their number is the index of the member that is being asked.
     pub hashes: Vec<PeerHash>,
@@ -91,13 +91,13 @@ impl Survey {
             .filter(|member| member.id != identity.member && !member.peer_urls.is_empty())
             .map(|member| (member.id, member.peer_urls.clone()));
         let members = others.collect();
-        Survey { revision, identity, members, url: 0, call: None, hashes: Vec::new() }
+        Survey { revision, identity, members, url_index: 0, call: None, hashes: Vec::new() }
     }
 
     /// The next URL to try; `None` when the survey is complete.
     pub fn next_url(&self) -> Option<String> {
         let (_, urls) = self.members.get(self.hashes.len())?;
-        urls.get(self.url).cloned()
+        urls.get(self.url_index).cloned()
     }
 
     pub fn question(&self) -> PeerCall {
@@ -129,13 +129,13 @@ impl Survey {
             LogLine::warn("failed hash kv request")
                 .with("local-member-id", self.identity.member)
                 .with("requested-revision", self.revision)
-                .with("remote-peer-endpoint", &urls[self.url])
+                .with("remote-peer-endpoint", &urls[self.url_index])
                 .with("error", error.text())
         });
-        self.url += 1;
-        if answer.is_ok() || self.url == urls.len() {
+        self.url_index += 1;
+        if answer.is_ok() || self.url_index == urls.len() {
             self.hashes.push(PeerHash { member, urls, answer });
-            self.url = 0;
+            self.url_index = 0;
         }
         line
     }

@@ -146,7 +146,7 @@ pub(in crate::member) struct Consensus {
     /// The write that stores the term which this member won before that term was durable.
     term_write: LogNumber,
     /// A leader's messages, held back while it waits for its disk.
-    stuck: Vec<(MemberId, RaftMessage)>,
+    leader_backlog: Vec<(MemberId, RaftMessage)>,
     to_apply: VecDeque<Entry>,
     /// Index of a snapshot from the leader whose install is not durable yet.
     installing: Option<u64>,
@@ -204,7 +204,7 @@ impl Consensus {
             tick_waits_for: None,
             synced_at: now,
             term_write: LogNumber(0),
-            stuck: Vec::new(),
+            leader_backlog: Vec::new(),
             to_apply: VecDeque::new(),
             installing: None,
             accepted: None,

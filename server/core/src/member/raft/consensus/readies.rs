@@ -49,7 +49,7 @@ impl Consensus {
             // A leader's messages may be sent before its own write is durable.
             let mut immediate = ready.take_messages();
             if self.holds_messages(now) {
-                self.stuck.extend(addressed(&mut immediate));
+                self.leader_backlog.extend(addressed(&mut immediate));
             } else {
                 self.send(addressed(&mut immediate), out);
             }
@@ -74,25 +74,25 @@ impl Consensus {
         if self.defect.is(Defect::RaftPageSkip) {
             self.skip_end_of_page();
         }
-        let number = ready.number();
+        let ready_number = ready.number();
         let sync = ready.must_sync() && !self.skips_sync(ballot);
         self.node.advance_append_async(ready);
         // Stage the write. If nothing needs a sync, the messages wait only for earlier writes.
         let is_empty = entries.is_empty() && hard_state.is_none();
         let write = LogWrite::Save { entries, hard_state, sync };
         if is_empty {
-            self.queue_behind(number, &mut held, out);
+            self.queue_behind(ready_number, &mut held, out);
         } else if write.is_commit() {
             assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
             // Nothing waits for a write of the commit index, so it is not outstanding.
             out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
-            self.queue_behind(number, &mut held, out);
+            self.queue_behind(ready_number, &mut held, out);
         } else {
-            self.stage(number, write, addressed(&mut held).collect(), now, out);
+            self.stage(ready_number, write, addressed(&mut held).collect(), now, out);
         }
         self.spare = held;
         if !is_empty && self.defect.is(Defect::WalApplyBeforeFsync) {
-            self.node.on_persist_ready(number);
+            self.node.on_persist_ready(ready_number);
         }
     }
 
@@ -136,8 +136,11 @@ impl Consensus {
             self.node.mut_store().append(&entries);
         }
         let log = self.node.store();
-        let held = log.base()..=log.last();
-        assert!(held.contains(&log.hard_state().commit), "the staged log holds what is committed");
+        let indexes = log.base()..=log.last();
+        assert!(
+            indexes.contains(&log.hard_state().commit),
+            "the staged log holds what is committed"
+        );
         entries
     }
 
@@ -247,8 +250,8 @@ impl Consensus {
             self.finish_install();
         }
         if !self.holds_messages(now) {
-            let stuck = take(&mut self.stuck);
-            self.send(stuck, out);
+            let backlog = take(&mut self.leader_backlog);
+            self.send(backlog, out);
         }
         self.send(released, out);
         if self.tick_waits_for.is_some_and(|waits_for| waits_for <= number) {

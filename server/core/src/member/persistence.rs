@@ -32,7 +32,8 @@ const BACKLOG_CHANGES_MAX: usize = 100_000;
 const BACKLOG_DELETED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// While a compaction is unfinished, new rows may take the space left below the quota, divided by
-/// this number, which is a chosen margin too.
+/// this number. A higher number keeps the file smaller, and makes entries wait for the compaction
+/// sooner.
 const ROOM_SHARES: u64 = 8;
 /// To delete a row, a commit copies the rest of its B-tree leaf. The estimate for that is one page,
 /// or `LEAF_OTHER_ROWS` rows of the same size if that is more.
@@ -237,6 +238,7 @@ impl DatabaseQueue {
     /// quota gets no limit, since it needs a defragmentation anyway.
     pub fn begin_removal(&mut self, quota: u64) {
         if let Some(reclaim) = &mut self.reclaim {
+            // An earlier compaction's limits stay, and now last until this one is committed too.
             reclaim.last_write = None;
         } else if self.size.total_bytes < quota {
             let start_bytes = self.needed_bytes();
@@ -260,7 +262,8 @@ impl DatabaseQueue {
     }
 
     /// Whether more removals may join the backlog. The whole backlog may become a single commit,
-    /// whose copied leaves must fit into the spare space.
+    /// whose copied leaves must fit into the spare space. As in `is_full`, nothing waits while no
+    /// write is in flight.
     pub fn accepts_removals(&self) -> bool {
         let fits = |reclaim: Reclaim| self.backlog().copied_bytes <= reclaim.spare_bytes;
         self.in_flight.is_empty() || (!self.is_full() && self.reclaim.is_none_or(fits))
@@ -306,7 +309,8 @@ impl DatabaseQueue {
         self.size = size;
     }
 
-    /// An estimate of the pages that the backlog's commit will need, together with those in use.
+    /// An estimate of the bytes that the rows occupy once the backlog is committed. The pages that
+    /// the last commit freed do not count, because the next commit can reuse them.
     fn needed_bytes(&self) -> u64 {
         self.size.in_use_bytes.saturating_sub(self.size.freed_bytes) + self.backlog().added_bytes
     }

@@ -2,8 +2,9 @@
 //! them (contract-api.md, section 4).
 //!
 //! Each request is a task. The leader confirms its leadership (only if it has missed ticks), waits
-//! until it has applied the commit index as of the request's arrival, and responds. Other members
-//! call the leader, and retry after a pause until the request timeout.
+//! until it has applied its current commit index, and responds. The wait ensures that it knows
+//! every lease whose grant was acknowledged, so a renewal of a lease that it already knows may skip
+//! the wait. Other members call the leader, and retry after a pause until the request timeout.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -109,7 +110,8 @@ pub struct LeaseTasks {
     listing_at: Monotonic,
     /// See `Config::step_keys_max`.
     step_keys_max: usize,
-    /// Whether a known lease is renewed without waiting for the commit index to be applied.
+    /// Whether a known lease is renewed without waiting for the commit index to be applied. For a
+    /// forwarded renewal, `is_prompt` must be set as well.
     renews_at_once: bool,
     /// See `Config::prompt_renewals`.
     is_prompt: bool,
@@ -253,6 +255,8 @@ impl LeaseTasks {
             return self.finish(id, Outcome::Failed(error), view.auth, out);
         }
         let is_from_client = matches!(task.requester, Requester::Client(..));
+        // A client's time-to-live request fails if the leader that began it is deposed, because the
+        // remaining time that it knows is no longer valid.
         if task.began_as_leader && is_from_client && !facts.is_leader {
             return self.finish(id, Outcome::Failed(ApiError::LeaderChanged), view.auth, out);
         }
@@ -271,6 +275,8 @@ impl LeaseTasks {
             LeaseStage::Clearing if !view.lessor.is_checkpointed(task.lease, facts.now) => {
                 return self.answer_locally(id, &task, view, out);
             }
+            // A deposed leader's proposal may be lost, so the task starts again with the next
+            // leader.
             LeaseStage::Expiring | LeaseStage::Clearing if !facts.is_leader => LeaseStage::Start,
             LeaseStage::Pausing(until) if facts.now >= until => LeaseStage::Start,
             // The lease could expire at the new leader before the call to the old one times out.
@@ -293,12 +299,14 @@ impl LeaseTasks {
         }
         match stage {
             LeaseStage::Confirming => Some(Action::Read(ReadWaiter::LeaseTask(id))),
+            // These two stages may be over at once. The others wait for a later input.
             LeaseStage::Start | LeaseStage::Applying(..) => self.advance(id, view, out),
             _ => None,
         }
     }
 
-    /// The first stage of a task, which depends on this member's role.
+    /// Returns the first stage of a task, which depends on this member's role. If that stage is
+    /// `Calling`, this function has sent the call to the leader.
     fn start(&self, task: &Task, view: &mut LeaseView<'_>, out: &mut Outputs) -> LeaseStage {
         let facts = view.facts;
         let pause = LeaseStage::Pausing(facts.now.after(CALL_PAUSE));
@@ -367,6 +375,7 @@ impl LeaseTasks {
                 Err(RenewError::Expired) => return self.wait(id, LeaseStage::Expiring),
                 Err(RenewError::NotPrimary) => return self.not_primary(id, task, now),
             },
+            // Only the primary lessor tracks deadlines, so no other can tell the remaining time.
             LeaseRequest::TimeToLive { .. } if !lessor.is_primary() => match task.requester {
                 Requester::Client(..) if lessor.exists(lease) => {
                     Outcome::Failed(ApiError::LeaderChanged)
@@ -422,6 +431,7 @@ impl LeaseTasks {
 
     /// Records that a task's read index request failed. The task starts again without a pause.
     pub fn unconfirmed(&mut self, id: u64) {
+        // This pause is already over, so the next `advance` restarts the task.
         self.end_confirming(id, LeaseStage::Pausing(Monotonic::ZERO));
     }
 
@@ -544,6 +554,7 @@ impl Outcome {
             Outcome::Failed(error) => return Err(error),
             Outcome::Renewed(_) => unreachable!("a unary request renews no lease"),
         };
+        // Root may read every key, so its keys need no check. An empty range end means one key.
         if auth.require_root(caller).is_err() {
             response.keys.iter().try_for_each(|key| auth.may_read(caller, key, b""))?;
         }

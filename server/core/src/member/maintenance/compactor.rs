@@ -31,7 +31,7 @@ const REVISIONS_INTERVAL: Duration = Duration::from_secs(300);
 pub struct Compactor {
     mode: AutoCompaction,
     /// The store's revision at past checks, oldest first. Once the queue is full, its first sample
-    /// is one period old.
+    /// is at least one period old at the next check.
     samples: VecDeque<i64>,
     /// The last revision that was compacted by this member, 0 for none.
     last_revision: i64,
@@ -87,6 +87,9 @@ impl Compactor {
         let interval = self.interval();
         if let AutoCompaction::Periodic(period) = self.mode {
             self.samples.push_back(revision);
+            // A check reads the oldest sample before it adds its own, so that sample is then
+            // `samples_max` intervals old. The division rounds down, and one more interval ensures
+            // that this covers the period.
             let samples_max = period.as_nanos() / interval.as_nanos() + 1;
             while self.samples.len() as u128 > samples_max {
                 self.samples.pop_front();

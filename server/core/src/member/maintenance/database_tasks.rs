@@ -47,7 +47,7 @@ impl DatabaseTasks {
         }
     }
 
-    /// Removes and returns all waiters.
+    /// Forgets all tasks when the member stops, and returns the clients that waited for them.
     pub fn take_waiters(&mut self) -> Vec<RequestId> {
         let running = std::mem::take(&mut self.running);
         running.into_values().filter_map(|running| running.client).collect()

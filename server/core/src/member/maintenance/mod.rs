@@ -31,7 +31,9 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 #[derive(Debug)]
 pub(super) struct Maintenance {
     pub compactor: Compactor,
+    /// The corruption check that compares hashes of the current keys.
     pub periodic: PeriodicCheck,
+    /// The corruption check that compares the hashes of past compactions.
     pub compact: CompactCheck,
     pub removal: Removal,
     pub tasks: DatabaseTasks,
@@ -68,6 +70,7 @@ impl Maintenance {
 
     /// Logs the purge settings, and purges the files that an earlier process left.
     pub fn begin_purging(&mut self, config: &Config, now: Monotonic, out: &mut Outputs) {
+        // A limit of 0 keeps all files of its kind.
         let Config { max_snapshots, max_wals, .. } = *config;
         if max_snapshots == 0 && max_wals == 0 {
             return;

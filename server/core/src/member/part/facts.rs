@@ -55,8 +55,9 @@ pub fn response_header(identity: Identity, raft_term: u64, revision: i64) -> pb:
     }
 }
 
-/// Turns the result of an entry or a job into a response. The header keeps the result's revision,
-/// and takes its other fields from `own`. Responses that neither produces are left as they are.
+/// Turns the result of an entry or a job into a response. The result's header has only a revision,
+/// and its other fields are filled in from `own`, whose revision is ignored. Kinds of responses
+/// that come from neither entries nor jobs are returned unchanged.
 ///
 /// # Errors
 ///

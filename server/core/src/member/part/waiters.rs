@@ -70,7 +70,7 @@ pub enum ReadWaiter {
     Downgrade(PendingDowngrade),
     /// The task with this ID in `LeaseTasks`, of a leader that must confirm its leadership.
     LeaseTask(u64),
-    /// The search for expired leases, likewise.
+    /// The search for expired leases, by a leader that must confirm its leadership.
     LeaseScan,
     /// The periodic comparison of hashes, once it has asked all peers.
     CorruptionCheck,

@@ -14,9 +14,12 @@ const FAST_FORWARD_WINDOW: Duration = Duration::from_secs(5);
 pub(in crate::member) struct Leadership {
     leader: Option<MemberId>,
     is_leading: bool,
+    /// When this member last learned of a new leader.
     elected_at: Option<Monotonic>,
     leaderless_since: Option<Monotonic>,
+    /// When this leader last noticed missed ticks, unless a quorum has confirmed it since.
     doubtful_since: Option<Monotonic>,
+    /// Until when the first election may be started early. It is `None` once that is ruled out.
     fast_forward_until: Option<Monotonic>,
 }
 

@@ -12,7 +12,8 @@ use bytes::Bytes;
 use crate::storage::log::EntryKind;
 use crate::time::Monotonic;
 
-/// A proposal that waits for a leader.
+/// A proposal that raft has not been given yet. It stays held while there is no leader, or while
+/// more requests are being gathered.
 #[derive(Debug)]
 pub(in crate::member) struct Held {
     pub id: u64,
@@ -65,7 +66,8 @@ impl<W> Proposals<W> {
         }
     }
 
-    /// Registers a waiter for the result of the entry with this ID and content.
+    /// Registers a waiter for the result of the entry with this ID and content. No other pending
+    /// proposal may have that ID.
     pub fn register(&mut self, id: u64, data: Bytes, waiter: W, now: Monotonic) {
         self.waiting.insert(id, Waiting { waiter, since: now, data, held_kind: None });
         self.deadlines.push_back((now.after(self.timeout), id));

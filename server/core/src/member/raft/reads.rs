@@ -185,6 +185,7 @@ impl<W> Reads<W> {
         self.fail_unconfirmed(ApiError::LeaderChanged, now)
     }
 
+    /// Fails the current round with `Timeout` or `LeaderChanged`, unless its index is confirmed.
     fn fail_unconfirmed(&mut self, error: ApiError, now: Monotonic) -> Vec<ReadAction<W>> {
         // A confirmed index stays valid across leader changes; it only has to be applied.
         let Some(round) = self.round.take_if(|round| round.confirmed.is_none()) else {

@@ -122,7 +122,9 @@ impl Server {
         self.shutdown.stop(exit::panic(reason));
     }
 
-    /// Applies the empty first entry of a term, which shows that the leader's log is committed.
+    /// Applies an empty entry. That is usually the first entry of a term, which shows that the
+    /// leader's log is committed. A configuration change that raft refused also becomes an empty
+    /// entry, and is treated alike.
     fn apply_new_term(&mut self, now: Now, out: &mut Outputs) {
         let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
@@ -131,6 +133,8 @@ impl Server {
         self.perform_read_actions(action, now, out);
         // A leader may commit its own removal together with the first entry of its term.
         if self.consensus.is_leader() && !self.shutdown.is_removed() {
+            // As in etcd, every lease gets one more election timeout, because its client could not
+            // renew it during the election.
             let grace = Duration::from_millis(self.config.election_timeout_ms);
             self.state.lessor.promote(now.monotonic, grace);
             self.cluster.versions.check_now();
@@ -161,6 +165,7 @@ impl Server {
             txn.success.retain(may_write);
             txn.failure.retain(may_write);
         }
+        // `apply_command` takes the large entry, so this must be read first.
         let is_large = self.large_entry.is_some();
         let answer = self.apply_command(command, &caller, waiter.is_some(), now, out);
         if self.has_just_exceeded_quota(&answer, entry.index) {
@@ -238,6 +243,7 @@ impl Server {
             // An auth command may rebuild the permissions of all users of a role.
             out.spend(SLICE_BUDGET);
         }
+        // Only a planted defect exempts a transaction from the quota.
         let skips_quota = matches!(&command, Command::Txn(txn) if self.state.skips_quota(txn));
         let has_space =
             skips_quota || quota::has_space(command.cost(), &self.config, &self.persistence);
@@ -287,6 +293,8 @@ impl Server {
                     self.maintenance.removal.set_awaited_index(self.applied.next_index());
                 }
             }
+            // After a downgrade, the older binary must not replay entries of the newer version, so
+            // a lowered version forces a snapshot.
             Consequence::VersionSet(before) => {
                 let version = self.state.membership.cluster_version().cloned();
                 if let (Some(before), Some(version)) = (before, version)
@@ -466,7 +474,7 @@ impl Server {
     }
 }
 
-/// Whether an operation of a transaction can change anything.
+/// Whether an operation of a transaction is anything other than a range read.
 fn may_write(op: &pb::RequestOp) -> bool {
     !matches!(op.request, Some(pb::request_op::Request::RequestRange(_)))
 }

@@ -58,7 +58,9 @@ struct Contender {
     header: Option<pb::ResponseHeader>,
     /// The newest of the older keys, whose deletion the contender waits for.
     behind: Option<Bytes>,
-    /// Later entries may have been applied since the put of the key, and may have deleted it.
+    /// Whether the contender has waited, for another key or for a worker. Entries that were applied
+    /// meanwhile may have deleted its key, so it must confirm the key with a read index before it
+    /// wins.
     needs_read_index: bool,
     /// The key already existed, so another request may be waiting with it.
     is_shared: bool,
@@ -204,7 +206,8 @@ impl Server {
         self.propose_step(ContenderStep::Enter(client), Command::Txn(txn), now, out);
     }
 
-    /// Continues once the contender's key exists.
+    /// Continues once the contender's key exists. `txn` is the result of `enter`: its first
+    /// response is a range if the key already existed, and otherwise that of the put.
     fn entered(&mut self, client: RequestId, txn: pb::TxnResponse, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         let existing = match txn.responses.first().and_then(|first| first.response.as_ref()) {
@@ -218,6 +221,7 @@ impl Server {
         if contender.is_canceled {
             return self.withdraw(client, now, out);
         }
+        // A repeated campaign keeps its place in the queue, but its value replaces the old one.
         if let Primitive::Election(value) = &contender.primitive
             && let Some(existing) = existing
             && existing.value != *value
@@ -278,6 +282,7 @@ impl Server {
                 contender.needs_read_index = true;
                 self.concurrency.waiting.insert((key, client));
             }
+            // In the remaining cases no older key is left, so the contender is first.
             _ if contender.needs_read_index => {
                 self.register_read(ReadWaiter::Contender(client), now, out)
             }
@@ -333,8 +338,9 @@ impl Server {
         }
     }
 
-    /// Deletes the key of a client that has stopped waiting. A key that already existed is kept,
-    /// unless the client waited with it.
+    /// Deletes the key of a client that has stopped waiting. A key that already existed is kept if
+    /// the client never waited behind another key, because an earlier request with the same lease
+    /// may hold the lock with it.
     fn withdraw(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.contenders.remove(&client) else { return };
         let has_waited = contender.behind.is_some();
@@ -350,7 +356,8 @@ impl Server {
         }
     }
 
-    /// Handles a contender's cancellation.
+    /// Handles a contender's cancellation. If its key does not exist yet, `entered` withdraws it
+    /// later.
     pub(super) fn contender_cancel(&mut self, client: RequestId, now: Now, out: &mut Outputs) {
         let Some(contender) = self.concurrency.contenders.get_mut(&client) else { return };
         contender.is_canceled = true;

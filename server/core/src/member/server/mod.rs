@@ -84,7 +84,9 @@ pub(super) struct Server {
 
     // The parts.
     pub leases: LeaseTasks,
+    /// The leader's search for expired leases.
     pub expiry: LeaseScan,
+    /// The watch streams and their watchers.
     pub hub: WatchHub,
     logins: Logins,
     pub cluster: Cluster,
@@ -170,7 +172,8 @@ impl Server {
         response_header(self.identity, self.consensus.term(), revision)
     }
 
-    /// Handles an input when more are ready, batching requests.
+    /// Handles an input when more are ready, so that requests can share a batch. Any other input or
+    /// a due timer ends the batch.
     pub fn gather(&mut self, now: Now, input: Input, out: &mut Outputs) {
         if !matches!(input, Input::Request { .. }) || self.schedule.wake_at <= now.monotonic {
             return self.step(now, input, out);
@@ -200,8 +203,9 @@ impl Server {
         }
     }
 
-    /// Accepts an input, fires the due timers, and settles. While requests are being gathered, the
-    /// last two usually wait for the step that ends the batch.
+    /// Accepts an input, fires the due timers, and settles. While requests are being gathered,
+    /// timers and settling wait for the step that ends the batch, unless raft has a ready or the
+    /// member is stopping.
     fn process(&mut self, now: Now, input: Input, out: &mut Outputs) {
         let since_tick = now.monotonic.since(self.consensus.last_tick());
         if self.consensus.is_leader()
@@ -292,6 +296,8 @@ impl Server {
         self.consensus.tick_if_due(now.monotonic);
         self.consensus.release_heartbeats(now.monotonic);
         while let Some(expired) = self.waiting.proposals.expire(now.monotonic) {
+            // etcd's `Propose` blocks while there is no leader, and then returns its context's
+            // error instead of one of etcd's own timeout errors.
             let error = if expired.was_held {
                 ApiError::DeadlineExceeded
             } else {
@@ -423,6 +429,8 @@ impl Server {
             && !self.awaits_removal()
             && let Some(entry) = self.consensus.next_to_apply()
         {
+            // Each entry costs one unit of the budget in addition to its bytes, even if it is
+            // empty.
             out.spend(1 + units_of(entry.data.len()));
             self.apply(entry, now, out);
             count += 1;
@@ -447,6 +455,7 @@ impl Server {
         if !is_leader_new {
             return;
         }
+        // As in etcd, pending reads fail when a new leader is known, not when the old one is lost.
         if leader.is_some() {
             if self.config.planted.is(Defect::LeaseStaleRevoke) && !is_leader {
                 let actions = self.expiry.revoke_stale();

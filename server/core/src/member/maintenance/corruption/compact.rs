@@ -1,8 +1,9 @@
 //! The compaction hash check. Every member compacts at the same revisions and keeps a hash of each
 //! compaction, so members can be compared long after a revision was current.
 //!
-//! The newest compactions are checked first. A compaction on which all members agree is not checked
-//! again. If some member returns no hash, the next check retries that compaction.
+//! The newest compactions are checked first. Once all members agree on a compaction, neither it nor
+//! any older one is checked again. If some member returns no hash, the check goes on to the next
+//! older compaction, and the next check retries the newer one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -93,8 +94,8 @@ impl CompactCheck {
         self.wait(facts);
     }
 
-    /// Asks the peers for the next hash, after `hashes_checked` others. Finishes if there are no more
-    /// hashes, or no peers.
+    /// Asks the peers for the next hash, after `hashes_checked` others. Finishes if there are no
+    /// more hashes, or no peers.
     fn ask_for_next_hash(
         &mut self,
         mut rest: VecDeque<CompactionHash>,

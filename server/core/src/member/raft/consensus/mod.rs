@@ -44,7 +44,8 @@ use convert::{role, to_raft_hard_state};
 pub use status::{RaftProgress, RaftStatus};
 use thrifty::Thrifty;
 
-/// The delay of the first tick is a random multiple of the heartbeat interval divided by this.
+/// The heartbeat interval is cut into this many steps, and the first tick comes after a random
+/// number of them.
 const PHASES: u32 = 1_000;
 
 /// etcd's compile-time constants (contract-cluster.md, section 4.1).
@@ -143,7 +144,8 @@ pub(in crate::member) struct Consensus {
     tick_waits_for: Option<LogNumber>,
     /// When the last write became durable, which is when the writes queued behind it started.
     synced_at: Monotonic,
-    /// The write that stores the term which this member won before that term was durable.
+    /// The write that stores the last term which this member won before that term was durable. It
+    /// is 0, which precedes all writes, if there was no such term. See `holds_messages`.
     term_write: LogNumber,
     /// A leader's messages, held back while it waits for its disk.
     leader_backlog: Vec<(MemberId, RaftMessage)>,
@@ -229,7 +231,9 @@ impl Consensus {
         self.last_tick
     }
 
-    /// Ticks once if a tick is due, however many were missed.
+    /// Ticks once if a tick is due, however many were missed. As the module's invariants require, a
+    /// leader with a slow sync drops the tick, and a non-leader postpones it until its writes are
+    /// durable.
     pub fn tick_if_due(&mut self, now: Monotonic) {
         if now < self.next_tick {
             return;
@@ -273,7 +277,8 @@ impl Consensus {
         now.since(write.since.max(self.synced_at))
     }
 
-    /// Only the current sync counts, so a leader sends between two slow syncs, as in etcd.
+    /// Whether the disk has taken more than a heartbeat interval for the current sync. Earlier
+    /// syncs do not count, so a leader sends between two slow syncs, as in etcd.
     fn is_stuck(&self, now: Monotonic) -> bool {
         self.syncing_for(now) > self.tick_interval
     }
@@ -349,10 +354,13 @@ impl Consensus {
         let last_index = raft.raft_log.last_index();
         let commit = match message.msg_type {
             MessageType::MsgHeartbeat => message.commit,
-            // raft-rs gives a missing entry the term 0, so such an append matches any log.
+            // raft-rs gives a missing entry the term 0, so such an append matches beyond the end of
+            // the log. It then commits up to the append's index, or to the leader's commit index if
+            // that is lower.
             MessageType::MsgAppend if message.log_term == 0 => message.commit.min(message.index),
             _ => return Ok(()),
         };
+        // Raft ignores a message of an earlier term, so such a message proves nothing.
         if message.term < raft.term || commit <= last_index {
             return Ok(());
         }
@@ -418,7 +426,8 @@ impl Consensus {
         self.node.report_unreachable(peer.0);
     }
 
-    /// Whether this is a removed leader. It commits nothing more.
+    /// Whether this member still leads although it has applied its own removal. raft-rs does not
+    /// make such a leader step down, so `Consensus` keeps it from committing anything more.
     fn is_removed_leader(&self) -> bool {
         let raft = &self.node.raft;
         raft.state == StateRole::Leader && raft.prs().get(raft.id).is_none()

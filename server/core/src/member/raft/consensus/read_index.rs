@@ -16,6 +16,7 @@ const NUMBER_BYTES: usize = size_of::<u64>();
 impl Consensus {
     /// Requests a read index under `context`. Without a leader the request is dropped.
     pub fn read_index(&mut self, context: u64, now: Monotonic) {
+        // Only planted defects let a leader confirm a read by itself.
         if self.is_leader() && self.confirms_alone() {
             let index = self.commit();
             self.unguarded.update(|reads| reads.push(ReadState { context, index }));

@@ -214,10 +214,12 @@ impl Consensus {
         }
     }
 
-    /// Whether a leader's messages must wait for its disk. A sole voter wins a term before that
-    /// term is durable, and would win the same term again after a crash. Its learners could then
-    /// get two entries with the same index and term (`findings/raft/rust/raft-term-led-twice.sh`).
+    /// Whether a leader's messages must wait for its disk, because a sync is slow or its term is
+    /// not durable yet. A sole voter wins a term before that term is durable, and would win the
+    /// same term again after a crash. Its learners could then get two entries with the same index
+    /// and term (`findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
+        // The oldest write that is not durable may be one that has yet to be staged.
         let oldest =
             self.outstanding.front().map_or(LogNumber(self.next_number), |write| write.number);
         oldest <= self.term_write || self.is_stuck(now)
@@ -273,7 +275,8 @@ impl Consensus {
         self.synced_at = now;
     }
 
-    /// Tells raft that the readies up to this number are durable.
+    /// Tells raft that the readies up to this number are durable. A removed leader does not,
+    /// because raft-rs would panic when it looks up the leader's own progress.
     fn report_persisted(&mut self, ready: u64) {
         if !self.is_removed_leader() {
             self.node.on_persist_ready(ready);

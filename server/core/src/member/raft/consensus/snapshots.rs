@@ -91,6 +91,7 @@ impl Consensus {
     pub fn offer_snapshot(&mut self, to: MemberId, mark: &SnapshotMark) -> bool {
         let is_complete = mark.index > 0 && mark.conf_state.is_some();
         let is_peer = self.is_leader() && self.node.raft.prs().get(to.0).is_some();
+        // After a snapshot below the log's base, the peer would still need compacted entries.
         if !is_complete || !is_peer || mark.index < self.node.store().base() {
             return false;
         }

@@ -13,8 +13,9 @@ use raft::eraftpb::{Message, MessageType};
 use super::Consensus;
 use crate::time::Monotonic;
 
-/// Heartbeats are withheld for this fraction of the heartbeat interval, 5 ms by default. That is
-/// how long a follower that fails delays one round.
+/// Heartbeats are withheld for the heartbeat interval divided by this number, which is 5 ms by
+/// default. A longer wait saves more messages, but a follower that fails delays one round by that
+/// long.
 const WITHHOLD_DIVISOR: u32 = 20;
 
 #[derive(Debug, Default)]

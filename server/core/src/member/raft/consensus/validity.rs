@@ -43,6 +43,8 @@ impl Consensus {
         }
         require(message.term > 0, "a message has its sender's term")?;
         match message.msg_type {
+            // A follower would forward this message together with its term, on which raft-rs
+            // panics.
             MessageType::MsgTransferLeader => require(
                 self.is_leader() || message.term != self.term(),
                 "a transfer is asked of its term's leader",

@@ -78,7 +78,7 @@ impl Run {
         let empty = Store::new().archiving(Some(self.archiving));
         let image = self.database.image().unwrap();
         self.store = Store::restore(empty, &image, &mut self.lessor).unwrap();
-        self.store.note_written();
+        self.store.start_recording();
     }
 
     fn commit(&mut self) {

@@ -67,7 +67,7 @@ pub(super) fn save_snapshot(
     let mut below = |bound: u64| draw.next_u64() % bound;
     let mut store = Store::new();
     let mut lessor = lessor();
-    store.note_written();
+    store.start_recording();
     let mut bolt =
         Bolt::open_or_create(Arc::clone(&work.disk), "source/db", BoltOptions::ETCD).unwrap();
     schema::initialize(&mut bolt).unwrap();

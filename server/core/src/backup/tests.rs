@@ -40,7 +40,7 @@ fn database(disk: &Arc<dyn Disk>) -> (Bolt, Store) {
     schema::initialize(&mut bolt).expect("initialized");
     let mut store = Store::new();
     let mut lessor = lessor();
-    store.note_written();
+    store.start_recording();
     for index in 0..200 {
         let request = pb::PutRequest {
             key: format!("key{}", index % 40).into(),

@@ -25,14 +25,14 @@ impl Store {
         fork.finished_compact_revision = self.finished_compact_revision;
         fork.live_digest = self.live_digest;
         if self.written.is_recording() {
-            fork.note_written();
+            fork.start_recording();
         }
         fork
     }
 
     /// Starts recording the keys whose lease changes. A fork has only an excerpt of the lessor, so
     /// these moves must be repeated on the real lessor afterwards.
-    pub fn note_moves(&mut self) {
+    pub fn start_recording_moves(&mut self) {
         self.moves = Some(Vec::new());
     }
 

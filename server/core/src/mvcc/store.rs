@@ -38,7 +38,7 @@ pub struct Store {
     pub(super) live_digest: u64,
     pub(super) history_digest: HistoryDigest,
     pub(super) written: WrittenLog,
-    /// The keys whose lease has changed, or `None` until `note_moves` is called.
+    /// The keys whose lease has changed, or `None` until `start_recording_moves` is called.
     pub(super) moves: Option<Vec<LeaseMove>>,
     /// The length of the longest value ever stored, for cost bounds.
     pub(super) value_bytes_max: usize,
@@ -251,7 +251,7 @@ impl Store {
     }
 
     /// Starts recording changes for `take_written`. Recording is off by default.
-    pub fn note_written(&mut self) {
+    pub fn start_recording(&mut self) {
         self.written.begin();
     }
 

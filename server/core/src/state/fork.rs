@@ -72,7 +72,7 @@ impl State {
             return Prepared::InStep(pins);
         }
         // A command that will be rejected does no work, so it needs no fork.
-        if self.admits(command, by).is_err() {
+        if self.check_admission(command, by).is_err() {
             return Prepared::InStep(Pins::default());
         }
         let change = |leases: Vec<LeaseId>| Task::Change {
@@ -106,7 +106,7 @@ impl State {
         self.rows = self.rows.take().map(|own| concat_changes(own, rows));
         if let Command::LeaseRevoke(revoke) = command {
             self.lessor.revoke(revoke.id).expect("a lease with keys exists");
-            answer = Ok(Some(Response::LeaseRevoke(self.revoked(revoke.id))));
+            answer = Ok(Some(Response::LeaseRevoke(self.finish_revoke(revoke.id))));
         }
         Applied { answer, ..Applied::nothing() }
     }
@@ -123,7 +123,7 @@ impl Fork {
         let Fork { command, mut store, task } = self;
         let answer = match task {
             Task::Change { mut lessor, is_answered } => {
-                store.note_moves();
+                store.start_recording_moves();
                 change_keys(&mut store, &mut lessor, &command, is_answered)
             }
             Task::Revoke(keys) => {

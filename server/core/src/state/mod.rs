@@ -42,7 +42,7 @@ pub struct State {
     pub(crate) membership: Membership,
     pub(crate) alarms: Alarms,
     pub(crate) auth: AuthStore,
-    /// Pending database writes, other than the store's; `None` until `note_rows` is called.
+    /// Pending database writes, other than the store's; `None` until `start_recording` is called.
     rows: Option<Vec<BucketChange>>,
 }
 
@@ -135,8 +135,8 @@ impl State {
     }
 
     /// Starts recording changes for the database.
-    pub fn note_rows(&mut self) {
-        self.store.note_written();
+    pub fn start_recording(&mut self) {
+        self.store.start_recording();
         self.rows.get_or_insert_default();
     }
 
@@ -185,7 +185,7 @@ impl State {
             Command::Downgrade(downgrade) => self.set_downgrade(downgrade),
             Command::Alarm(request) => self.set_alarm(&request, by),
             Command::Authenticate(login) => self.log_in(login, by),
-            command => match self.admits(&command, by) {
+            command => match self.check_admission(&command, by) {
                 Ok(()) => self.apply_allowed(command, by),
                 Err(error) => Applied::answer(Err(error)),
             },
@@ -193,12 +193,12 @@ impl State {
     }
 
     /// Checks a client's command against alarms and permissions.
-    fn admits(&self, command: &Command, by: &Applier<'_>) -> Result<(), ApiError> {
-        self.alarms_allow(command)?;
+    fn check_admission(&self, command: &Command, by: &Applier<'_>) -> Result<(), ApiError> {
+        self.check_alarms(command)?;
         self.allows(command, by.caller, by.config.compat)
     }
 
-    /// Applies a command that has passed `admits`.
+    /// Applies a command that has passed `check_admission`.
     fn apply_allowed(&mut self, command: Command, by: &Applier<'_>) -> Applied {
         match command {
             Command::Put(_) | Command::DeleteRange(_) | Command::Txn(_) | Command::DeepTxn(_) => {
@@ -300,11 +300,11 @@ impl State {
         if self.lessor.is_primary() || !self.store.defect().is(Defect::LeaseKeysLeft) {
             self.store.delete_leased(&keys);
         }
-        Ok(self.revoked(revoke.id))
+        Ok(self.finish_revoke(revoke.id))
     }
 
     /// Ends a revocation, once the lease and its keys are gone.
-    fn revoked(&mut self, id: LeaseId) -> pb::LeaseRevokeResponse {
+    fn finish_revoke(&mut self, id: LeaseId) -> pb::LeaseRevokeResponse {
         self.record(|| schema::lease_revoked(id));
         pb::LeaseRevokeResponse { header: self.header() }
     }
@@ -341,8 +341,8 @@ impl State {
     }
 
     /// Rejects commands that an active alarm forbids, identically on every member.
-    fn alarms_allow(&self, command: &Command) -> Result<(), ApiError> {
-        let changes_keys = match command {
+    fn check_alarms(&self, command: &Command) -> Result<(), ApiError> {
+        let is_refused_if_corrupt = match command {
             Command::Txn(txn) => !check::is_read_only(txn),
             Command::Put(_)
             | Command::DeleteRange(_)
@@ -352,11 +352,11 @@ impl State {
             | Command::LeaseRevoke(_) => true,
             _ => false,
         };
-        if changes_keys && self.alarms.is_active(pb::AlarmType::Corrupt) {
+        if is_refused_if_corrupt && self.alarms.is_active(pb::AlarmType::Corrupt) {
             return Err(ApiError::Corrupt);
         }
-        let is_overlooked = matches!(command, Command::Txn(txn) if self.skips_quota(txn));
-        let takes_space = command.cost() > 0 && !is_overlooked;
+        let skips_quota = matches!(command, Command::Txn(txn) if self.skips_quota(txn));
+        let takes_space = command.cost() > 0 && !skips_quota;
         if takes_space && self.alarms.is_active(pb::AlarmType::Nospace) {
             return Err(ApiError::NoSpace);
         }

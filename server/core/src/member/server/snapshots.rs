@@ -441,7 +441,7 @@ impl Server {
         let before = std::mem::replace(&mut self.state, recovered.state);
         // The metrics count from the start of the process, so they outlive the store.
         self.state.store.counts = before.store.counts.clone();
-        self.state.note_rows();
+        self.state.start_recording();
         self.begin_removal();
         if let Some(version) = self.state.membership.cluster_version()
             && let Err(stop) = check_downgrade(self.config.compat, version)

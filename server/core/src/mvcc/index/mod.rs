@@ -126,9 +126,9 @@ impl Index {
             return change;
         };
         let change = make(Some(history.newest()));
-        let is_update = change.is_delete() == history.newest().is_delete();
+        let creates_or_deletes = change.is_delete() != history.newest().is_delete();
         history.push(change.clone());
-        if !is_update {
+        if creates_or_deletes {
             self.root.recount(&change);
         }
         change

@@ -58,7 +58,7 @@ fn slices_spend_no_more_than_their_budget() {
     let mut world = world();
     world.compact(4);
     world.compact(6);
-    world.store.note_written();
+    world.store.start_recording();
     let mut slices = 0;
     loop {
         let mut budget = CompactionBudget::of_changes(1);

@@ -71,7 +71,7 @@ fn recover_storage(
     }
     let Survey { database, has_log, chosen, v2_members } =
         survey(disk, engine, &layout, defect, lines)?;
-    let existed = database.is_some();
+    let had_database = database.is_some();
     let mark = chosen.mark;
     prepare(&**disk, dir, &chosen.broken, lines).map_err(Failure::fatal(START_FAILED))?;
     let database = database.map_or_else(|| create_database(disk, engine, dir), Ok)?;
@@ -80,14 +80,14 @@ fn recover_storage(
     let mut database = defragment::at_start(disk, engine, &layout, database, lines)?;
     let mut image = read(&database)?;
     if mark.index > 0 {
-        let recovery = Recovery { disk, engine, layout: &layout, existed, index: mark.index };
+        let recovery = Recovery { disk, engine, layout: &layout, had_database, index: mark.index };
         (database, image) = recovery.recover(database, image, lines)?;
     } else if has_log {
         lines.push(LogLine::info("No snapshot found. Recovering WAL from scratch!"));
     }
     // As in etcd, a member whose cluster has a version must have had a database file.
     let version = image.cluster_version().map_err(Failure::fatal(START_FAILED))?;
-    if !existed && version.is_some() {
+    if !had_database && version.is_some() {
         // The file was only just created. If it stayed, the next start would not notice the loss.
         files::remove(&**disk, &join(dir, DATABASE)).map_err(Failure::fatal(START_FAILED))?;
         let path = layout.logged_database_path();
@@ -179,7 +179,7 @@ fn read_v2_store(
 ) -> Result<Option<Membership>, Failure> {
     let store = chosen.v2_store.as_deref().map(V2Store::parse).transpose();
     let store = store.map_err(Failure::panic("failed to recover from snapshot"))?;
-    let is_known = store.is_some() || chosen.mark.index == 0;
+    let has_membership = store.is_some() || chosen.mark.index == 0;
     let V2Store { membership, mut data } = store.unwrap_or_default();
     let (entries, state) = wal::entries(disk, &layout.wal_dir, &chosen.mark)?;
     for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
@@ -191,7 +191,7 @@ fn read_v2_store(
     }
     let checked = data.check("the data directory", layout.v2_data);
     lines.extend(checked.map_err(Failure::fatal("illegal v2store content"))?);
-    Ok(is_known.then_some(membership))
+    Ok(has_membership.then_some(membership))
 }
 
 /// Creates the directory if needed, and clears it of temporary and broken files.
@@ -247,14 +247,14 @@ fn choose(
     let newest_file = || {
         files::newest_snapshot(disk, &layout.snap_dir, &marks).map_err(Failure::fatal(START_FAILED))
     };
-    let recorded = Chosen { mark: last.clone(), ..Chosen::default() };
+    let without_file = Chosen { mark: last.clone(), ..Chosen::default() };
     let chosen = match layout.compat {
         CompatVersion::V3_5 | CompatVersion::V3_6 => newest_file()?,
-        CompatVersion::V3_7 if meta.has_storage_version() => recorded,
+        CompatVersion::V3_7 if meta.has_storage_version() => without_file,
         // 3.7 needs no file, but an older database needs the v2 store in it.
         CompatVersion::V3_7 => {
             let file = newest_file()?;
-            if file.mark.index == last.index { file } else { recorded }
+            if file.mark.index == last.index { file } else { without_file }
         }
     };
     if chosen.mark.index < last.index && defect.is(Defect::SnapOrder) {
@@ -269,7 +269,7 @@ struct Recovery<'a> {
     engine: &'a BoltEngine,
     layout: &'a Layout,
     /// Whether the database file existed at startup.
-    existed: bool,
+    had_database: bool,
     /// The snapshot's index.
     index: u64,
 }
@@ -309,7 +309,7 @@ impl Recovery<'_> {
             (database, image)
         };
         let consistent = consistent_index(&image)?;
-        if self.existed && consistent < self.index {
+        if self.had_database && consistent < self.index {
             if consistent != 0 {
                 let path = self.layout.logged_database_path();
                 let cause = Cause::Mismatch { path, consistent, snapshot: self.index };

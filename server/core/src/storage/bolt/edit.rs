@@ -12,6 +12,13 @@ use super::node::{
 };
 use super::page::{BRANCH, ELEMENT, HEADER, LEAF, Page, u32_at};
 
+/// The position of the key offset within a leaf element. The flags precede it.
+const LEAF_KEY_OFFSET_AT: usize = 4;
+/// The position of the key offset within a branch element.
+const BRANCH_KEY_OFFSET_AT: usize = 0;
+/// The position of the child's page ID within a branch element.
+const BRANCH_CHILD_AT: usize = 8;
+
 /// A leaf page with replaced values and appended rows.
 #[derive(Debug)]
 pub(super) struct LeafEdit {
@@ -121,8 +128,7 @@ impl LeafEdit {
         let begin = to.len();
         encode_header(to, location, LEAF, self.len());
         let shift = self.rows.len() * ELEMENT;
-        // A leaf element has its key offset at byte 4, after the flags.
-        copy_table(&self.page, to, 4, shift);
+        copy_table(&self.page, to, LEAF_KEY_OFFSET_AT, shift);
         let data = &self.page.bytes()[HEADER + self.page.len() * ELEMENT..self.page.used()];
         put_leaf_table(to, data.len() + shift, &self.rows);
         to.extend_from_slice(data);
@@ -231,13 +237,12 @@ pub(super) fn encode_branch_edit(
     spilled: &Spilled,
     appended: &[StoredChild],
 ) {
-    let begin = to.len() + HEADER;
+    let table = to.len() + HEADER;
     encode_header(to, location, BRANCH, page.len() + appended.len());
     let shift = appended.len() * ELEMENT;
-    copy_table(page, to, 0, shift);
+    copy_table(page, to, BRANCH_KEY_OFFSET_AT, shift);
     for (changed, parts) in spilled {
-        // A branch element has its child's page ID at byte 8.
-        let at = begin + changed * ELEMENT + 8;
+        let at = table + changed * ELEMENT + BRANCH_CHILD_AT;
         to[at..at + 8].copy_from_slice(&parts[0].id.to_le_bytes());
     }
     let data = &page.bytes()[HEADER + page.len() * ELEMENT..page.used()];
@@ -278,7 +283,9 @@ mod tests {
     fn an_edited_leaf_encodes_like_an_unpacked_one() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let mut below = |limit: u32| random.next_u32() % limit;
-        let mut done = [0; 3];
+        let mut puts = 0;
+        let mut incompatible = 0;
+        let mut unpacking = 0;
         for round in 0..300 {
             let rows: Vec<Row> = (0..below(8)).map(|n| row(10 * n + 1, &[1; 4])).collect();
             let page = encoded(|to| encode_leaf(to, LOCATION, &rows));
@@ -296,11 +303,11 @@ mod tests {
                     (Put::Done, Err(index)) => expected.insert(index, new),
                     (Put::Incompatible, index) => {
                         assert_ne!(expected[index.unwrap()].is_bucket, new.is_bucket);
-                        done[1] += 1;
+                        incompatible += 1;
                     }
-                    (Put::NeedsUnpacking(_), _) => done[2] += 1,
+                    (Put::NeedsUnpacking(_), _) => unpacking += 1,
                 }
-                done[0] += 1;
+                puts += 1;
                 let index = expected.binary_search_by(|held| held.key.cmp(&key)).ok();
                 let found = edit.get(&key).map(|row| (row.value, row.is_bucket));
                 assert_eq!(
@@ -314,7 +321,8 @@ mod tests {
             assert_eq!(encoded(|to| edit.encode(to, LOCATION)), whole);
             assert_eq!(encoded(|to| encode_leaf(to, LOCATION, &edit.unpack())), whole);
         }
-        assert!(done[1] > 10 && done[2] > 50 && done[0] > done[2] + 300, "{done:?}");
+        let covers_all_outcomes = incompatible > 10 && unpacking > 50 && puts > unpacking + 300;
+        assert!(covers_all_outcomes, "{puts} {incompatible} {unpacking}");
     }
 
     #[test]

@@ -103,7 +103,7 @@ impl Freelist {
         if readers.is_empty() {
             self.written_by.clear();
         }
-        while let Some(&state) = self.pending.keys().find(|it| !readers.contains_key(it)) {
+        while let Some(&state) = self.pending.keys().find(|txid| !readers.contains_key(txid)) {
             // No reader is at `state`. The next older reader keeps the pages that existed when it
             // began.
             let older = readers.range(..state).next_back().map(|(txid, _)| *txid);

@@ -399,7 +399,8 @@ impl Shared {
             self.free.note_written(meta.txid, pages.iter().map(|(id, _)| *id));
         }
         self.pager.cache_written(pages);
-        let freed_bytes = freed.iter().map(|it| it.pages * u64::from(meta.page_bytes)).sum();
+        let freed_pages: u64 = freed.iter().map(|extent| extent.pages).sum();
+        let freed_bytes = freed_pages * u64::from(meta.page_bytes);
         self.free.free_pending(meta.txid, freed);
         Ok(Committed { txid: meta.txid, size: DatabaseSize { freed_bytes, ..self.size() } })
     }
@@ -458,8 +459,9 @@ fn apply(
         let name = bucket.as_bytes();
         let Some(value) = value else {
             // Consecutive deletions from one bucket are passed on together.
-            let next = || changes.next_if(|it| it.bucket == bucket && it.value.is_none());
-            let more = std::iter::from_fn(next).map(|change| change.key);
+            let next_deletion =
+                || changes.next_if(|next| next.bucket == bucket && next.value.is_none());
+            let more = std::iter::from_fn(next_deletion).map(|change| change.key);
             transaction.delete(name, [key].into_iter().chain(more))?;
             continue;
         };

@@ -30,7 +30,7 @@ struct Written {
 impl Written {
     fn new(seed: u64) -> Written {
         let mut store = Store::new();
-        store.note_written();
+        store.start_recording();
         let draw = ChaCha8Rng::seed_from_u64(seed);
         Written { store, lessor: Lessor::new(config()), image: DatabaseImage::initial(), draw }
     }
@@ -201,7 +201,7 @@ fn a_loaded_store_continues_like_the_original() {
             written.step();
             if written.below(25) == 0 {
                 let (mut store, lessor) = written.loaded();
-                store.note_written();
+                store.start_recording();
                 let rest = std::mem::replace(&mut written.store, store);
                 written.lessor = lessor;
                 assert_eq!(rest.digest(), written.store.digest(), "seed {seed}, step {step}");
@@ -231,7 +231,7 @@ fn a_bumped_revision_is_compacted_up_to_itself() {
     ]);
     let (mut store, _) = written.loaded();
     assert_eq!((store.revision(), store.compact_revision()), (last + 1000, last + 1000));
-    store.note_written();
+    store.start_recording();
     while !store.compact_within(&mut CompactionBudget::of_changes(4)) {}
     written.image.apply(&store.take_changes());
     assert_eq!(written.image.finished_compact_revision().unwrap(), Some(last + 1000));

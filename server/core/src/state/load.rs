@@ -83,12 +83,13 @@ impl Recovered {
             let member = match change.r#type() {
                 ConfChangeType::ConfChangeUpdateNode => continue,
                 ConfChangeType::ConfChangeRemoveNode => None,
-                // An addition may have been rejected while another for the same member was
-                // accepted, so the member list gives the role.
-                _ => match self.state.membership.get(MemberId(id)) {
-                    None => continue,
-                    member => member,
-                },
+                // This is an addition or a promotion. It may have been rejected while another for
+                // the same member was accepted, so the member list gives the role.
+                _ => {
+                    // A member that is not listed was rejected, or is removed by a later entry.
+                    let Some(listed) = self.state.membership.get(MemberId(id)) else { continue };
+                    Some(listed)
+                }
             };
             state.voters.retain(|known| *known != id);
             state.learners.retain(|known| *known != id);

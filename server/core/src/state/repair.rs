@@ -144,9 +144,10 @@ impl Replay<'_> {
     /// The membership after `entries`, given the v2 store and raft's configuration before them.
     fn run(&self, v2: &Membership, conf_state: &ConfState, entries: &[LogEntry]) -> Membership {
         // Old releases list a learner as a voter once its peer URLs were updated, and then reject
-        // its promotion. Raft keeps it as a learner.
+        // its promotion. Raft keeps it as a learner. This set has the members to which that may
+        // have happened, before the snapshot or in an entry.
         let voters = v2.voters().map(|member| member.id);
-        let mut updated: BTreeSet<_> =
+        let mut maybe_mislisted: BTreeSet<_> =
             voters.filter(|id| conf_state.learners.contains(&id.0)).collect();
         let members = v2.members().map(|member| with_raft_role(member, conf_state));
         let mut actual = Membership::from_parts(members, v2.removed(), None, Default::default());
@@ -155,13 +156,14 @@ impl Replay<'_> {
         for entry in entries {
             if let Some(change) = member_change(entry) {
                 let id = change.id();
-                let is_rejected = matches!(change, MemberChange::Promote(_))
-                    && updated.contains(&id)
+                // Such a promotion failed if the database's raft configuration still has a learner.
+                let is_failed_promotion = matches!(change, MemberChange::Promote(_))
+                    && maybe_mislisted.contains(&id)
                     && self.stored_learners.contains(&id.0);
-                let limit = self.learners_max(id, last_additions.get(&id), entry);
-                if !is_rejected && actual.validate(&change, limit).is_ok() {
+                let limit = self.learners_max(id, entry.index, &last_additions);
+                if !is_failed_promotion && actual.validate(&change, limit).is_ok() {
                     if matches!(change, MemberChange::Update { .. }) {
-                        updated.insert(id);
+                        maybe_mislisted.insert(id);
                     }
                     actual.apply(change, NOBODY);
                 }
@@ -183,16 +185,26 @@ impl Replay<'_> {
         Membership::from_parts(members, actual.removed(), version, Default::default())
     }
 
-    /// The learner limit with which to validate `entry`. The limit that etcd applied is unknown,
-    /// but every release writes a row for a new member. If the database has never seen the ID, the
-    /// addition may have been rejected, so the limit is at most 1. Otherwise the last addition of
-    /// that ID was accepted.
-    fn learners_max(&self, id: MemberId, last_addition: Option<&u64>, entry: &LogEntry) -> usize {
+    /// The learner limit with which to validate the entry at `index`, which changes member `id`.
+    /// `last_additions` has the index of the last entry that adds each member.
+    ///
+    /// The limit that etcd applied is unknown, but every release writes a row for a new member, so
+    /// the database tells which additions succeeded.
+    fn learners_max(
+        &self,
+        id: MemberId,
+        index: u64,
+        last_additions: &BTreeMap<MemberId, u64>,
+    ) -> usize {
         if self.stored.get(id).is_none() && !self.stored.is_removed(id) {
+            // The database has never seen the member, so etcd may have rejected it. Assume a limit
+            // no higher than etcd's default of one learner.
             self.config.max_learners.min(1)
-        } else if last_addition == Some(&entry.index) {
+        } else if last_additions.get(&id) == Some(&index) {
+            // The database knows the member, so its last addition was within etcd's limit.
             usize::MAX
         } else {
+            // The database says nothing about this entry, so the current limit is the best guess.
             self.config.max_learners
         }
     }

@@ -113,9 +113,10 @@ impl Backend {
     ///
     /// If there is no write, or the writes are out of order.
     pub fn commit(&mut self, mut writes: Vec<DatabaseWrite>) -> Result<DatabaseReceipt, Failure> {
+        assert!(writes.is_sorted_by_key(|write| write.number), "a batch of writes is in order");
         let mut last = writes.pop().expect("there is something to commit");
         let first = writes.first().unwrap_or(&last).number;
-        assert!(self.committed < first && first <= last.number, "writes are committed in order");
+        assert!(self.committed < first, "writes are committed in order");
         self.committed = last.number;
         let mut changes = std::mem::take(&mut last.changes);
         if !writes.is_empty() {

@@ -35,7 +35,8 @@ impl Store {
         self.state.log.has_archive()
     }
 
-    /// Whether a read at a revision, or 0 for the current one, may need the database's file.
+    /// Whether a read at a revision, or 0 for the current one, may need the database's file. Every
+    /// positive revision counts as a past one, even if it is the current revision.
     pub fn has_stored_values_at(&self, revision: i64) -> bool {
         self.state.log.has_archived_current() || (revision > 0 && self.has_stored_values())
     }
@@ -46,6 +47,7 @@ impl Store {
         &self,
         request: &pb::RangeRequest,
     ) -> Option<Result<pb::RangeResponse, ApiError>> {
+        // A request that returns no value never reads the file.
         if request.keys_only {
             return Some(self.range(request));
         }
@@ -107,6 +109,7 @@ fn highest_revision(request: &pb::TxnRequest) -> i64 {
 }
 
 impl Pinner<'_> {
+    /// Pins all values in the range, even those that the limit or a filter will leave out.
     fn range(&mut self, request: &pb::RangeRequest) -> bool {
         let is_read = !request.keys_only || request.sort_target() == SortTarget::Value;
         if !self.is_answered || !is_read || request.count_only {
@@ -137,6 +140,8 @@ impl Pinner<'_> {
                 return false;
             }
         }
+        // Only the branch that is taken needs pins. The comparisons' cost is discarded here,
+        // because it is counted when the transaction runs.
         let succeeds = txn::succeeds(&store.state, request, &mut 0).expect("its values are pinned");
         txn::branch(request, succeeds).iter().all(|op| match &op.request {
             Some(Request::RequestRange(range)) => self.range(range),

@@ -36,6 +36,7 @@ impl Sort {
         self.order == SortOrder::None || self.is_by_key_ascending()
     }
 
+    /// Whether the index already yields the keys in the requested order.
     fn is_by_key_ascending(self) -> bool {
         self.target == SortTarget::Key && self.order != SortOrder::Descend
     }
@@ -51,6 +52,7 @@ impl Sort {
     ) -> Result<(), ApiError> {
         match self.target {
             _ if self.is_by_key_ascending() => {}
+            // Only a descending order reaches this arm. Keys are unique, so there are no ties.
             SortTarget::Key => self.sort_by_fields(found, wanted, |put| (put.key(), put.key())),
             SortTarget::Version => {
                 self.sort_by_fields(found, wanted, |put| (put.head().version, put.key()))
@@ -71,7 +73,8 @@ impl Sort {
         Ok(())
     }
 
-    /// `fields` gives an item's sort target and its key.
+    /// Moves the first `wanted` items of the order to the front, sorted. `fields` gives an item's
+    /// sort target and its key. The key breaks ties, and ascends even if the order descends.
     fn sort_by_fields<'k, T, F: Ord>(
         self,
         found: &mut [T],
@@ -115,19 +118,21 @@ pub enum Counting {
     Chunk,
 }
 
-/// The most keys that a request takes from the index before it sorts them.
+/// The most keys that a request takes from the index before it sorts them. The limit cannot end the
+/// walk if a revision filter may drop keys, or if the sort may move later keys to the front.
 pub(super) fn fetched_max(request: &pb::RangeRequest) -> usize {
     let limits_first =
         Sort::of(request).is_ok_and(Sort::limits_first) && !has_revision_filter(request);
     match usize::try_from(request.limit) {
+        // The census counts the keys without a walk.
         _ if request.count_only => 0,
-        // One extra key determines `more`.
+        // One extra key shows whether the response must set `more`.
         Ok(limit @ 1..) if limits_first => limit.saturating_add(1),
         _ => usize::MAX,
     }
 }
 
-/// Answers a range request, adding the keys it visits to `units`.
+/// Answers a range request. Adds its cost in visited keys and file reads to `units` (see `cost`).
 pub(super) fn range(
     state: &StoreState,
     request: &pb::RangeRequest,

@@ -32,6 +32,7 @@ pub struct Store {
     pub(super) state: StoreState,
     /// The changes of the newest request that made any.
     pub(super) last: Vec<Change>,
+    /// The compactions that have rows left to remove, oldest first.
     pub(super) compactions: VecDeque<Compaction>,
     pub(super) finished_compact_revision: i64,
     /// The wrapping sum of the digests of all live keys.
@@ -44,6 +45,8 @@ pub struct Store {
     pub(super) value_bytes_max: usize,
     /// Whether older changes are archived once the store is loaded from a database.
     pub(super) is_archiving: bool,
+    /// The work (see `cost`) done since the last `take_units`. It is a `Cell` because reads, which
+    /// take `&self`, add to it too.
     units: Cell<u64>,
     pub(crate) counts: StoreCounts,
 }
@@ -293,7 +296,8 @@ impl Store {
         self.state.kv_at(key, revision)
     }
 
-    /// How many keys exist now or in the uncompacted past.
+    /// How many keys are in the index. A deleted key counts until a physical compaction has removed
+    /// its history.
     pub fn key_count(&self) -> usize {
         self.state.keys.len()
     }
@@ -320,6 +324,7 @@ impl Store {
             .finish()
     }
 
+    /// Adds work to the total that `take_units` returns.
     pub(super) fn spend(&self, units: u64) {
         self.units.set(self.units.get() + units);
     }

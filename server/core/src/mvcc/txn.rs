@@ -21,12 +21,15 @@ use crate::proto::mvccpb::KeyValue;
 /// The outcomes of a transaction and of those nested in its taken path, in execution order.
 #[derive(Debug, Default)]
 pub(super) struct Path {
+    /// Whether the comparisons of each transaction held.
     outcomes: Vec<bool>,
+    /// How many of the outcomes `enter` has returned since the last `rewind`.
     walked: usize,
 }
 
 impl Path {
-    /// All comparisons are made against the state before the transaction.
+    /// Decides all outcomes before any operation runs. As in etcd, even a nested transaction's
+    /// comparisons see the state before the outermost one.
     pub fn evaluate(
         state: &StoreState,
         request: &pb::TxnRequest,
@@ -93,6 +96,7 @@ fn holds(state: &StoreState, compare: &pb::Compare, units: &mut u64) -> Result<b
         return holds_for(state, compare, state.live(key), units);
     }
     let mut visited = 0;
+    // This outcome stands only if the range has no keys.
     let mut outcome = holds_for(state, compare, None, units);
     for put in state.live_range(range, state.revision, &mut visited) {
         outcome = holds_for(state, compare, Some(&put), units);
@@ -158,6 +162,8 @@ fn satisfies(compare: &pb::Compare, ordering: Ordering) -> bool {
 /// Checks everything on the taken path that could fail, against the state before the transaction.
 /// The first operation that fails gives the error, except that etcd 3.5 reports a failing put
 /// before any failing range.
+///
+/// The check walks `path` from its start, and leaves it at its end.
 pub(super) fn check(
     state: &StoreState,
     request: &pb::TxnRequest,

@@ -61,10 +61,12 @@ impl State {
             _ => 0,
         };
         let pins = match command {
+            // `None` means that the command cannot run in the step.
             _ if cost > units_max => None,
             Command::Put(put) => self.store.pin_put(put, by.is_answered),
             Command::DeleteRange(delete) => self.store.pin_delete(delete, by.is_answered),
             Command::Txn(txn) => self.store.pin_txn(txn, by.is_answered),
+            // `pin_txn` cannot walk a `DeepTxn`, so any value on the disk calls for a fork.
             Command::DeepTxn(_) if self.store.has_stored_values() => None,
             _ => Some(Pins::default()),
         };
@@ -84,6 +86,7 @@ impl State {
             Command::Txn(txn) => change(leases_of(txn)),
             Command::DeepTxn(txn) => change(leases_of(&txn.all_paths())),
             Command::Put(put) => change(vec![put.lease]),
+            // Only a deletion reaches this arm, and it names no lease.
             _ => change(Vec::new()),
         };
         Prepared::OnFork(Box::new(Fork {
@@ -93,11 +96,13 @@ impl State {
         }))
     }
 
-    /// Applies a command by taking over the result of its fork.
+    /// Applies a command by taking over the result of its fork. The fork had only an excerpt of the
+    /// lessor, so its changes to the keys of leases are repeated here on the real one.
     pub fn join(&mut self, command: &Command, forked: Forked) -> Applied {
         let Forked { mut store, mut answer, rows } = forked;
         for LeaseMove { key, from, to } in store.take_moves() {
             self.lessor.detach(from, &key);
+            // The ID 0 means that the key has no lease now.
             if to != 0 {
                 self.lessor.attach(to, &key);
             }

@@ -157,7 +157,8 @@ impl Store {
         Ok(restore.finish(lessor))
     }
 
-    /// The changes since the last call, as database writes. Empty until `start_recording` is called.
+    /// The changes since the last call, as database writes. There are none until `start_recording`
+    /// is called.
     pub fn take_changes(&mut self) -> Vec<BucketChange> {
         let written = self.take_written();
         // Spare capacity lets the other changes of the same commit be added without copying a long

@@ -167,6 +167,9 @@ impl State {
     }
 
     /// Applies a command. The effect is the same on every member; only the response may differ.
+    ///
+    /// The commands that are matched by name here skip `check_admission`. No alarm may stop the
+    /// cluster's own commands or the disarming of an alarm, and a login needs no permission.
     pub fn apply(&mut self, command: Command, by: &Applier<'_>) -> Applied {
         match command {
             Command::ClusterVersion(text) => self.set_cluster_version(&text, by),
@@ -228,7 +231,8 @@ impl State {
                 Applied::nothing()
             }
             Command::NoOp => Applied::nothing(),
-            // Only a newer etcd writes the commands that are left.
+            // `apply` has handled the commands that need no admission. That leaves `Unknown`, and
+            // `VersionTest` before 3.6. Only a newer etcd writes those.
             _ => Applied::stop(exit::panic("not implemented apply")),
         }
     }
@@ -287,6 +291,7 @@ impl State {
         now: Monotonic,
     ) -> Result<pb::LeaseGrantResponse, ApiError> {
         let ttl = self.lessor.grant(grant.id, grant.ttl, now)?;
+        // A remaining TTL of 0 means that the lease has no checkpoint.
         self.record(|| schema::lease_saved(grant.id, ttl, 0));
         let header = self.header();
         Ok(pb::LeaseGrantResponse { header, id: grant.id, ttl, error: String::new() })
@@ -297,6 +302,7 @@ impl State {
         revoke: &pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, ApiError> {
         let keys = self.lessor.revoke(revoke.id)?;
+        // With the planted defect, only the primary lessor's member deletes the keys.
         if self.lessor.is_primary() || !self.store.defect().is(Defect::LeaseKeysLeft) {
             self.store.delete_leased(&keys);
         }
@@ -340,7 +346,9 @@ impl State {
             && !txn.success.iter().chain(&txn.failure).any(puts)
     }
 
-    /// Rejects commands that an active alarm forbids, identically on every member.
+    /// Rejects commands that an active alarm forbids, identically on every member. `CORRUPT`
+    /// forbids writes, compactions, grants and revocations. `NOSPACE` forbids only commands that
+    /// take space, so that clients can still delete and compact.
     fn check_alarms(&self, command: &Command) -> Result<(), ApiError> {
         let is_refused_if_corrupt = match command {
             Command::Txn(txn) => !check::is_read_only(txn),

@@ -26,7 +26,8 @@ use key::{IndexKey, shared_len};
 /// A node with this many keys is split. It is small because a write copies every node on its path
 /// while a view is held.
 pub(super) const FANOUT: usize = if cfg!(test) { 6 } else { 64 };
-/// A node grows by this many slots: doubling would leave a third of them empty.
+/// A node's vector grows by this many slots. Doubling would reallocate less often, but leave about
+/// a third of the slots empty.
 const GROWTH: usize = 8;
 /// A rough estimate of the keys that stay in the CPU's cache. It affects only speed.
 const CACHED_KEYS_MAX: usize = 1_000;
@@ -118,7 +119,8 @@ impl Index {
         }
     }
 
-    /// Adds a change that is later than all others. `make` is given the key's newest change.
+    /// Adds the change that `make` returns, and returns a clone of it. `make` is given the key's
+    /// newest change, if there is one. Its result must have this key and a later revision.
     pub fn append(&mut self, key: &[u8], make: impl FnOnce(Option<&Change>) -> Change) -> Change {
         let Some(history) = self.get_mut(key) else {
             let change = make(None);
@@ -134,6 +136,7 @@ impl Index {
         change
     }
 
+    /// Inserts a new key. If the root splits, its two halves become the children of a new root.
     fn insert(&mut self, history: History) {
         if let Some((bound, upper)) = self.root.insert(history) {
             let changed = upper.census.changed;
@@ -146,6 +149,7 @@ impl Index {
     /// Removes the history of a deleted key. The key must be in the index.
     pub fn remove(&mut self, key: &[u8]) {
         self.root.remove(key);
+        // A root with only one child is replaced by that child, so no root branch becomes empty.
         while let IndexNode::Branch { children, .. } = &*self.root.node
             && let [only] = &children[..]
         {
@@ -230,15 +234,18 @@ impl Subtree {
                 let mut upper = bounds.insert(bound)?;
                 let children = children.split_off(bounds.items.len() + 1);
                 assert_eq!(children.len(), upper.items.len(), "a split keeps a bound per child");
+                // The first bound of the upper half separates the halves, and moves to the parent.
                 (upper.remove(0), IndexNode::Branch { bounds: upper, children })
             }
         };
+        // Both halves keep `changed`. It is only an upper bound, so it holds for each of them.
         let upper = Subtree::new(upper, self.census.changed);
         self.census.keys -= upper.census.keys;
         self.census.live -= upper.census.live;
         Some((bound, upper))
     }
 
+    /// Removes a deleted key, and the nodes below this one that become empty.
     fn remove(&mut self, key: &[u8]) {
         self.census.keys -= 1;
         match Arc::make_mut(&mut self.node) {
@@ -251,6 +258,8 @@ impl Subtree {
                 children[at].remove(key);
                 if children[at].census.keys == 0 {
                     children.remove(at);
+                    // The child's lower bound goes with it. The first child has none, so then the
+                    // lower bound of the new first child goes. An only child has no bound at all.
                     if !bounds.items.is_empty() {
                         bounds.remove(at.saturating_sub(1));
                     }
@@ -319,6 +328,7 @@ impl<T: Keyed> Sorted<T> {
     fn rank(&self, head: u32) -> usize {
         // A linear scan, because the cache misses of a binary search cannot overlap.
         let less = self.heads.iter().map(|other| u32::from(*other < head));
+        // The sum is at most `FANOUT`. Wrapping keeps an overflow check out of the loop.
         less.fold(0, u32::wrapping_add) as usize
     }
 
@@ -363,6 +373,7 @@ impl<T: Keyed> Sorted<T> {
         let is_full = self.items.len() == FANOUT;
         let upper = if is_full { Some(self.items.split_off(middle(&self.heads))) } else { None };
         if is_full || !has_prefix {
+            // The common prefix may have changed, so all heads are computed again.
             // Copy to a new vector, because shrinking in place may not free any memory.
             *self = Sorted::new(self.items.to_vec());
         }
@@ -370,7 +381,9 @@ impl<T: Keyed> Sorted<T> {
     }
 
     fn remove(&mut self, at: usize) -> T {
+        // A node is never full, so the last head is padding, and stays so after the shift.
         self.heads.copy_within(at + 1.., at);
+        // Free the spare slots only once most are spare, so that few removals reallocate.
         if self.items.len() < self.items.capacity() / 4 {
             self.items.shrink_to_fit();
         }
@@ -382,6 +395,7 @@ impl<T: Keyed> Sorted<T> {
 /// with different prefixes go to different nodes, and keys with the same prefix get distinct heads
 /// (Bayer and Unterauer, "Prefix B-trees", 1977).
 fn middle(heads: &[u32; FANOUT]) -> usize {
+    // Each half keeps at least a quarter of the keys.
     let margin = FANOUT.div_ceil(4);
     let shared_bytes = |at: usize| (heads[at - 1] ^ heads[at]).leading_zeros() / 8;
     let best =

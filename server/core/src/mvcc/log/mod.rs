@@ -20,22 +20,25 @@ use super::revision::Revision;
 use crate::config::Archiving;
 use crate::stored::{Era, Places};
 
-/// The most changes that one call of `Log::archive` handles, which bounds the time of a step.
+/// The most changes that one call of `Log::archive` handles, which bounds the time of a step. The
+/// call counts each chunk as full, so this must be at least `Archiving::segment_changes`.
 const ARCHIVED_MAX: usize = 32_768;
-/// A chunk is closed once it holds more than `Archiving::recent_bytes` divided by this number.
+/// A chunk is closed once it holds more than `Archiving::recent_bytes` divided by this number. Only
+/// closed chunks are archived, so a chunk of large values must not stay open until it is full.
 const CHUNKS_OF_RECENT_BYTES: usize = 16;
 /// The key of the open chunk in `Log::chunks`. It is above every real revision.
 const OPEN: Revision = Revision::new(i64::MAX, i64::MAX);
 
 #[derive(Clone)]
 pub(super) struct Log {
+    /// The limits that decide when chunks are closed and archived.
     pub sizes: Archiving,
     /// The current era of the database's rows, or `None` if nothing is ever archived.
     era: Option<Arc<Era>>,
     /// The chunks by their upper bounds. Each has the changes above the previous chunk's bound, up
     /// to and including its own bound.
     chunks: OrdMap<Revision, Arc<Chunk>>,
-    /// Everything that was ever appended.
+    /// The end of the log.
     total: Mark,
     /// How many changes were ever removed.
     pub removed: usize,
@@ -49,7 +52,8 @@ pub(super) struct Log {
     has_archived_current: bool,
 }
 
-/// How much had been appended at some point. Removals do not change it.
+/// A position in the log: how many changes and bytes had been appended up to it. Removals do not
+/// change it, so the difference of two marks also counts the changes that were removed since.
 #[derive(Clone, Copy, Default)]
 struct Mark {
     changes: usize,
@@ -59,7 +63,9 @@ struct Mark {
 /// A part of the log. It holds either whole changes or a segment, and is never empty.
 #[derive(Clone, Default)]
 struct Chunk {
+    /// The changes with their values. This is empty once the chunk is archived.
     whole: Vec<Change>,
+    /// The changes without their values, if the chunk is archived.
     segment: Option<Segment>,
     /// The number of changes, in either form.
     len: usize,
@@ -141,6 +147,7 @@ impl Log {
     pub fn count_after(&self, revision: i64) -> usize {
         let from = Revision::new(revision + 1, 0);
         let Some((_, chunk)) = self.chunks.get_next(&from) else { return 0 };
+        // No compaction has touched the later chunks, so the marks give their exact length.
         self.total.changes - chunk.end.changes + chunk.iter_from(from).count()
     }
 
@@ -165,7 +172,8 @@ impl Log {
         }
     }
 
-    /// Archives some of the chunks that are due. Values that were in memory may then need a pin.
+    /// Archives the oldest closed chunks while the unarchived changes exceed the limits of `sizes`,
+    /// up to `ARCHIVED_MAX` changes. Values that were in memory may then need a pin.
     pub fn archive(&mut self, keys: &mut Index) {
         for _ in 0..ARCHIVED_MAX / self.sizes.segment_changes {
             let Some(era) = &self.era else { return };
@@ -207,7 +215,11 @@ impl Log {
         }
     }
 
-    /// Makes a segment of a chunk's changes, together with the chunk before if both fit into one.
+    /// Replaces the chunk at `bound` with a segment of `changes`. The segment absorbs the previous
+    /// chunk if both fit into one, so that compaction does not leave many tiny segments.
+    ///
+    /// If a change is its key's newest and its value must leave memory, `keys` is pointed to the
+    /// new record, because the index would otherwise keep the value alive.
     fn seal(&mut self, bound: Revision, mut changes: Vec<Change>, end: Mark, keys: &mut Index) {
         let Archiving { segment_changes, resident_value_bytes_max, resident_keys_max, .. } =
             self.sizes;
@@ -220,8 +232,7 @@ impl Log {
         if !keys.is_small() {
             keys.prefetch(changes.iter().map(Change::key));
         }
-        // For each change: whether the index must point to the new record, because the change is
-        // its key's newest and its value does not stay in memory.
+        // For each change, this says whether the index must point to the new record.
         let mut is_replaced = Vec::with_capacity(changes.len());
         let mut sources = Vec::with_capacity(changes.len());
         for change in &changes {
@@ -229,6 +240,8 @@ impl Log {
             let history = keys.get(key).expect("a change stands under its key");
             let newest = history.newest();
             let head = change.head();
+            // A small current value stays in memory while the store has few keys. A value that has
+            // already left memory does not return.
             let is_resident = !newest.is_archived()
                 && head.value.len() <= resident_value_bytes_max
                 && keys.len() <= resident_keys_max;

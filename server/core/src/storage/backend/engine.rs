@@ -94,6 +94,8 @@ pub struct Database {
     bolt: Bolt,
     disk: Arc<dyn Disk>,
     engine: BoltEngine,
+    /// Where the rows of the `key` bucket are in the file, or `None` if the disk cannot be read
+    /// from other threads. The store then keeps all values in memory.
     places: Option<Places>,
     /// Batches of deleted rows that a view may still read. The read transaction of each batch keeps
     /// its pages from being reused.
@@ -110,15 +112,18 @@ impl Database {
     /// If a change is invalid, a page is damaged, or the disk fails. After a failed write or sync,
     /// all later commits fail.
     pub fn commit(&mut self, changes: Vec<BucketChange>) -> Result<DatabaseSize, DatabaseError> {
+        // Views of the store may still read the rows that this commit deletes. A read transaction
+        // on the state before the commit keeps their pages, until the last such view is dropped.
         if let Some(places) = &self.places {
             self.deleted.push((self.bolt.read(), places.remove(&schema::removed_rows(&changes))));
         }
         self.deleted.retain(|(_, rows)| rows.strong_count() > 0);
-        // The rows are collected first, because `reaches` needs the lock that `place` holds.
+        // A commit moves every row of a leaf that it rewrites, so all their offsets are recorded.
         let record_places = |leaves: &_| {
             let Some(places) = &self.places else { return };
             let is_recorded =
                 |row: &Placed<'_>| !self.keeps_stale_offsets || !places.reaches(row.id);
+            // The rows are collected first, because `reaches` needs the lock that `place` holds.
             let rows: Vec<_> = schema::placed_rows(leaves).filter(is_recorded).collect();
             places.place(rows.into_iter());
         };

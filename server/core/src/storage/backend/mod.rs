@@ -122,6 +122,7 @@ impl Backend {
         if !writes.is_empty() {
             let all = writes.into_iter().map(|write| write.changes).chain([changes]);
             changes = all.fold(Vec::new(), concat_changes);
+            // With the planted defect, the oldest change of a row wins when writes are merged.
             if self.defect.is(Defect::BackendBufferDup) {
                 changes.reverse();
             }

@@ -85,10 +85,11 @@ fn recover_storage(
     } else if has_log {
         lines.push(LogLine::info("No snapshot found. Recovering WAL from scratch!"));
     }
-    // As in etcd, a member whose cluster has a version must have had a database file.
+    // As in etcd, a member whose cluster has a version must have had a database file. A new
+    // database has no version, so this happens only if a `.snap.db` took the place of a lost one.
     let version = image.cluster_version().map_err(Failure::fatal(START_FAILED))?;
     if !had_database && version.is_some() {
-        // The file was only just created. If it stayed, the next start would not notice the loss.
+        // etcd removes that file too. If it stayed, the next start would not notice the loss.
         files::remove(&**disk, &join(dir, DATABASE)).map_err(Failure::fatal(START_FAILED))?;
         let path = layout.logged_database_path();
         return Err(Failure::fatal(START_FAILED)(Cause::Missing { path }));
@@ -179,10 +180,12 @@ fn read_v2_store(
 ) -> Result<Option<Membership>, Failure> {
     let store = chosen.v2_store.as_deref().map(V2Store::parse).transpose();
     let store = store.map_err(Failure::panic("failed to recover from snapshot"))?;
+    // Without a snapshot, the replay starts from an empty membership, which needs no file.
     let has_membership = store.is_some() || chosen.mark.index == 0;
     let V2Store { membership, mut data } = store.unwrap_or_default();
     let (entries, state) = wal::entries(disk, &layout.wal_dir, &chosen.mark)?;
     for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
+        // The log's commit index can lag behind, but whatever the database covers was committed.
         if entry.index <= state.commit.max(consistent_index) {
             data.apply(&entry.data);
         } else {
@@ -309,6 +312,8 @@ impl Recovery<'_> {
             (database, image)
         };
         let consistent = consistent_index(&image)?;
+        // Only a received database can still be behind here. Like etcd, check it only if the member
+        // had a database, and tolerate one that has never saved its index.
         if self.had_database && consistent < self.index {
             if consistent != 0 {
                 let path = self.layout.logged_database_path();

@@ -127,9 +127,11 @@ impl LeafEdit {
     pub fn encode(&self, to: &mut BytesMut, location: PageLocation) {
         let begin = to.len();
         encode_header(to, location, LEAF, self.len());
+        // The new elements lengthen the table, which moves all old keys and values by this much.
         let shift = self.rows.len() * ELEMENT;
         copy_table(&self.page, to, LEAF_KEY_OFFSET_AT, shift);
         let data = &self.page.bytes()[HEADER + self.page.len() * ELEMENT..self.page.used()];
+        // The rest of the table and all old data lie between the first new element and its key.
         put_leaf_table(to, data.len() + shift, &self.rows);
         to.extend_from_slice(data);
         put_rows(to, &self.rows);
@@ -202,7 +204,9 @@ impl BranchEdit {
 /// element index.
 pub(super) type Spilled = [(usize, Vec<StoredChild>)];
 
-/// The children to append to the branch, or `None` if anything else but page IDs has changed.
+/// The children that a split of the last child adds to the branch; empty if it was not split.
+/// Returns `None` if the branch must be unpacked: a child has vanished or has a new first key, or a
+/// child other than the last was split.
 pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [StoredChild]> {
     let mut appended: &[StoredChild] = &[];
     for (index, parts) in spilled {
@@ -229,7 +233,8 @@ pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<StoredChild>)>) -> Ve
     all
 }
 
-/// Encodes a branch whose only changes are new child page IDs and the appended children `appended`.
+/// Encodes a branch whose only changes are new child page IDs and appended children. `appended`
+/// must be what the function of that name returned for `page` and `spilled`.
 pub(super) fn encode_branch_edit(
     to: &mut BytesMut,
     location: PageLocation,

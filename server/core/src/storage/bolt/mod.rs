@@ -136,6 +136,7 @@ impl Bolt {
     }
 
     /// Reads a database without writing or syncing its file, which may be on a read-only volume.
+    /// Unlike `open`, it does not verify `Meta::pages_sum` if one of the meta pages is damaged.
     ///
     /// # Errors
     ///
@@ -216,8 +217,9 @@ impl Bolt {
         }
         let path = pager.path().to_owned();
         let bolt = Bolt::open_state(pager, meta, options)?;
-        // The damaged meta page may have been the newer one. A power loss alone damages neither,
-        // because their fields are in one sector.
+        // If the other meta page is damaged, it may have been the newer one, and a later commit may
+        // have overwritten pages of this state (see `checksums`). A power loss alone damages
+        // neither meta page, because the fields of each are in one sector.
         let is_intact = is_other_valid || bolt.shared.borrow().checksums.sum() == meta.pages_sum;
         if is_intact { Ok(bolt) } else { Err(BoltError::Unverified { path }) }
     }
@@ -348,12 +350,15 @@ impl Bolt {
 
 impl Shared {
     fn size(&self) -> DatabaseSize {
+        // The two meta pages are never free.
         assert!(self.free.count() + 2 <= self.meta.high_water, "only allocated pages are free");
         let total_bytes = self.meta.size_bytes();
         let in_use_bytes = total_bytes - self.free.count() * u64::from(self.meta.page_bytes);
         DatabaseSize { total_bytes, in_use_bytes, freed_bytes: 0 }
     }
 
+    /// Runs one write transaction and commits it. A failure before the first write to the file
+    /// leaves the committed state as it was.
     fn transact(
         &mut self,
         options: &BoltOptions,
@@ -395,6 +400,7 @@ impl Shared {
         let PendingCommit { meta, pages, freed, leaves } = pending;
         on_durable(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;
+        // Only a reader that began before this commit can tell its pages from older ones.
         if !self.readers.is_empty() {
             self.free.note_written(meta.txid, pages.iter().map(|(id, _)| *id));
         }
@@ -427,7 +433,8 @@ impl Shared {
         self.pager.sync()
     }
 
-    /// Grows the file to at least `needed` bytes, with a hole at its end as bbolt does.
+    /// Grows the file to at least `needed` bytes, with a hole at its end as bbolt does. `map_bytes`
+    /// is the size that bbolt's mapping would have. It only serves to give the file bbolt's length.
     fn grow(&mut self, needed: u64, options: &BoltOptions) -> Result<(), BoltError> {
         if needed >= self.map_bytes {
             self.map_bytes = map_size(needed.max(self.file_bytes));

@@ -418,6 +418,8 @@ fn writes_that_are_given_up_or_time_out_without_a_quorum_count_as_failed_proposa
         let scratch = Scratch::new("failed-proposals");
         let mut members = Cluster::new(&scratch, &["n1", "n2"]).start_all(&[&program, &program]);
         members.iter_mut().for_each(Member::wait_until_ready);
+        // The leader proposes the cluster's version by itself, and that proposal must not fail too.
+        members[0].wait_until(|member| !member.get("/version").contains("not_decided"));
         members[1].kill();
         let member = &mut members[0];
         let failed = "etcd_server_proposals_failed_total";

@@ -281,15 +281,13 @@ impl Member {
 
     /// Whether a Boolean flag is on.
     pub fn is_on(&self, flag: &str) -> bool {
-        self.get(flag)
-            .is_some_and(|value| ["1", "t", "true"].contains(&&*value.to_ascii_lowercase()))
+        self.get(flag).as_deref().and_then(parse_bool) == Some(true)
     }
 
     /// Whether a Boolean flag is explicitly turned off. A flag that is not set is neither on nor
     /// off, because its default depends on the flag and the release.
     pub fn is_off(&self, flag: &str) -> bool {
-        self.get(flag)
-            .is_some_and(|value| ["0", "f", "false"].contains(&&*value.to_ascii_lowercase()))
+        self.get(flag).as_deref().and_then(parse_bool) == Some(false)
     }
 
     /// The member's name in the cluster.

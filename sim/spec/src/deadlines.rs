@@ -236,7 +236,7 @@ impl Bounds {
             bulk_bytes,
             round_trip: Duration::from_nanos(history.hardware.round_trip_ns),
             is_profiled: history.processes.iter().any(|process| {
-                process.flag("enable-pprof").is_some() || process.flag("log-level") == Some("debug")
+                process.is_on("enable-pprof") || process.flag("log-level") == Some("debug")
             }),
             // A row is removed once, but each compaction visits the row that every key keeps.
             compacted_rows: rows + compactions * key_count,

@@ -4,7 +4,9 @@ use detsim_language::ast::{Action, Flag, StartAction};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
 use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
-use detsim_record::{Call, Exemption, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time};
+use detsim_record::{
+    Call, Exemption, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time, means_true,
+};
 use detsim_spec::defects::{Defect, Workaround};
 use detsim_spec::exits;
 use detsim_world::{Exit, Launch, WorldError};
@@ -42,7 +44,7 @@ impl Control<'_> {
             self.begin_in_generation(index, &launch);
         }
         self.inherit_disk_errors(index);
-        let is_forced = launch.flag("force-new-cluster") == Some("true");
+        let is_forced = launch.flag("force-new-cluster").is_some_and(means_true);
         if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {
             let commit =
                 self.world.simulation().and_then(|simulation| simulation.commit_in_wal(index));

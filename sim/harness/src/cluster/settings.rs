@@ -3,7 +3,9 @@
 
 use detsim_language::flags::SERVER;
 use detsim_language::value::duration;
-use detsim_record::{History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings};
+use detsim_record::{
+    History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings, means_true,
+};
 use detsim_settings::value_of;
 use detsim_world::{Launch, World};
 
@@ -99,7 +101,7 @@ pub fn promises(history: &History) -> Vec<ProcessFlags> {
 /// What the flags of one process promise. `None` if a retention or an interval cannot be parsed.
 fn promises_of(process: &ServerProcess) -> Option<ProcessFlags> {
     let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
-    let is_on = |flag, default| process.flag(flag).map_or(default, |value| value == "true");
+    let is_on = |flag, default| process.flag(flag).map_or(default, means_true);
     let kept =
         process.flag("auto-compaction-retention").filter(|_| process.compacts_automatically());
     let progress = process.flag("watch-progress-notify-interval").map_or(Some(0), ms)?;

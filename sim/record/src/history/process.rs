@@ -79,6 +79,11 @@ impl ServerProcess {
         self.flags.iter().find(|(known, _)| is_meant(known)).map(|(_, value)| value.as_str())
     }
 
+    /// Whether a Boolean flag was given and is on.
+    pub fn is_on(&self, name: &str) -> bool {
+        self.flag(name).is_some_and(means_true)
+    }
+
     /// The value of a flag, if it is a number other than 0, which stands for etcd's default.
     pub fn number(&self, name: &str) -> Option<u64> {
         self.flag(name)?.parse().ok().filter(|number| *number > 0)
@@ -181,4 +186,10 @@ impl History {
         }
         Some(self.processes.iter().find(|process| process.compacts_automatically())?.started)
     }
+}
+
+/// Whether the value of a Boolean flag turns it on. etcd accepts each spelling that Go's
+/// `strconv.ParseBool` does.
+pub fn means_true(value: &str) -> bool {
+    ["1", "t", "T", "true", "True", "TRUE"].contains(&value)
 }

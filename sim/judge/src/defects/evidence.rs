@@ -233,16 +233,15 @@ impl<'a> Case<'a> {
     }
 
     /// Whether another leader was elected during a fault, while `member` still believed that it was
-    /// the leader. Where roles are not recorded, the term in other members' replies must have risen
-    /// during the fault.
+    /// the leader. Where roles are not recorded, another member must have replied during the fault
+    /// with a higher term than that of any reply before the fault.
     pub fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let until = fault.felt_until.min(self.finding.at);
         if self.internals.raft.is_empty() {
-            let term_by = |at: Time| {
-                let others = self.earlier().filter(|it| it.member != member && it.completed <= at);
-                others.filter_map(|it| Some(it.reply()?.header.raft_term)).max()
-            };
-            return term_by(fault.from) < term_by(until);
+            let term = |it: &Operation| Some(it.reply()?.header.raft_term);
+            let before = self.earlier().filter(|it| it.completed <= fault.from);
+            let others = self.earlier().filter(|it| it.member != member && it.completed <= until);
+            return before.filter_map(term).max() < others.filter_map(term).max();
         }
         let begun = || self.leaderships().iter().filter(|led| led.from <= until);
         let old = begun().find(|led| led.member == member && fault.from < led.until);

@@ -348,6 +348,9 @@ fn members_and_alarms_are_held_to_the_history() {
             .find(|operation| matches!(operation.call, Call::AlarmRaise(_)));
         reply(history).body = raise.and_then(Operation::reply).unwrap().body.clone()
     });
+    let raised_again =
+        "alarm-raise nospace n1\nalarm-disarm nospace n1\nalarm-raise nospace n1\nalarm-list";
+    three_are_wrong(raised_again, |history| reply(history).body = Body::Alarms(Vec::new()));
 }
 
 #[test]

@@ -343,9 +343,12 @@ fn check_alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry])
     // A list must have every alarm that was raised before it, unless it may have been disarmed.
     for raise in known.changes.iter().filter(|it| it.reply().is_some() && it.precedes(operation)) {
         let Call::AlarmRaise(alarm) = raise.call else { continue };
+        let may_disarm = |other: &&Operation| {
+            let is_too_early = other.reply().is_some() && other.precedes(raise);
+            other.call == Call::AlarmDisarm(alarm) && !is_too_early && !operation.precedes(other)
+        };
         require!(
-            listed.contains(&alarm)
-                || known.may_have_applied(operation, |it| *it == Call::AlarmDisarm(alarm)),
+            listed.contains(&alarm) || known.changes.iter().any(may_disarm),
             "the response lacks the alarm that op {} raised",
             raise.id.0
         );

@@ -67,7 +67,7 @@ pub struct Process {
     /// The connection limit.
     connections_max: usize,
     /// How soon to retry accepting connections left in the backlog.
-    accept_in: Option<Duration>,
+    accept_retry_in: Option<Duration>,
     is_ready: bool,
     /// The last signal that asked the process to stop.
     signal: Option<i32>,
@@ -115,7 +115,7 @@ impl Process {
             node: Node::new(config.clone()),
             seed,
             connections_max: files::raise_limit().saturating_sub(RESERVED_FILES),
-            accept_in: None,
+            accept_retry_in: None,
             is_ready: false,
             signal: None,
             config,
@@ -135,11 +135,11 @@ impl Process {
                 self.log_error(Level::Fatal, "cannot poll sockets", &error);
                 return ExitCode::FAILURE;
             }
-            if self.accept_in.take().is_some() {
+            if self.accept_retry_in.take().is_some() {
                 // There may be room now for connections left in the backlog.
                 self.accept_all();
             }
-            self.wake(&events);
+            self.handle_events(&events);
             self.sockets.shake_hands(&mut self.node, self.clock);
             self.run_steps();
             if let Some(signal) = self.signal.filter(|_| !self.is_ready) {
@@ -170,10 +170,10 @@ impl Process {
         }
         let due = self.node.next_deadline().min(self.sockets.next_deadline());
         let left = due.since(self.clock.monotonic());
-        self.accept_in.map_or(left, |time| time.min(left))
+        self.accept_retry_in.map_or(left, |time| time.min(left))
     }
 
-    fn wake(&mut self, events: &Events) {
+    fn handle_events(&mut self, events: &Events) {
         for event in events {
             let Token(token) = event.token();
             match token.checked_sub(FIRST_CONNECTION_TOKEN) {
@@ -191,7 +191,7 @@ impl Process {
         }
         for _ in 0..TURN_ACCEPTS {
             if self.sockets.count() + reserved_slots(port) >= self.connections_max {
-                self.accept_in.get_or_insert(ACCEPT_RETRY);
+                self.accept_retry_in.get_or_insert(ACCEPT_RETRY);
                 return;
             }
             let (_, listener) = &mut self.event_sources.listeners[index];
@@ -200,7 +200,7 @@ impl Process {
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => {
                     // Leave the rest in the backlog and retry later.
-                    self.accept_in.get_or_insert(ACCEPT_RETRY);
+                    self.accept_retry_in.get_or_insert(ACCEPT_RETRY);
                     return;
                 }
             };
@@ -208,7 +208,7 @@ impl Process {
             self.add_inbound(port, security, stream, address);
         }
         // More connections may be waiting, and readiness is edge-triggered: retry in the next turn.
-        self.accept_in = Some(Duration::ZERO);
+        self.accept_retry_in = Some(Duration::ZERO);
     }
 
     /// Registers an accepted connection with the node and the event loop.
@@ -285,7 +285,7 @@ impl Process {
                 workers::profile(connection, time, &self.event_sources.mailbox);
             }
             for (connection, lookup) in self.sockets.lookups.drain(..) {
-                workers::look_up(connection, lookup, &self.event_sources.mailbox);
+                workers::check_caller(connection, lookup, &self.event_sources.mailbox);
             }
             self.log.write_all(&std::mem::take(&mut self.sockets.rejections));
             if !self.node.has_work() || self.clock.monotonic().since(began) >= TURN_TIME {
@@ -309,7 +309,7 @@ impl Process {
                 }
             }
             NodeAction::Close(number) => {
-                self.sockets.addresses.ended(number);
+                self.sockets.chooser.ended(number);
                 self.sockets.close(number);
             }
             NodeAction::Log(job) => workers.log(job),
@@ -383,7 +383,7 @@ impl Process {
             Message::Founders(founders) => self.node.core.discovered(founders),
             Message::Opened(opened, lines) => {
                 self.log.write_all(&lines);
-                self.opened(*opened);
+                self.start_member(*opened);
             }
             Message::Log(done, lines, took) => {
                 self.log.write_all(&lines);
@@ -393,15 +393,15 @@ impl Process {
                 self.log.write_all(&lines);
                 self.node.database_done(done, took);
             }
-            Message::Closed(closed) => self.node.core.log_closed(closed),
+            Message::LogClosed(closed) => self.node.core.log_closed(closed),
             Message::LogLine(line) => self.log.write(&line),
             Message::Work(done) => self.node.core.submit(Input::WorkDone(Box::new(done))),
             Message::Profile(connection, profile) => self.node.profiled(connection, &profile),
-            Message::Resolved(name, found) => {
+            Message::DialResolved(name, found) => {
                 for dial in self.resolver.take_waiting(&name) {
                     let stream = match &found {
                         Ok(all) => {
-                            let address = self.sockets.addresses.choose(dial.connection, all);
+                            let address = self.sockets.chooser.choose(dial.connection, all);
                             self.connect(address)
                         }
                         Err(error) => Err(io::Error::other(error.clone())),
@@ -409,11 +409,11 @@ impl Process {
                     self.add_outbound(&dial, stream);
                 }
             }
-            Message::Address(resolution) => {
+            Message::ResolvedForMember(resolution) => {
                 self.node.core.submit(Input::Resolved(Box::new(resolution)))
             }
-            Message::LookedUp(connection, found) => {
-                self.sockets.looked_up(&mut self.node, connection, found, now);
+            Message::CallerChecked(connection, found) => {
+                self.sockets.caller_checked(&mut self.node, connection, found, now);
             }
             Message::Signal(signal) if !self.is_ready => self.signal = Some(signal),
             Message::Signal(signal) => {
@@ -430,7 +430,7 @@ impl Process {
     }
 
     /// Starts the member once the data directory is read.
-    fn opened(&mut self, opened: Result<DiskImage, OpenError>) {
+    fn start_member(&mut self, opened: Result<DiskImage, OpenError>) {
         self.node.opened(opened, self.seed, self.clock.now());
         if self.node.member().is_none() {
             return;

@@ -64,17 +64,17 @@ pub enum Message {
     /// The result, log lines and duration of a database job.
     Database(Result<DatabaseDone, Failure>, Vec<LogLine>, Duration),
     /// The log is closed.
-    Closed(Result<(), Failure>),
+    LogClosed(Result<(), Failure>),
     /// The result of slow work.
     Work(WorkDone),
     /// A client's connection number, and the result of its profile request.
     Profile(u32, Result<Vec<u8>, String>),
-    /// The result of resolving a host and port.
-    Resolved((String, String), Result<Vec<SocketAddr>, String>),
+    /// The result of resolving the host and port of a peer that is to be dialed.
+    DialResolved((String, String), Result<Vec<SocketAddr>, String>),
     /// The result of resolving a host name for the member.
-    Address(Resolution),
+    ResolvedForMember(Resolution),
     /// An inbound connection's number, and the result of checking its certificate's DNS names.
-    LookedUp(u32, Result<(), String>),
+    CallerChecked(u32, Result<(), String>),
     /// A line to log.
     LogLine(LogLine),
     /// A signal arrived.
@@ -172,7 +172,7 @@ impl Workers {
         let _ = self.log.send(LogTask::Job(job));
     }
 
-    /// Closes the log: `Message::Closed` follows.
+    /// Closes the log: `Message::LogClosed` follows.
     pub fn close_log(&self) {
         let _ = self.log.send(LogTask::Close);
     }
@@ -325,7 +325,7 @@ fn run_log(mut log: LogStore, mailbox: &Mailbox, tasks: &Receiver<LogTask>) {
                 let done = log.perform(job);
                 mailbox.send(Message::Log(done, log.take_lines(), began.elapsed()));
             }
-            LogTask::Close => return mailbox.send(Message::Closed(log.close().map(drop))),
+            LogTask::Close => return mailbox.send(Message::LogClosed(log.close().map(drop))),
         }
     }
 }
@@ -362,16 +362,17 @@ pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
     }
 }
 
-/// Runs a connection's DNS check; the result arrives as `Message::LookedUp`. Each check has its own
-/// thread so that a slow name blocks no other member. Only trusted certificates get this far.
-pub fn look_up(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
+/// Runs a connection's DNS check; the result arrives as `Message::CallerChecked`. Each check has
+/// its own thread so that a slow name blocks no other member. Only trusted certificates get this
+/// far.
+pub fn check_caller(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
     let thread_mailbox = mailbox.clone();
     let run = move || {
         let verdict = admission::look_up(&lookup).map_err(|error| error.to_string());
-        thread_mailbox.send(Message::LookedUp(connection, verdict));
+        thread_mailbox.send(Message::CallerChecked(connection, verdict));
     };
     if let Err(error) = spawn("caller", run) {
-        mailbox.send(Message::LookedUp(connection, Err(error.to_string())));
+        mailbox.send(Message::CallerChecked(connection, Err(error.to_string())));
     }
 }
 

@@ -62,7 +62,7 @@ fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<V
     let mut listeners = Vec::new();
     for (at, url) in urls.iter().enumerate() {
         if Security::of(url) == Security::Tls {
-            tls.check_for_port(strip_scheme(url))?;
+            tls.check_listener(strip_scheme(url))?;
         }
         if may_mix && urls[..at].iter().any(|other| strip_scheme(other) == strip_scheme(url)) {
             continue;
@@ -91,7 +91,7 @@ impl EventSources {
     pub fn open(config: &Config, log: &mut Log) -> io::Result<(Poll, EventSources)> {
         self_signed::make_missing(config, log)?;
         let tls = [Side::Client, Side::Peer].map(|side| Tls::of(config, side));
-        tls[Side::Peer as usize].check_for_calls()?;
+        tls[Side::Peer as usize].check_outbound()?;
         let poll = Poll::new()?;
         let mut listeners = Vec::new();
         let mut listen = |port, urls: &[String]| -> io::Result<()> {

@@ -37,13 +37,15 @@ impl bootstrap::Resolver for System {
     }
 }
 
-/// Starts a lookup for the member. The result arrives as `Message::Address`.
+/// Starts a lookup for the member. The result arrives as `Message::ResolvedForMember`.
 pub fn resolve_for_member(host: String, mailbox: &Mailbox) {
     let thread_mailbox = mailbox.clone();
-    let ask =
-        move || thread_mailbox.send(Message::Address(bootstrap::Resolver::resolve(&System, &host)));
+    let ask = move || {
+        thread_mailbox
+            .send(Message::ResolvedForMember(bootstrap::Resolver::resolve(&System, &host)))
+    };
     if let Err(error) = workers::spawn("resolver", ask) {
-        mailbox.send(Message::Address(Err(error.to_string())));
+        mailbox.send(Message::ResolvedForMember(Err(error.to_string())));
     }
 }
 
@@ -73,7 +75,7 @@ impl Resolver {
         Resolver { look_up, waiting: BTreeMap::new() }
     }
 
-    /// Starts or joins a lookup. The result arrives as `Message::Resolved`.
+    /// Starts or joins a lookup. The result arrives as `Message::DialResolved`.
     pub fn resolve(&mut self, dial: Dial, mailbox: &Mailbox) {
         let name = (dial.host.clone(), dial.port.clone());
         let waiting = self.waiting.entry(name.clone()).or_default();
@@ -86,10 +88,10 @@ impl Resolver {
         let (host, port) = name.clone();
         let ask = move || {
             let address = look_up(&host, &port).map_err(|error| error.to_string());
-            thread_mailbox.send(Message::Resolved((host, port), address));
+            thread_mailbox.send(Message::DialResolved((host, port), address));
         };
         if let Err(error) = workers::spawn("resolver", ask) {
-            mailbox.send(Message::Resolved(name, Err(error.to_string())));
+            mailbox.send(Message::DialResolved(name, Err(error.to_string())));
         }
     }
 
@@ -122,7 +124,7 @@ mod tests {
             resolver.resolve(dial, &mailbox);
         }
         let mut next = || match messages.recv_timeout(Duration::from_secs(30)) {
-            Ok(Message::Resolved(name, _)) => Some(resolver.take_waiting(&name).len()),
+            Ok(Message::DialResolved(name, _)) => Some(resolver.take_waiting(&name).len()),
             _ => None,
         };
         assert_eq!(next(), Some(1));

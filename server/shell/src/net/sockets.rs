@@ -25,11 +25,11 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a turn of the loop may spend on handshakes. Each handshake signs and verifies a
 /// certificate chain, which takes a millisecond or more, and a thousand clients may connect at
 /// once.
-const TURN_HANDSHAKES: Duration = Duration::from_millis(5);
+const TURN_HANDSHAKE_TIME: Duration = Duration::from_millis(5);
 
 /// How long a turn of the loop may spend reading from clients. Decoding takes time, and so does
 /// freeing what was queued for a connection that has closed.
-const TURN_READS: Duration = Duration::from_millis(10);
+const TURN_READ_TIME: Duration = Duration::from_millis(10);
 
 /// How many bytes a turn of the loop writes to connections with more output than their share.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
@@ -37,7 +37,7 @@ const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 /// How long a turn of the loop may spend on each of its two write phases: clients with new output,
 /// and backlogged connections. Bytes alone do not bound the time: encoding small keys as JSON takes
 /// 30 ms per megabyte, and rendering the metrics takes 1 ms.
-const TURN_WRITES: Duration = Duration::from_millis(10);
+const TURN_WRITE_TIME: Duration = Duration::from_millis(10);
 
 /// How long the remote end has to close a connection after this end has shut down its write side.
 const LINGER_TIME: Duration = Duration::from_secs(1);
@@ -73,11 +73,11 @@ pub struct Sockets {
     /// has happened.
     deadlines: BTreeSet<(Monotonic, u32, Awaited)>,
     buffer: Vec<u8>,
-    /// Which addresses of peers are reachable.
-    pub addresses: AddressChooser,
+    /// Remembers which addresses of peers could not be dialed.
+    pub chooser: AddressChooser,
     /// Pending profile requests: connection and duration.
     pub profiles: Vec<(u32, Duration)>,
-    /// Pending DNS checks. Their results go to `looked_up`.
+    /// Pending DNS checks. Their results go to `caller_checked`.
     pub lookups: Vec<(u32, Lookup)>,
     /// Connections that have turned out to use TLS. They go to `secure` before the next read.
     pub upgrades: Vec<(u32, Caller)>,
@@ -122,7 +122,7 @@ impl Sockets {
             next_writer: 0,
             deadlines: BTreeSet::new(),
             buffer: vec![0; READ_BYTES],
-            addresses: AddressChooser::default(),
+            chooser: AddressChooser::default(),
             profiles: Vec::new(),
             lookups: Vec::new(),
             upgrades: Vec::new(),
@@ -218,7 +218,9 @@ impl Sockets {
         // Clients must wait if the member is behind with its inputs, or once the time is used up.
         let mut defers_clients = node.core.is_behind();
         for (index, number) in in_turn(&readable, self.next_reader).enumerate() {
-            if !defers_clients && index > 0 && clock.monotonic().since(now.monotonic) >= TURN_READS
+            if !defers_clients
+                && index > 0
+                && clock.monotonic().since(now.monotonic) >= TURN_READ_TIME
             {
                 defers_clients = true;
                 self.next_reader = number;
@@ -244,7 +246,7 @@ impl Sockets {
             // A request may have waited for the handshake, and no further event announces its end.
             self.writable.insert(number);
             let began = *first_began.get_or_insert(now.monotonic);
-            if clock.monotonic().since(began) >= TURN_HANDSHAKES {
+            if clock.monotonic().since(began) >= TURN_HANDSHAKE_TIME {
                 return;
             }
         }
@@ -292,7 +294,13 @@ impl Sockets {
     }
 
     /// Admits or rejects a connection after its DNS check.
-    pub fn looked_up(&mut self, node: &mut Node, number: u32, found: Result<(), String>, now: Now) {
+    pub fn caller_checked(
+        &mut self,
+        node: &mut Node,
+        number: u32,
+        found: Result<(), String>,
+        now: Now,
+    ) {
         let Some(socket) = self.sockets.get_mut(&number) else { return };
         match found {
             Ok(()) => {
@@ -324,7 +332,7 @@ impl Sockets {
         let writers = writable.len() + self.backlogged.len();
         let share = (TURN_BACKLOG_BYTES / writers.max(1)).clamp(READ_BYTES, TURN_BYTES);
         let backlog: Vec<u32> = in_turn(&self.backlogged, self.next_writer).collect();
-        let is_out_of_time = |began| clock.monotonic().since(began) >= TURN_WRITES;
+        let is_out_of_time = |began| clock.monotonic().since(began) >= TURN_WRITE_TIME;
 
         // First, connections with new output. Once the time is up, clients join the backlog.
         for (index, number) in writable.into_iter().enumerate() {
@@ -385,7 +393,7 @@ impl Sockets {
                 Ok(0) => break None,
                 Ok(written) => {
                     node.wrote(number, now);
-                    self.addresses.succeeded(number);
+                    self.chooser.succeeded(number);
                     total += written;
                     if total > share {
                         self.backlogged.insert(number);

@@ -29,7 +29,7 @@ impl<T: Clone, const N: usize> Parsed<T, N> {
         Parsed(RefCell::new(None))
     }
 
-    fn get(
+    fn get_or_parse(
         &self,
         files: [File; N],
         parse: impl FnOnce(&[File; N]) -> Result<T, CredentialError>,
@@ -57,7 +57,7 @@ impl IdentityFiles {
     /// Loads the identity from the current contents of the files.
     fn load(&self) -> io::Result<Identity> {
         let files = [read(&self.paths.certificate)?, read(&self.paths.key)?];
-        self.last.get(files, |[chain, key]| Identity::parse(chain, key))
+        self.last.get_or_parse(files, |[chain, key]| Identity::parse(chain, key))
     }
 
     fn load_if_named(&self) -> io::Result<Option<Identity>> {
@@ -70,7 +70,7 @@ pub struct Tls {
     /// The certificate and key for inbound connections.
     served: IdentityFiles,
     /// The certificate and key for outbound connections.
-    own: IdentityFiles,
+    outbound: IdentityFiles,
     /// The path of the trusted certificates; empty for the system's.
     ca_path: String,
     roots: OnceCell<Arc<Roots>>,
@@ -93,13 +93,13 @@ impl Tls {
         let generated = self_signed::paths(config, side);
         let skips_verification = generated.is_some();
         let served = generated.unwrap_or_else(|| KeyPaths::of(config, side.prefix()));
-        let own = KeyPaths::of(config, side.client_prefix());
-        let own = if own.certificate.is_empty() { served.clone() } else { own };
+        let outbound = KeyPaths::of(config, side.client_prefix());
+        let outbound = if outbound.certificate.is_empty() { served.clone() } else { outbound };
         // The flags that restrict remote certificates begin with the side's name.
         let restrictions_prefix = format!("{}-", side.name());
         Tls {
             served: IdentityFiles::new(served),
-            own: IdentityFiles::new(own),
+            outbound: IdentityFiles::new(outbound),
             ca_path: side.ca_path(config).to_owned(),
             roots: OnceCell::new(),
             skips_verification,
@@ -115,7 +115,7 @@ impl Tls {
     pub fn of_registry(config: &Config) -> Tls {
         let text = |name: &str| config.flags.text(name).to_owned();
         Tls {
-            own: IdentityFiles::new(KeyPaths {
+            outbound: IdentityFiles::new(KeyPaths {
                 certificate: text("discovery-cert"),
                 key: text("discovery-key"),
             }),
@@ -131,21 +131,21 @@ impl Tls {
     /// # Errors
     ///
     /// If a configured certificate, key or CA file is unreadable or invalid.
-    pub fn check_for_calls(&self) -> io::Result<()> {
-        self.own.load_if_named()?;
+    pub fn check_outbound(&self) -> io::Result<()> {
+        self.outbound.load_if_named()?;
         if !self.ca_path.is_empty() {
             self.roots()?;
         }
         Ok(())
     }
 
-    /// Like `check_for_calls`, but also checks what a listening port needs.
+    /// Like `check_outbound`, but also checks what a listening port needs.
     ///
     /// # Errors
     ///
     /// If no certificate or key is configured, a file is unreadable or invalid, or both kinds of
     /// allowed names are given.
-    pub fn check_for_port(&self, address: &str) -> io::Result<()> {
+    pub fn check_listener(&self, address: &str) -> io::Result<()> {
         if self.served.paths.certificate.is_empty() || self.served.paths.key.is_empty() {
             return Err(io::Error::other(format!(
                 "cannot listen on TLS for {address}: KeyFile and CertFile are not presented"
@@ -153,7 +153,7 @@ impl Tls {
         }
         self.names.validate().map_err(io::Error::other)?;
         self.served.load()?;
-        self.check_for_calls()
+        self.check_outbound()
     }
 
     /// The revoked certificates. While this fails, no client certificate is accepted.
@@ -168,7 +168,7 @@ impl Tls {
         let list = read(&self.crl_path).map_err(|error| {
             io::Error::other(format!("{error}; write the revocation list, or omit its flag"))
         })?;
-        self.last_revoked.get([list], |[list]| Revoked::parse(list))
+        self.last_revoked.get_or_parse([list], |[list]| Revoked::parse(list))
     }
 
     /// Creates the server session for an accepted connection.
@@ -190,7 +190,7 @@ impl Tls {
     pub fn connect(&self, host: &str) -> io::Result<Session> {
         let trust =
             if self.skips_verification { None } else { Some(self.trust(Revoked::default())?) };
-        Session::connect(host, self.own.load_if_named()?, trust, &self.policy, clock::wall())
+        Session::connect(host, self.outbound.load_if_named()?, trust, &self.policy, clock::wall())
     }
 
     fn trust(&self, revoked: Revoked) -> io::Result<Trust> {

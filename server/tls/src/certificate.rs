@@ -134,7 +134,8 @@ fn is_valid_extension(extension: &X509Extension<'_>) -> bool {
             access.iter().all(|entry| is_valid_oid(&entry.access_method))
         }
         ParsedExtension::CertificatePolicies(policies) => {
-            let distinct: BTreeSet<_> = policies.iter().map(|it| it.policy_id.as_bytes()).collect();
+            let distinct: BTreeSet<_> =
+                policies.iter().map(|policy| policy.policy_id.as_bytes()).collect();
             distinct.len() == policies.len()
         }
         ParsedExtension::CRLDistributionPoints(points) => !points.iter().any(|point| {

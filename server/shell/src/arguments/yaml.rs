@@ -28,9 +28,10 @@ pub struct YamlError(String);
 pub fn to_json(bytes: &[u8]) -> Result<Value, YamlError> {
     let text = space_comments(decode(bytes).map_err(YamlError)?);
     let events = Parser::new_from_str(&text).map(|event| event.map_err(|error| error.to_string()));
-    let is_open = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
-    let open_end = is_open.then(|| text.chars().count());
-    let mut reader = Reader { events, open_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
+    let is_unterminated = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
+    let unterminated_end = is_unterminated.then(|| text.chars().count());
+    let mut reader =
+        Reader { events, unterminated_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
     // An empty file is null.
     Ok(reader.node().map_err(YamlError)?.unwrap_or_default())
 }
@@ -71,9 +72,11 @@ fn decode(bytes: &[u8]) -> Result<String, String> {
 /// Builds JSON values from the parser's events.
 struct Reader<I> {
     events: I,
-    /// The number of characters, if the last line has no line break.
-    open_end: Option<usize>,
+    /// The position of the end of the file, if its last line has no line break. Like the parser's
+    /// positions, it counts characters.
+    unterminated_end: Option<usize>,
     anchors: BTreeMap<usize, Value>,
+    /// The total size, as JSON, of the values that aliases have copied so far.
     aliased_bytes: usize,
 }
 
@@ -109,6 +112,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
                 std::iter::from_fn(|| self.node().transpose()).collect::<Result<_, _>>()?
             }
             Event::MappingStart { .. } => Value::Object(self.mapping()?),
+            // The only other kind of node is an alias.
             _ => self.alias(event.alias_id()).map_err(at)?,
         };
         if let Some(anchor) = event.anchor_id() {
@@ -121,9 +125,10 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
     fn untagged(&self, text: &str, style: &ScalarStyle, span: Span) -> Result<Value, String> {
         match style {
             ScalarStyle::Plain { .. } => plain(text),
-            // The parser ends a block with a line break even if the file has none.
+            // The parser ends a block scalar with a line break even if the file ends without one.
+            // etcd's reader adds none, so it is removed.
             ScalarStyle::Literal { .. } | ScalarStyle::Folded { .. }
-                if self.open_end == Some(span.end.index()) =>
+                if self.unterminated_end == Some(span.end.index()) =>
             {
                 Ok(text.strip_suffix('\n').unwrap_or(text).into())
             }
@@ -133,6 +138,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
 
     fn alias(&mut self, anchor: Option<usize>) -> Result<Value, String> {
         let value = anchor.and_then(|anchor| self.anchors.get(&anchor));
+        // An anchor is recorded only once its value is complete.
         let value = value.ok_or("an anchor's value contains itself")?;
         self.aliased_bytes += value.to_string().len();
         if self.aliased_bytes > ALIASED_BYTES_MAX {
@@ -141,7 +147,8 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
         Ok(value.clone())
     }
 
-    /// Reads pairs in order. Even merged keys override earlier ones.
+    /// Reads the pairs of a mapping. A later key overrides an earlier one, even if a merge key
+    /// (`<<`) brings it in.
     fn mapping(&mut self) -> Result<Map<String, Value>, String> {
         let mut map = Map::new();
         while let Some((event, span)) = self.next()? {
@@ -151,6 +158,7 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
             let value = self.node()?.unwrap_or_default();
             if is_merge {
                 let sources = if let Value::Array(all) = value { all } else { vec![value] };
+                // In a list of maps to merge, the first has precedence, so it is applied last.
                 for source in sources.into_iter().rev() {
                     let Value::Object(source) = source else {
                         return Err(at("only maps can be merged"));

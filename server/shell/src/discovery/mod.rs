@@ -90,8 +90,10 @@ struct Registry<'a> {
     is_v2: bool,
     /// The addresses of the registry.
     endpoints: &'a [String],
-    /// The name of this cluster in the registry, which goes into its member IDs.
-    cluster: &'a str,
+    /// The name of this cluster in the registry, which goes into its member IDs. In v2, it is the
+    /// discovery URL.
+    discovery_token: &'a str,
+    /// The prefix of this cluster's keys in v3. In v2, keys are relative to the discovery URL.
     prefix: String,
     /// The auth token, if the registry requires one.
     auth_token: Option<String>,
@@ -106,52 +108,56 @@ struct Entry {
 impl<'a> Registry<'a> {
     fn new(config: &'a Config, log: &'a dyn Fn(LogLine)) -> Registry<'a> {
         let is_v2 = !config.discovery.is_empty();
-        let (endpoints, cluster) = if is_v2 {
+        let (endpoints, discovery_token) = if is_v2 {
             (std::slice::from_ref(&config.discovery), &config.discovery)
         } else {
             (&config.discovery_endpoints[..], &config.discovery_token)
         };
-        let prefix = format!("/_etcd/registry/{cluster}");
+        let prefix = format!("/_etcd/registry/{discovery_token}");
         let tls = Tls::of_registry(config);
-        Registry { config, log, tls, is_v2, endpoints, cluster, prefix, auth_token: None }
+        Registry { config, log, tls, is_v2, endpoints, discovery_token, prefix, auth_token: None }
     }
 
     /// Adds the discovery token and endpoints to a log line.
     fn with_registry(&self, line: LogLine) -> LogLine {
-        line.with("discovery-token", self.cluster)
+        line.with("discovery-token", self.discovery_token)
             .with("discovery-endpoints", self.endpoints.join(","))
     }
 
-    /// The first members to register, up to the configured size, form the cluster.
+    /// Does the work of `founders`. The first members to register, up to the configured size, form
+    /// the cluster.
     fn join(&mut self) -> Result<String, String> {
         let urls = self.config.initial_advertise_peer_urls.iter().map(String::as_str);
         let urls = url::print(&url::parse_list(urls).map_err(|error| error.to_string())?);
         if self.is_v2 && !self.config.flags.text("discovery-proxy").is_empty() {
             return Err("--discovery-proxy is not supported".to_owned());
         }
-        let id = bootstrap_member_id(&urls, self.cluster);
-        let members = if self.is_v2 { "/".to_owned() } else { format!("{}/members/", self.prefix) };
-        let own_key = format!("{members}{id}");
+        let id = bootstrap_member_id(&urls, self.discovery_token);
+        let directory =
+            if self.is_v2 { "/".to_owned() } else { format!("{}/members/", self.prefix) };
+        let own_key = format!("{directory}{id}");
         let pairs: Vec<String> =
             urls.iter().map(|url| format!("{}={url}", self.config.name)).collect();
-        let size = self.size()?;
-        let mut seen = 0;
+        let size = self.read_size()?;
+        let mut last_logged_count = 0;
         loop {
-            let mut founders = if self.is_v2 { self.read_v2("") } else { self.range(&members)? };
+            let mut founders = if self.is_v2 { self.read_v2("") } else { self.range(&directory)? };
             founders.truncate(size);
             let is_founder = founders.iter().any(|entry| entry.key == own_key);
-            match (is_founder, founders.len() == size) {
+            let is_full = founders.len() == size;
+            match (is_founder, is_full) {
                 (true, true) => {
                     let founders = founders.into_iter().map(|entry| entry.value);
                     return Ok(founders.collect::<Vec<_>>().join(","));
                 }
                 (false, true) => return Err("cluster is full".to_owned()),
+                // Others may register first, so only the next read shows whether this member is in.
                 (false, false) => self.register(&own_key, &pairs.join(",")),
                 (true, false) => {
-                    if founders.len() > seen {
-                        seen = founders.len();
+                    if founders.len() > last_logged_count {
+                        last_logged_count = founders.len();
                         let line = LogLine::info("waiting for others to register");
-                        let line = self.with_registry(line).with("registered", seen);
+                        let line = self.with_registry(line).with("registered", last_logged_count);
                         (self.log)(line.with("size", size));
                     }
                     sleep(POLL_INTERVAL);
@@ -161,7 +167,7 @@ impl<'a> Registry<'a> {
     }
 
     /// Reads the size of the initial cluster.
-    fn size(&mut self) -> Result<usize, String> {
+    fn read_size(&mut self) -> Result<usize, String> {
         let found = if self.is_v2 {
             self.read_v2("/_config/size")
         } else {
@@ -215,7 +221,7 @@ impl<'a> Registry<'a> {
 
     /// Retries until an endpoint responds, as etcd does: members may start before the registry.
     fn retry(&mut self, attempt: impl Fn(&mut Self, &str) -> io::Result<Value>) -> Value {
-        let mut tries = 0;
+        let mut exponent = 0;
         loop {
             for endpoint in self.endpoints {
                 match attempt(self, endpoint) {
@@ -229,8 +235,8 @@ impl<'a> Registry<'a> {
                     }
                 }
             }
-            tries = BACKOFF_EXPONENT_MAX.min(tries + 1);
-            let pause = Duration::from_secs(1 << tries);
+            exponent = BACKOFF_EXPONENT_MAX.min(exponent + 1);
+            let pause = Duration::from_secs(1 << exponent);
             let line = LogLine::warn("retry connecting to discovery service");
             (self.log)(self.with_registry(line).with("backoff", format!("{pause:?}")));
             sleep(pause);
@@ -240,6 +246,7 @@ impl<'a> Registry<'a> {
     /// Authenticates if a user is configured and no token is cached.
     fn log_in(&mut self, endpoint: &str) -> io::Result<()> {
         let flags = &self.config.flags;
+        // Without `--discovery-password`, the user may be given as `name:password`.
         let (user, password) = match flags.text("discovery-user").split_once(':') {
             Some(both) if flags.text("discovery-password").is_empty() => both,
             _ => (flags.text("discovery-user"), flags.text("discovery-password")),
@@ -253,6 +260,8 @@ impl<'a> Registry<'a> {
         Ok(())
     }
 
+    /// Sends one request to the JSON gateway. An endpoint without a scheme gets the one that
+    /// `--discovery-insecure-transport` selects.
     fn call(&self, endpoint: &str, path: &str, request: &Value) -> io::Result<Value> {
         let scheme =
             if self.config.flags.is_on("discovery-insecure-transport") { "http" } else { "https" };

@@ -146,7 +146,7 @@ impl Roots {
         subjects.insert(leaf.subject.as_raw());
         let roots = self.parse_named(subjects);
         let store = roots.iter().cloned().collect();
-        let signatures = Signatures::default();
+        let signatures = SignatureChecker::default();
         let validator =
             Validator::with_policy_and_backend(store, Rules { usage, now }, &signatures);
         let Err(failures) = validator.validate(leaf, &intermediates.iter().cloned().collect())
@@ -206,11 +206,12 @@ impl Roots {
 
 /// Checks signatures for the path builder, up to `SIGNATURES_MAX`, which bounds its search.
 #[derive(Debug, Default)]
-struct Signatures {
-    checked: AtomicUsize,
+struct SignatureChecker {
+    /// How many checks the path builder has asked for.
+    attempts: AtomicUsize,
 }
 
-impl SignatureVerifier for Signatures {
+impl SignatureVerifier for SignatureChecker {
     fn verify_signature(
         &self,
         algorithm: &AlgorithmIdentifier<'_>,
@@ -218,8 +219,8 @@ impl SignatureVerifier for Signatures {
         message: &[u8],
         signature: &[u8],
     ) -> Result<(), CryptoError> {
-        let checked_before = self.checked.fetch_add(1, Ordering::Relaxed);
-        let is_valid = checked_before < SIGNATURES_MAX
+        let earlier_attempts = self.attempts.fetch_add(1, Ordering::Relaxed);
+        let is_valid = earlier_attempts < SIGNATURES_MAX
             && Algorithm::of(algorithm).is_ok_and(|known| known.verifies(key, message, signature));
         if is_valid { Ok(()) } else { Err(CryptoError::VerificationFailed) }
     }

@@ -20,8 +20,9 @@ impl Countdown {
         self.0 == 0
     }
 
-    /// Counts down by `step` for one certificate, and then applies that certificate's own `limit`.
-    fn pass(&mut self, step: u32, limit: Option<u32>) {
+    /// Counts down by `step` for one certificate. That certificate's own `limit` can then shorten
+    /// the countdown, but never extend it (section 6.1.4, steps h to j).
+    fn advance(&mut self, step: u32, limit: Option<u32>) {
         self.0 = self.0.saturating_sub(step).min(limit.unwrap_or(u32::MAX));
     }
 }
@@ -32,9 +33,9 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let [leaf, intermediates @ .., _] = chain else { return true };
     // The RFC's state: `explicit_policy`, `policy_mapping`, `inhibit_anyPolicy`, and the lowest
     // level of `valid_policy_tree`.
-    let mut explicit = Countdown::NEVER;
-    let mut mapping = Countdown::NEVER;
-    let mut any = Countdown::NEVER;
+    let mut until_required = Countdown::NEVER;
+    let mut until_no_mapping = Countdown::NEVER;
+    let mut until_no_any = Countdown::NEVER;
     let mut valid = BTreeSet::from([ANY]);
     // Go drops the tree at the first CA without policies. From there on it no longer rejects
     // mappings of anyPolicy.
@@ -42,14 +43,14 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     for authority in intermediates.iter().rev() {
         has_tree &= extension!(authority, CertificatePolicies).is_some_and(|list| !list.is_empty());
         // A self-issued certificate does not count, and may always assert anyPolicy.
-        let (step, any_here) =
-            if is_self_issued(authority) { (0, &Countdown::NEVER) } else { (1, &any) };
-        valid = narrow(valid, authority, any_here);
+        let (step, until_no_any_here) =
+            if is_self_issued(authority) { (0, &Countdown::NEVER) } else { (1, &until_no_any) };
+        valid = narrow(valid, authority, until_no_any_here);
 
         // Replace each mapped policy, or drop it if mapping is inhibited (section 6.1.4).
         let pairs = extension!(authority, PolicyMappings).map_or(&[][..], |list| &list.mappings);
         let mut mapped = Vec::new();
-        if !mapping.has_ended() {
+        if !until_no_mapping.has_ended() {
             for pair in pairs {
                 let from = pair.issuer_domain_policy.as_bytes();
                 let to = pair.subject_domain_policy.as_bytes();
@@ -67,30 +68,33 @@ pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
         valid.extend(mapped);
 
         let constraints = extension!(authority, PolicyConstraints);
-        explicit.pass(step, constraints.and_then(|rules| rules.require_explicit_policy));
-        mapping.pass(step, constraints.and_then(|rules| rules.inhibit_policy_mapping));
-        any.pass(step, extension!(authority, InhibitAnyPolicy).map(|rules| rules.skip_certs));
+        until_required.advance(step, constraints.and_then(|rules| rules.require_explicit_policy));
+        until_no_mapping.advance(step, constraints.and_then(|rules| rules.inhibit_policy_mapping));
+        until_no_any
+            .advance(step, extension!(authority, InhibitAnyPolicy).map(|rules| rules.skip_certs));
     }
-    explicit.pass(
+    until_required.advance(
         1,
         extension!(leaf, PolicyConstraints).and_then(|rules| rules.require_explicit_policy),
     );
-    !explicit.has_ended() || !narrow(valid, leaf, &any).is_empty()
+    !until_required.has_ended() || !narrow(valid, leaf, &until_no_any).is_empty()
 }
 
+/// Whether `policy` is valid, either by name or through anyPolicy.
 fn admits(valid: &BTreeSet<&[u8]>, policy: &[u8]) -> bool {
     valid.contains(policy) || valid.contains(ANY)
 }
 
-/// The policies that stay valid through a certificate. `any` says whether it may assert anyPolicy.
+/// The policies that stay valid through a certificate. If it asserts anyPolicy before
+/// `until_no_any` has ended, all of them do.
 fn narrow<'a>(
     valid: BTreeSet<&'a [u8]>,
     certificate: &'a Certificate<'_>,
-    any: &Countdown,
+    until_no_any: &Countdown,
 ) -> BTreeSet<&'a [u8]> {
     let listed = extension!(certificate, CertificatePolicies).into_iter().flatten();
     let mut asserted: BTreeSet<_> = listed.map(|policy| policy.policy_id.as_bytes()).collect();
-    let keeps_all = asserted.remove(ANY) && !any.has_ended();
+    let keeps_all = asserted.remove(ANY) && !until_no_any.has_ended();
     asserted.retain(|policy| admits(&valid, policy));
     if keeps_all {
         asserted.extend(valid);

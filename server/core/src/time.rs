@@ -33,7 +33,8 @@ impl Monotonic {
     }
 
     /// For a periodic timer that is due at this time, the first tick after `now`. Missed ticks are
-    /// skipped, and the timer keeps its phase. `interval` must not be zero.
+    /// skipped, and the timer keeps its phase. `now` must not be before this time, and `interval`
+    /// must not be zero.
     pub(crate) fn tick_after(self, now: Monotonic, interval: Duration) -> Monotonic {
         let into_interval = now.since(self).as_nanos() % interval.as_nanos();
         now.after(interval - Duration::from_nanos(into_interval as u64))

@@ -116,7 +116,8 @@ impl Reader for OsReader {
         self.0.read_exact_at(buffer, offset)
     }
 
-    /// Always fails on a file system without `RWF_NOWAIT`, whose values are then read by workers.
+    /// Reads only from the page cache. On a file system without `RWF_NOWAIT`, this always returns
+    /// false, so that a worker thread reads the value instead.
     fn read_cached(&self, offset: u64, buffer: &mut [u8]) -> bool {
         let len = buffer.len();
         preadv2(&self.0, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) == Ok(len)
@@ -185,6 +186,7 @@ impl File for OsFile {
     }
 
     fn set_len(&mut self, len: u64) -> io::Result<()> {
+        // Truncation discards the mapped pages beyond the new end, even their private copies.
         if len <= self.len()? {
             for mapping in self.mapped() {
                 mapping.detach();

@@ -55,7 +55,8 @@ fn ignore_signals() {
     for signal in
         named.into_iter().chain([rustix::process::Signal::POWER.as_raw()]).chain(real_time)
     {
-        // If the system lacks the signal, nobody can send it.
+        // The handler sets a flag that nobody reads. If registering fails, the system lacks the
+        // signal, and nobody can send it.
         let _ = signal_hook::flag::register(signal, std::sync::Arc::default());
     }
 }
@@ -68,7 +69,8 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         eprintln!("{line}");
         return ExitCode::FAILURE;
     }
-    // These lines wait for the configured log. If there is none, they go to a default one.
+    // The flags configure the log, so lines are collected until it is open. If the flags are
+    // invalid, the lines go to standard error.
     let mut log_lines = Vec::new();
     let command = parse_arguments(arguments, environment, socket::default_host, &mut log_lines);
     let config = match command {
@@ -88,6 +90,8 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
         Ok(config) => config,
         Err(error) => {
             let lines = error.lines();
+            // An error without log lines is one that etcd prints as plain text, such as a command
+            // line that cannot be parsed.
             if lines.is_empty() {
                 eprintln!("{error}\n{}{}", arguments::USAGE, arguments::hint(&error.text));
             }

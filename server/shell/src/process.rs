@@ -68,14 +68,15 @@ pub struct Process {
     connections_max: usize,
     /// How soon to retry accepting connections left in the backlog.
     accept_retry_in: Option<Duration>,
+    /// Whether the process has begun to serve clients. From then on, it shuts down gracefully.
     is_ready: bool,
     /// The last signal that asked the process to stop.
     signal: Option<i32>,
 }
 
 /// How many connection slots a port must leave free. As slots run out, clients are refused first,
-/// then metrics scrapes, then peers. The last slots are kept for outbound dials. The numbers are
-/// chosen margins, of which only the order matters.
+/// then metrics scrapes, then peers. The last slots are kept for outbound dials. Larger margins
+/// protect the more important connections better, but leave fewer slots for clients.
 fn reserved_slots(port: Port) -> usize {
     match port {
         Port::Peers => 50,
@@ -184,6 +185,8 @@ impl Process {
         }
     }
 
+    /// Accepts a bounded number of connections from the listener at `index`. If the node does not
+    /// serve that port yet, they stay in the backlog until `accept_all` runs.
     fn accept_from(&mut self, index: usize) {
         let (port, _) = self.event_sources.listeners[index];
         if !self.node.accepts(port) {
@@ -298,6 +301,7 @@ impl Process {
         let workers = &self.event_sources.workers;
         match action {
             NodeAction::Connect { connection, host, port, is_secure, is_unix } => {
+                // The URL of a Unix socket has the same form, and `host:port` is then its path.
                 let address = format!("{host}:{port}");
                 let dial = Dial { connection, host, port, is_secure };
                 if is_unix {
@@ -350,6 +354,7 @@ impl Process {
 
     /// Starts serving clients.
     fn became_ready(&mut self) {
+        // A signal has arrived first, so `run` ends the process after this turn.
         if self.signal.is_some() {
             return;
         }
@@ -432,6 +437,7 @@ impl Process {
     /// Starts the member once the data directory is read.
     fn start_member(&mut self, opened: Result<DiskImage, OpenError>) {
         self.node.opened(opened, self.seed, self.clock.now());
+        // Metrics need a member. There is none if the data directory was refused.
         if self.node.member().is_none() {
             return;
         }

@@ -38,7 +38,9 @@ use crate::telemetry::collector::Collector;
 use crate::telemetry::metered;
 use crate::telemetry::profile;
 
-/// The queues of slow work, with the name and the number of their threads.
+/// The queues of slow work, with the name and the number of their threads. All later entries wait
+/// for the job of an entry, so that queue needs only one. In the others, a second thread keeps one
+/// slow job from blocking the queue, and more would take CPU time from the event loop.
 const HELPERS: [(WorkQueue, &str, usize); 4] = [
     (WorkQueue::Entries, "entries", 1),
     (WorkQueue::Passwords, "passwords", 2),

@@ -10,6 +10,7 @@ use detcd_tls::Session;
 pub struct BlockingStream {
     session: Session,
     socket: TcpStream,
+    /// Plaintext that is decrypted but not yet read.
     input: BytesMut,
 }
 
@@ -59,6 +60,7 @@ impl Write for BlockingStream {
         Ok(taken)
     }
 
+    /// Sends the records that the session has queued, which `encrypt` yields even for no plaintext.
     fn flush(&mut self) -> io::Result<()> {
         self.write(&[]).map(drop)
     }

@@ -1,6 +1,6 @@
 //! Resolves host names with the system's resolver, to dial peers and to compare peer URLs. Each
-//! dialed host has at most one lookup in flight, on its own thread, so that constant redials of a
-//! dead peer do not delay other lookups. Nothing is cached.
+//! dialed host and port has at most one lookup in flight, on its own thread, so that constant
+//! redials of a dead peer do not delay other lookups. Nothing is cached.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -80,6 +80,7 @@ impl Resolver {
         let name = (dial.host.clone(), dial.port.clone());
         let waiting = self.waiting.entry(name.clone()).or_default();
         waiting.push(dial);
+        // An earlier dial has already started the lookup.
         if waiting.len() > 1 {
             return;
         }

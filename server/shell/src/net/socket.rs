@@ -212,7 +212,8 @@ impl Stream {
         }
     }
 
-    /// Writes until the socket would block. Returns the number of bytes written.
+    /// Writes until `output` is empty or the socket would block, which clears `may_write`. Returns
+    /// the number of bytes written.
     fn fill(&mut self, output: &mut Outbox, may_write: &mut bool) -> io::Result<usize> {
         let mut written = 0;
         while *may_write && !output.is_empty() {
@@ -251,8 +252,10 @@ impl Outbox {
     /// Marks `bytes` bytes as written.
     pub fn advance(&mut self, bytes: usize) {
         self.written += bytes;
+        // A small buffer is reused. A large one is freed, so that an idle connection does not keep
+        // the memory of its largest response.
         if self.is_empty() && self.written > READ_BYTES {
-            *self = Outbox::default(); // Free a large buffer.
+            *self = Outbox::default();
         }
     }
 
@@ -282,6 +285,8 @@ pub struct Socket {
     unsent: Outbox,
     /// Bytes received but not yet consumed.
     pub input: BytesMut,
+    /// Readiness is edge-triggered, so these two remember an event until a read has drained the
+    /// socket or a write has filled it.
     may_read: bool,
     may_write: bool,
     /// The remote end has closed its write side; EOF follows the remaining data.
@@ -360,7 +365,9 @@ impl Socket {
         self.tls.as_ref()?.common_name()
     }
 
-    /// Admits the connection after the handshake, or returns the DNS lookup needed first.
+    /// Admits the connection after the handshake, or returns the DNS lookup needed first. `None`
+    /// also results while the handshake or the lookup is in progress, so only the absence of
+    /// `caller` shows that the connection is admitted.
     ///
     /// # Errors
     ///

@@ -203,6 +203,7 @@ impl Sockets {
         while self.next_deadline() <= now.monotonic
             && let Some((_, number, awaited)) = self.deadlines.pop_first()
         {
+            // A lingering socket that still exists has not been closed by the remote end.
             let is_pending = |socket: &Socket| awaited == Awaited::Close || socket.is_handshaking();
             if self.sockets.get(&number).is_some_and(is_pending) {
                 self.close_and_report(node, number, "i/o timeout", now);
@@ -216,6 +217,7 @@ impl Sockets {
         let now = clock.now();
         let readable = std::mem::take(&mut self.readable);
         // Clients must wait if the member is behind with its inputs, or once the time is used up.
+        // The time limit spares the first connection, so that every turn makes progress.
         let mut defers_clients = node.core.is_behind();
         for (index, number) in in_turn(&readable, self.next_reader).enumerate() {
             if !defers_clients
@@ -252,6 +254,7 @@ impl Sockets {
         }
     }
 
+    /// Reads from one connection, advances its TLS detection and admission, and delivers its input.
     fn read_from(&mut self, number: u32, node: &mut Node, now: Now) {
         let Some(socket) = self.sockets.get_mut(&number) else { return };
         if !node.wants_read(number) && !socket.is_lingering {
@@ -325,6 +328,7 @@ impl Sockets {
         let now = clock.now();
         let mut writable = node.take_touched();
         writable.append(&mut self.writable);
+        // Output that is still to be encoded takes time, so it goes straight to the backlog.
         self.backlogged.extend(writable.iter().filter(|number| node.is_encoding(**number)));
         writable.retain(|number| !self.backlogged.contains(number));
         // The connections split the byte budget evenly, but each gets at least `READ_BYTES` and at
@@ -355,6 +359,7 @@ impl Sockets {
                 break;
             }
             self.backlogged.remove(&number);
+            // Encoding costs time for each byte, so such a connection gets the smallest share.
             let share = if node.is_encoding(number) { READ_BYTES } else { share };
             total += self.write_to(number, share, node, now);
         }

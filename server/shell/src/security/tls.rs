@@ -111,7 +111,8 @@ impl Tls {
         }
     }
 
-    /// The configuration for connections to the discovery registry.
+    /// The configuration for connections to the discovery registry. It serves only `connect`, so of
+    /// the fields that it takes from the client side, only the cipher policy has an effect.
     pub fn of_registry(config: &Config) -> Tls {
         let text = |name: &str| config.flags.text(name).to_owned();
         Tls {
@@ -162,6 +163,7 @@ impl Tls {
     ///
     /// If the revocation list is configured, but unreadable or malformed.
     pub fn revoked(&self) -> io::Result<Revoked> {
+        // The list applies only to callers' certificates, so it is unused if none are required.
         if self.crl_path.is_empty() || !self.requires_client_cert {
             return Ok(Revoked::default());
         }

@@ -71,7 +71,8 @@ struct MeteredFile {
 }
 
 /// Wraps a file if it is a WAL segment or an incoming database. New segments are created as
-/// `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1.
+/// `<n>.tmp`, and incoming databases as `tmp<n>`, counting from 1. `tmp0` is the empty database
+/// that a new member creates for itself, and is not timed.
 fn wrap(file: Box<dyn File>, path: &Path) -> Box<dyn File> {
     let name = path.rsplit_once('/').map_or(path, |(_, name)| name);
     let number = |digits: Option<&str>| digits?.parse::<u64>().ok();

@@ -17,6 +17,7 @@ pub fn process_metrics(request: MetricsRequest) -> String {
         MetricsRequest::Metrics => metrics(),
         MetricsRequest::Variables => variables(),
         MetricsRequest::CommandLine => arguments().join("\0"),
+        // A profile takes time, so `Sockets` hands it to a thread and never calls this for it.
         MetricsRequest::Profile(_) => String::new(),
     }
 }

@@ -49,7 +49,8 @@ fn parse_version(text: &str) -> Result<CompatVersion, &'static str> {
     CompatVersion::from_name(text).ok_or("expected 3.5, 3.6 or 3.7")
 }
 
-/// The value of `--write-out`.
+/// The value of `--write-out`. Only the commands that print a result parse it, and a bad value has
+/// an exit code of its own, so clap does not check it.
 #[derive(Clone, Copy, Debug)]
 enum WriteOut {
     Simple,
@@ -73,6 +74,8 @@ impl WriteOut {
     }
 }
 
+// Positional arguments are lists even where exactly one is needed, so that `usage` can report a
+// wrong count with the text and exit code of `etcdutl`.
 #[derive(Debug, Subcommand)]
 enum Command {
     /// Manage snapshot files.

@@ -53,6 +53,7 @@ impl From<Error> for Failure {
             (ErrorKind::InvalidValue, _) if value.is_empty() => {
                 format!("flag needs an argument: {flag}")
             }
+            // The only positional argument that clap validates is the shell of `completion`.
             (ErrorKind::InvalidValue, _) if !flag.starts_with('-') => {
                 format!("invalid argument {value:?} for \"detcdutl completion\"")
             }
@@ -65,7 +66,7 @@ impl From<Error> for Failure {
     }
 }
 
-/// Extracts `--rev` from `--rev <REV>`.
+/// Extracts the flag from clap's usage text, such as `--rev <REV>` or `--force[=<FORCE>]`.
 fn flag_name(usage: &str) -> &str {
     usage.split([' ', '[']).next().unwrap_or(usage)
 }

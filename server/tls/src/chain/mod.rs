@@ -58,7 +58,8 @@ pub struct Rejection {
 }
 
 impl From<String> for Rejection {
-    /// A rejection with the alert `bad_certificate`.
+    /// A rejection with the general alert `bad_certificate`, which `rustls` sends for
+    /// `BadEncoding`.
     fn from(text: String) -> Rejection {
         Rejection { alert: CertificateError::BadEncoding, text }
     }
@@ -95,7 +96,7 @@ impl Roots {
     pub fn of_system(certificates: &[impl AsRef<[u8]>]) -> Roots {
         let mut roots = Roots { path: None, by_subject: BTreeMap::new() };
         for der in certificates {
-            // One bad_certificate certificate of the system must not make the others unusable.
+            // One malformed certificate of the system must not make the others unusable.
             let _ = roots.add(der.as_ref());
         }
         roots
@@ -143,6 +144,7 @@ impl Roots {
         // Parse only the trusted certificates that could end a path, and search for one.
         let issuers: BTreeSet<_> = presented.iter().map(|link| link.issuer.as_raw()).collect();
         let mut subjects = issuers.clone();
+        // The leaf itself may be trusted.
         subjects.insert(leaf.subject.as_raw());
         let roots = self.parse_named(subjects);
         let store = roots.iter().cloned().collect();
@@ -187,6 +189,7 @@ impl Roots {
                 );
             }
         }
+        // Chains are usually presented in order, so the last link is the one that lacks an issuer.
         let top = issued().next_back().unwrap_or(&presented[0]);
         let cause = match self.by_subject.get(top.issuer.as_raw()) {
             Some(_) => {
@@ -325,6 +328,7 @@ fn check_alone(certificate: &Certificate<'_>, now: Wall) -> Result<(), String> {
 /// Checks that the certificate at `at` may sign the one before it.
 fn check_issuer(chain: &[&Certificate<'_>], at: usize) -> Result<(), String> {
     let issuer = chain[at];
+    // These are the CAs between the issuer and the leaf. Go counts self-issued ones too.
     let intermediates = at - 1;
     let basic = extension!(issuer, BasicConstraints);
     // Before version 3, nothing could mark a CA: being trusted is enough.

@@ -93,7 +93,7 @@ impl ClientConnection {
     }
 
     /// Whether the protocol is still undetected.
-    pub fn is_new(&self) -> bool {
+    pub fn is_undetected(&self) -> bool {
         matches!(self.protocol, Protocol::None(_)) && !self.is_rejected
     }
 
@@ -252,10 +252,10 @@ impl ClientConnection {
 
     /// Processes received bytes. What is not consumed stays in `bytes`, and must be passed again.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
-        if self.is_new() {
+        if self.is_undetected() {
             self.detect_protocol(bytes);
         }
-        if self.is_new() {
+        if self.is_undetected() {
             return;
         }
         match &mut self.protocol {

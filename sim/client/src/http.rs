@@ -139,7 +139,7 @@ impl Codec {
     /// Converts an event. The call in flight is taken out, and put back unless the event ends it.
     fn frame(&mut self, event: Captured) -> Result<Option<ServerFrame>, Unreadable> {
         Ok(match (event, self.call.take()) {
-            (Captured::Last, call) => {
+            (Captured::Closing, call) => {
                 self.call = call;
                 self.is_closing = true;
                 Some(ServerFrame::GoAway)

@@ -150,7 +150,7 @@ impl GatewayCapture {
                 if head.is_last()
                     && let Some(call) = self.unanswered.front()
                 {
-                    events.push((call.number, Captured::Last));
+                    events.push((call.number, Captured::Closing));
                 }
             }
             if let Some(Call { number, gateway: Some(gateway) }) = self.unanswered.front() {

@@ -32,7 +32,7 @@ pub enum Captured {
     /// The status and body of the response to a request for no method, such as `/health`.
     Page(u16, Bytes),
     /// The server will close the connection after its response.
-    Last,
+    Closing,
 }
 
 /// Events, each with the number of its call. Events may follow the end of a call, including a

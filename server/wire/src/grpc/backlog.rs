@@ -81,7 +81,7 @@ impl Backlog {
 
     /// Decides how much space a new call needs, and whether it must wait for that space.
     pub fn claim(&mut self, request: &Request, unsent: usize) -> Claim {
-        let bytes = max_values(request).min(LIST_MESSAGES) * self.message_bytes;
+        let bytes = estimated_values(request).min(LIST_MESSAGES) * self.message_bytes;
         let lane = self.lane(bytes);
         let is_waiting = match bytes {
             // A read, or a write that returns no value, reserves nothing. It takes no space from
@@ -122,7 +122,7 @@ pub(super) fn is_repeatable(request: &Request) -> bool {
 
 /// How many values the response to a write may hold. Reads count as 0, because they can be
 /// repeated.
-fn max_values(request: &Request) -> usize {
+fn estimated_values(request: &Request) -> usize {
     match request {
         Request::Put(put) => usize::from(put.prev_kv),
         Request::DeleteRange(delete) => deleted_values(delete),

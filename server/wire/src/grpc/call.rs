@@ -226,9 +226,9 @@ impl Call {
     }
 
     /// Buffered bytes of an incomplete message, and of a request that waits.
-    pub fn unfinished(&self) -> usize {
+    pub fn buffered_bytes(&self) -> usize {
         let waiting = self.request.as_ref().filter(|_| self.claim.is_waiting);
-        self.messages.unfinished() + waiting.map_or(0, Bytes::len)
+        self.messages.buffered_bytes() + waiting.map_or(0, Bytes::len)
     }
 
     /// Passes the request of a unary call to the member.

@@ -18,15 +18,15 @@ pub(super) struct Calls {
     calls: BTreeMap<u32, Box<Call>>,
     /// Deadlines, and the streams of their calls.
     deadlines: BTreeSet<(Monotonic, u32)>,
-    /// The sum of `Call::unfinished`: bytes of incomplete messages, and of requests that wait.
-    pub unfinished: usize,
+    /// The sum of `Call::buffered_bytes`: bytes of incomplete messages, and of requests that wait.
+    pub buffered_bytes: usize,
     /// The buffer space that the calls have reserved for their responses, or are waiting for.
     pub backlog: Backlog,
 }
 
 impl Calls {
     pub fn new(backlog: Backlog) -> Calls {
-        Calls { calls: BTreeMap::new(), deadlines: BTreeSet::new(), unfinished: 0, backlog }
+        Calls { calls: BTreeMap::new(), deadlines: BTreeSet::new(), buffered_bytes: 0, backlog }
     }
 
     pub fn is_empty(&self) -> bool {
@@ -34,13 +34,13 @@ impl Calls {
     }
 
     /// The caller must not change the call's deadline or claim, which are indexed here, and must
-    /// apply any change of `Call::unfinished` to `unfinished`.
+    /// apply any change of `Call::buffered_bytes` to `buffered_bytes`.
     pub fn get_mut(&mut self, stream: u32) -> Option<&mut Call> {
         self.calls.get_mut(&stream).map(Box::as_mut)
     }
 
     pub fn insert(&mut self, stream: u32, call: Box<Call>) {
-        self.unfinished += call.unfinished();
+        self.buffered_bytes += call.buffered_bytes();
         self.backlog.add(stream, call.claim);
         self.deadlines.extend(call.deadline.map(|at| (at, stream)));
         let replaced = self.calls.insert(stream, call);
@@ -49,13 +49,13 @@ impl Calls {
 
     pub fn remove(&mut self, stream: u32) -> Option<Box<Call>> {
         let call = self.calls.remove(&stream)?;
-        self.unfinished -= call.unfinished();
+        self.buffered_bytes -= call.buffered_bytes();
         self.backlog.remove(stream, call.claim);
         if let Some(at) = call.deadline {
             let was_indexed = self.deadlines.remove(&(at, stream));
             assert!(was_indexed, "a call keeps its deadline");
         }
-        assert!(self.unfinished == 0 || !self.is_empty(), "buffered bytes have a call");
+        assert!(self.buffered_bytes == 0 || !self.is_empty(), "buffered bytes have a call");
         Some(call)
     }
 
@@ -67,9 +67,9 @@ impl Calls {
         let claim = self.backlog.claim(&request, unsent);
         self.backlog.add(stream, claim);
         if claim.is_waiting {
-            self.unfinished -= call.unfinished();
+            self.buffered_bytes -= call.buffered_bytes();
             call.delay(claim.bytes);
-            self.unfinished += call.unfinished();
+            self.buffered_bytes += call.buffered_bytes();
             return None;
         }
         call.claim = claim;

@@ -78,7 +78,7 @@ impl Framed {
     /// # Errors
     ///
     /// `ResourceExhausted` above 2 GiB, as in etcd.
-    pub fn checked(self) -> Result<Framed, Status> {
+    pub fn check_size(self) -> Result<Framed, Status> {
         let bytes = self.len() - PREFIX_BYTES;
         if bytes <= MESSAGE_MAX {
             return Ok(self);
@@ -181,7 +181,7 @@ impl Messages {
     }
 
     /// Buffered bytes of an incomplete message.
-    pub fn unfinished(&self) -> usize {
+    pub fn buffered_bytes(&self) -> usize {
         self.buffer.len()
     }
 
@@ -236,7 +236,7 @@ fn frame_whole(message: &impl prost::Message, length: usize) -> Bytes {
 }
 
 /// The prefix of an uncompressed message. The length is valid only up to `MESSAGE_MAX`, which
-/// `Framed::checked` tests.
+/// `Framed::check_size` tests.
 pub(super) fn uncompressed_prefix(bytes: usize) -> [u8; PREFIX_BYTES] {
     let [a, b, c, d] = (bytes as u32).to_be_bytes();
     [PLAIN, a, b, c, d]
@@ -292,7 +292,7 @@ mod tests {
                         seen.push(message);
                     }
                 }
-                assert_eq!(messages.unfinished(), 0);
+                assert_eq!(messages.buffered_bytes(), 0);
                 let seen: Vec<_> = seen.into_iter().map(PutRequest::decode).collect();
                 assert_eq!(seen, [Ok(put()), Ok(put())], "in parts of {size}");
             }
@@ -323,7 +323,7 @@ mod tests {
 
     #[test]
     fn no_response_exceeds_two_gibibytes() {
-        let checked = |bytes| Framed::of_parts(bytes, std::iter::empty()).checked();
+        let checked = |bytes| Framed::of_parts(bytes, std::iter::empty()).check_size();
         assert!(checked(MESSAGE_MAX).is_ok());
         assert_eq!(checked(MESSAGE_MAX + 1).unwrap_err().code, Code::ResourceExhausted);
     }

@@ -78,7 +78,7 @@ pub const STREAMS_MAX: u32 = 1 << 17;
 
 /// Two limits of a connection, in multiples of the maximum message size. Calls fail once incomplete
 /// and delayed requests exceed it, and lists are delayed once unsent responses exceed it.
-const KEPT_MESSAGES_MAX: usize = 512;
+const BUFFERED_MESSAGES_MAX: usize = 512;
 
 /// After decompressing this many bytes, a connection waits for the node's next step. The data of
 /// one socket read may expand a thousandfold.
@@ -115,8 +115,8 @@ pub struct GrpcSettings {
 }
 
 impl GrpcSettings {
-    fn kept_max(&self) -> usize {
-        KEPT_MESSAGES_MAX.saturating_mul(self.message_bytes)
+    fn buffered_bytes_max(&self) -> usize {
+        BUFFERED_MESSAGES_MAX.saturating_mul(self.message_bytes)
     }
 
     /// Reads the server's flags.
@@ -199,7 +199,7 @@ impl GrpcConnection {
             settings,
             caller,
             http: h2::Connection::new(limits),
-            calls: Calls::new(Backlog::new(settings.message_bytes, settings.kept_max())),
+            calls: Calls::new(Backlog::new(settings.message_bytes, settings.buffered_bytes_max())),
             bridge: None,
             compressor: Compressor::default(),
             inflated: 0,
@@ -339,7 +339,7 @@ impl GrpcConnection {
                     self.begin(stream, &head, is_whole, now, inputs);
                 }
                 Event::Data { stream, data, is_last } => {
-                    self.data(stream, data, is_last, inputs);
+                    self.receive_data(stream, data, is_last, inputs);
                 }
                 Event::Reset { stream } => {
                     if let Some(call) = self.calls.remove(stream) {
@@ -356,7 +356,7 @@ impl GrpcConnection {
                         inputs.push(Input::StreamWindow { id, bytes });
                     }
                 }
-                Event::Ping => self.ping(now),
+                Event::Ping => self.count_ping(now),
             }
         }
     }
@@ -368,7 +368,7 @@ impl GrpcConnection {
     }
 
     /// Counts pings that come too early (contract-api.md, section 9.4).
-    fn ping(&mut self, now: Monotonic) {
+    fn count_ping(&mut self, now: Monotonic) {
         let has_http_requests = self.bridge.as_ref().is_some_and(|bridge| !bridge.is_empty());
         let apart = if self.calls.is_empty() && !has_http_requests {
             IDLE_PINGS_APART.max(self.settings.pings_apart)
@@ -416,7 +416,7 @@ impl GrpcConnection {
         self.tally.call(call.method.is_stream(), api_version);
         self.calls.insert(stream, call);
         if is_whole {
-            self.data(stream, Bytes::new(), true, inputs);
+            self.receive_data(stream, Bytes::new(), true, inputs);
         }
     }
 
@@ -428,18 +428,18 @@ impl GrpcConnection {
         self.http.respond_without_body(stream, &fields);
     }
 
-    fn data(&mut self, stream: u32, data: Bytes, is_last: bool, inputs: &mut Vec<Input>) {
+    fn receive_data(&mut self, stream: u32, data: Bytes, is_last: bool, inputs: &mut Vec<Input>) {
         let id = self.id(stream);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let before = call.unfinished();
+        let before = call.buffered_bytes();
         let mut progress = call.receive(data, is_last, id, &self.settings, inputs);
         self.inflated += call.take_inflated();
         self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
-        let unfinished = call.unfinished();
-        self.calls.unfinished = self.calls.unfinished + unfinished - before;
+        let unfinished = call.buffered_bytes();
+        self.calls.buffered_bytes = self.calls.buffered_bytes + unfinished - before;
         inputs.extend(self.calls.admit(stream, id, self.http.unsent_bytes()));
-        if self.calls.unfinished > self.settings.kept_max() {
-            progress = Err(Status::too_much_kept());
+        if self.calls.buffered_bytes > self.settings.buffered_bytes_max() {
+            progress = Err(Status::too_much_buffered());
         }
         match progress {
             Ok(Progress::Open) => {}
@@ -495,15 +495,17 @@ impl GrpcConnection {
             Ok(answer) => answer.framed(),
             Err(error) => return self.end(stream, &call, Status::of(&error, self.settings.compat)),
         };
-        let answer = match answer.checked() {
+        let answer = match answer.check_size() {
             Ok(answer) => answer,
             Err(status) => return self.end(stream, &call, status),
         };
         let unsent = self.http.unsent_bytes();
         if call.is_repeatable && !self.calls.backlog.has_room(answer.len(), call.claim, unsent) {
             call.delay(answer.len());
-            if self.calls.unfinished + call.unfinished() > self.settings.kept_max() {
-                return self.end(stream, &call, Status::too_much_kept());
+            if self.calls.buffered_bytes + call.buffered_bytes()
+                > self.settings.buffered_bytes_max()
+            {
+                return self.end(stream, &call, Status::too_much_buffered());
             }
             return self.calls.insert(stream, call);
         }

@@ -20,7 +20,7 @@ pub struct Status {
 impl Status {
     /// The status of a call whose connection buffers too many bytes of incomplete or delayed
     /// requests.
-    pub(super) fn too_much_kept() -> Status {
+    pub(super) fn too_much_buffered() -> Status {
         Status::new(Code::ResourceExhausted, "grpc: too many unfinished messages on a connection")
     }
 

@@ -302,7 +302,7 @@ impl Connection {
             self.refill_flood_budget();
         }
         let stream = self.streams.get_mut(&id).expect("it is open");
-        if !stream.is_open {
+        if !stream.is_receiving {
             return Err(Violation::Stream(id, ErrorCode::StreamClosed));
         }
         assert!(
@@ -333,8 +333,8 @@ impl Connection {
     /// Half-closes the stream, and checks the body against `content-length`.
     fn end_body(&mut self, id: u32) -> Checked {
         let stream = self.streams.get_mut(&id).expect("only an open stream has a body");
-        assert!(stream.is_open, "a request ends once");
-        stream.is_open = false;
+        assert!(stream.is_receiving, "a request ends once");
+        stream.is_receiving = false;
         match stream.left {
             Some(1..) => Err(Violation::Stream(id, ErrorCode::ProtocolError)),
             _ => Ok(()),
@@ -409,7 +409,7 @@ impl Connection {
             let is_known = self.ended.iter().any(|(ended, _)| *ended == id);
             return if is_known { self.check_late(id) } else { Err(PROTOCOL) };
         };
-        if !stream.is_open {
+        if !stream.is_receiving {
             return Err(Violation::Stream(id, ErrorCode::StreamClosed));
         }
         if !is_last || !fields.is_some_and(|fields| are_trailers(&fields)) {
@@ -445,7 +445,7 @@ impl Connection {
             return Err(Violation::Stream(id, ErrorCode::ProtocolError));
         }
         let stream = Stream {
-            is_open: !is_whole,
+            is_receiving: !is_whole,
             receive_window: STREAM_WINDOW,
             send_window: self.initial_window,
             queue: VecDeque::new(),

@@ -210,7 +210,7 @@ impl Connection {
     /// Closes a stream after its response. Resets it with NO_ERROR if the client is still sending.
     fn finish(&mut self, id: u32) {
         self.refill_flood_budget();
-        if self.streams.get(&id).expect("a stream is finished once").is_open {
+        if self.streams.get(&id).expect("a stream is finished once").is_receiving {
             return self.reset(id, ErrorCode::NoError);
         }
         self.close(id, Ending::Done);

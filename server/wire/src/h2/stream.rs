@@ -71,7 +71,7 @@ impl Chunk {
 #[derive(Debug)]
 pub(super) struct Stream {
     /// The client may still send.
-    pub is_open: bool,
+    pub is_receiving: bool,
     /// Bytes that the client may send before the next window update.
     pub receive_window: i64,
     /// Bytes that may be sent to the client. SETTINGS that shrink the window can make it negative.

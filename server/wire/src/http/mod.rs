@@ -424,7 +424,7 @@ impl HttpConnection {
         match (self.exchange.take(), result) {
             (Some(Exchange::Call(gateway)), Ok(answer)) => {
                 let (_, message) = answer.framed();
-                match message.checked() {
+                match message.check_size() {
                     Ok(message) => self.call_answered(&gateway, message),
                     Err(status) => self.fail(&status),
                 }

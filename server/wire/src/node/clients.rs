@@ -109,7 +109,7 @@ impl Clients {
     /// Whether the name in a client's certificate is still needed for authentication.
     pub fn needs_common_name(&self, number: u32) -> bool {
         self.authenticates_by_name
-            && self.clients.get(&number).is_some_and(ClientConnection::is_new)
+            && self.clients.get(&number).is_some_and(ClientConnection::is_undetected)
     }
 
     /// Records that a client uses TLS.

@@ -170,7 +170,7 @@ fn dispatch(
             }
             (Captured::Cancelled, Occupied(rpc)) => rpc.remove().cancel(recorder),
             (Captured::Ended(ending), Occupied(rpc)) => rpc.remove().end(ending, recorder),
-            (Captured::Page(..) | Captured::Last, _) | (_, Vacant(_)) => {}
+            (Captured::Page(..) | Captured::Closing, _) | (_, Vacant(_)) => {}
         }
     }
     Ok(())

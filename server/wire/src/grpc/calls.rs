@@ -19,7 +19,7 @@ pub(super) struct Calls {
     /// Deadlines, and the streams of their calls.
     deadlines: BTreeSet<(Monotonic, u32)>,
     /// The sum of `Call::buffered_bytes`: bytes of incomplete messages, and of requests that wait.
-    pub buffered_bytes: usize,
+    buffered_bytes: usize,
     /// The buffer space that the calls have reserved for their responses, or are waiting for.
     pub backlog: Backlog,
 }
@@ -33,8 +33,22 @@ impl Calls {
         self.calls.is_empty()
     }
 
-    /// The caller must not change the call's deadline or claim, which are indexed here, and must
-    /// apply any change of `Call::buffered_bytes` to `buffered_bytes`.
+    pub fn buffered_bytes(&self) -> usize {
+        self.buffered_bytes
+    }
+
+    /// Applies a change that may affect the bytes that a call buffers, and keeps their total
+    /// correct. Returns `None` if the stream has no call.
+    pub fn update<T>(&mut self, stream: u32, change: impl FnOnce(&mut Call) -> T) -> Option<T> {
+        let call = self.calls.get_mut(&stream)?.as_mut();
+        self.buffered_bytes -= call.buffered_bytes();
+        let result = change(call);
+        self.buffered_bytes += call.buffered_bytes();
+        Some(result)
+    }
+
+    /// Returns a call in order to answer it. Request data goes through `update` instead. To change
+    /// a call's deadline or claim, which are indexed here, remove the call and insert it again.
     pub fn get_mut(&mut self, stream: u32) -> Option<&mut Call> {
         self.calls.get_mut(&stream).map(Box::as_mut)
     }
@@ -67,9 +81,7 @@ impl Calls {
         let claim = self.backlog.claim(&request, unsent);
         self.backlog.add(stream, claim);
         if claim.is_waiting {
-            self.buffered_bytes -= call.buffered_bytes();
-            call.delay(claim.bytes);
-            self.buffered_bytes += call.buffered_bytes();
+            self.update(stream, |call| call.delay(claim.bytes));
             return None;
         }
         call.claim = claim;

@@ -430,15 +430,15 @@ impl GrpcConnection {
 
     fn receive_data(&mut self, stream: u32, data: Bytes, is_last: bool, inputs: &mut Vec<Input>) {
         let id = self.id(stream);
-        let Some(call) = self.calls.get_mut(stream) else { return };
-        let before = call.buffered_bytes();
-        let mut progress = call.receive(data, is_last, id, &self.settings, inputs);
-        self.inflated += call.take_inflated();
-        self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
-        let unfinished = call.buffered_bytes();
-        self.calls.buffered_bytes = self.calls.buffered_bytes + unfinished - before;
+        let progress = self.calls.update(stream, |call| {
+            let progress = call.receive(data, is_last, id, &self.settings, inputs);
+            self.inflated += call.take_inflated();
+            self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
+            progress
+        });
+        let Some(mut progress) = progress else { return };
         inputs.extend(self.calls.admit(stream, id, self.http.unsent_bytes()));
-        if self.calls.buffered_bytes > self.settings.buffered_bytes_max() {
+        if self.calls.buffered_bytes() > self.settings.buffered_bytes_max() {
             progress = Err(Status::too_much_buffered());
         }
         match progress {
@@ -502,7 +502,7 @@ impl GrpcConnection {
         let unsent = self.http.unsent_bytes();
         if call.is_repeatable && !self.calls.backlog.has_room(answer.len(), call.claim, unsent) {
             call.delay(answer.len());
-            if self.calls.buffered_bytes + call.buffered_bytes()
+            if self.calls.buffered_bytes() + call.buffered_bytes()
                 > self.settings.buffered_bytes_max()
             {
                 return self.end(stream, &call, Status::too_much_buffered());

@@ -137,10 +137,12 @@ impl Framing {
         Framing { is_head, is_http_1_0: head.is_http_1_0, is_last: head.is_last() }
     }
 
-    /// The `Connection` header, unless the version's default applies.
+    /// The `Connection` header, unless the version's default applies. By default, HTTP/1.0 closes
+    /// the connection and HTTP/1.1 keeps it open.
     pub fn connection(self) -> Option<(&'static str, &'static str)> {
         let token = if self.is_last { "close" } else { "keep-alive" };
-        (self.is_last != self.is_http_1_0).then_some(("Connection", token))
+        let closes_by_default = self.is_http_1_0;
+        (self.is_last != closes_by_default).then_some(("Connection", token))
     }
 
     /// Adapts the last response in `out`, which `response` wrote from the offset `start` on.
@@ -185,7 +187,7 @@ enum Left {
 pub struct Reader {
     reads_requests: bool,
     /// Bytes of an incomplete head that were already scanned.
-    seen: usize,
+    scanned_bytes: usize,
     /// The body state, once the head is parsed.
     left: Option<Left>,
     /// The partial message that `next` has accumulated.
@@ -199,7 +201,7 @@ impl Reader {
     pub fn of_requests() -> Reader {
         Reader {
             reads_requests: true,
-            seen: 0,
+            scanned_bytes: 0,
             left: None,
             message: None,
             must_send_continue: false,
@@ -303,14 +305,14 @@ impl Reader {
         let empty = input.iter().take_while(|byte| matches!(byte, b'\r' | b'\n')).count();
         input.advance(empty);
         // Reparse once per line, not once per byte, if the peer sends a byte at a time.
-        let seen = std::mem::replace(&mut self.seen, input.len());
-        if seen > 0 && input.get(seen..).is_some_and(|new| !new.contains(&b'\n')) {
+        let scanned = std::mem::replace(&mut self.scanned_bytes, input.len());
+        if scanned > 0 && input.get(scanned..).is_some_and(|new| !new.contains(&b'\n')) {
             return incomplete_head(input);
         }
         let parsed = if self.reads_requests { parse_request(input) } else { parse_response(input) };
         let Some((head, length)) = parsed? else { return incomplete_head(input) };
         input.advance(length);
-        self.seen = 0;
+        self.scanned_bytes = 0;
         self.left = Some(body_length(&head)?);
         self.must_send_continue = head.has_token("expect", "100-continue")
             && !head.is_http_1_0
@@ -357,7 +359,9 @@ impl Reader {
                     return Err(Malformed::Length);
                 }
                 Left::Chunks => match httparse::parse_chunk_size(input) {
-                    Ok(httparse::Status::Partial) => return unfinished(input, LINE_MAX),
+                    Ok(httparse::Status::Partial) => {
+                        return check_incomplete(input, LINE_MAX).map(|()| false);
+                    }
                     Ok(httparse::Status::Complete((line, size))) => {
                         input.advance(line);
                         if size == 0 { Left::Trailers } else { Left::Chunk(size) }
@@ -367,7 +371,7 @@ impl Reader {
                 Left::Trailers => {
                     let mut lines = input.split_inclusive(|byte| *byte == b'\n');
                     let Some(line) = lines.next().filter(|line| line.ends_with(b"\n")) else {
-                        return unfinished(input, LINE_MAX);
+                        return check_incomplete(input, LINE_MAX).map(|()| false);
                     };
                     let length = line.len();
                     let is_empty = matches!(line, b"\r\n" | b"\n");
@@ -414,13 +418,12 @@ fn take(input: &mut BytesMut, body: &mut BytesMut, left: u64) -> u64 {
 }
 
 fn incomplete_head(input: &BytesMut) -> Result<Option<Head>, Malformed> {
-    unfinished(input, HEAD_MAX).map(|_| None)
+    check_incomplete(input, HEAD_MAX).map(|()| None)
 }
 
-/// Fails if an incomplete line or head exceeds `max` bytes, and otherwise returns false, which is
-/// how `Reader::body` asks for more input.
-fn unfinished(input: &BytesMut, max: usize) -> Result<bool, Malformed> {
-    if input.len() > max { Err(Malformed::TooLong) } else { Ok(false) }
+/// Fails if an incomplete line or head already exceeds `max` bytes.
+fn check_incomplete(input: &BytesMut, max: usize) -> Result<(), Malformed> {
+    if input.len() > max { Err(Malformed::TooLong) } else { Ok(()) }
 }
 
 fn owned(fields: &[httparse::Header<'_>]) -> Vec<(String, String)> {

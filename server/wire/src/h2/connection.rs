@@ -218,6 +218,8 @@ impl Connection {
         input.advance(HEAD_BYTES);
         let payload = input.split_to(head.length).freeze();
         self.check_order(&head)?;
+        // Only SETTINGS passes that check as the first frame.
+        self.has_settings = true;
         match head.kind {
             Some(Kind::Data) => self.data(head, payload, events)?,
             Some(Kind::Headers) => self.headers(head, payload, events)?,
@@ -237,10 +239,9 @@ impl Connection {
     }
 
     /// SETTINGS must come first, and the frames of a header block must be contiguous.
-    fn check_order(&mut self, head: &FrameHead) -> Checked {
+    fn check_order(&self, head: &FrameHead) -> Checked {
         if !self.has_settings {
             let is_first = head.kind == Some(Kind::Settings) && !head.has(flag::ACK);
-            self.has_settings = true;
             return if is_first { Ok(()) } else { Err(PROTOCOL) };
         }
         let expected = self.open_block.as_ref().map(|block| block.stream);

@@ -151,7 +151,8 @@ impl Identity {
     }
 }
 
-/// The serial numbers of revoked certificates. Their issuers are not compared.
+/// The serial numbers of revoked certificates. As in etcd, issuers are not compared, so an entry
+/// also revokes a certificate of another CA that has the same serial number.
 #[derive(Clone, Debug, Default)]
 pub struct Revoked {
     path: String,

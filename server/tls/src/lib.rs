@@ -81,7 +81,8 @@ fn protocols(port: Port) -> &'static [&'static [u8]] {
     }
 }
 
-/// Whether connections to a port must pass `Session::check_address`.
+/// Whether connections to a port must pass `Session::check_address`. As in etcd, the check applies
+/// to the peer ports and the metrics ports, but not to the ordinary client ports.
 pub fn checks_address(flags: &Settings, port: Port) -> bool {
     match port {
         Port::Peers => !flags.is_on(flags.effective_flag("peer-skip-client-san-verification")),

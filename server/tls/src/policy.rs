@@ -24,7 +24,8 @@ impl CipherPolicy {
             provider.cipher_suites.retain(|suite| {
                 let name =
                     suite.suite().as_str().expect("rustls names the suites that it implements");
-                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`.
+                // Go also accepts the names of the ChaCha20 suites without their `_SHA256`. Other
+                // shortened names do not occur, because a member rejects unknown suites at startup.
                 let is_selected = |requested: &String| {
                     name.strip_prefix(requested.as_str())
                         .is_some_and(|end| matches!(end, "" | "_SHA256"))
@@ -32,6 +33,7 @@ impl CipherPolicy {
                 suite.tls13().is_some() || requested.iter().any(is_selected)
             });
         }
+        // The flags are validated, so each is empty, `TLS1.2` or `TLS1.3`.
         let mut versions = Vec::new();
         if flags.text("tls-min-version") != "TLS1.3" {
             versions.push(&TLS12);

@@ -65,6 +65,8 @@ pub struct Verifier {
     pub trust: Option<Trust>,
     /// Certificates must be valid at this time.
     now: Wall,
+    /// The subjects of the trusted CAs, which a server sends so that a client can choose its
+    /// certificate. They are stored here because `rustls` borrows them.
     hints: OnceLock<Vec<DistinguishedName>>,
     /// Why the remote end was rejected. An error of `rustls` has room for the alert only.
     pub rejection: OnceLock<String>,

@@ -39,7 +39,8 @@ pub fn settings(config: &Config) -> ClientSettings {
 
 #[derive(Debug)]
 enum Protocol {
-    /// The protocol is not detected yet, or the connection is rejected. The output stays empty.
+    /// The protocol is not detected yet, or the connection is rejected. The vector stays empty, and
+    /// exists only so that `output` has a buffer to return.
     None(Vec<u8>),
     Grpc(Box<GrpcConnection>),
     Http(Box<HttpConnection>),
@@ -128,7 +129,8 @@ impl ClientConnection {
         !is_held_up && self.output().len() <= OUTPUT_MAX
     }
 
-    /// Whether there is output that takes time to encode, so that it should take turns.
+    /// Whether an HTTP response is still being encoded. That takes time, so the driver serves such
+    /// a connection in small shares, between which other connections get their turns.
     pub fn is_encoding(&self) -> bool {
         matches!(&self.protocol, Protocol::Http(http) if http.is_encoding())
     }
@@ -230,6 +232,7 @@ impl ClientConnection {
         if is_http2 && known < DECISIVE_BYTES {
             return;
         }
+        // With TLS, every port serves HTTP/2. Without TLS, only the ports for gRPC do.
         if is_http2 && (self.is_secure || matches!(self.role, PortRole::All | PortRole::Grpc)) {
             let caller = std::mem::take(&mut self.caller);
             let mut grpc = GrpcConnection::new(self.number, self.settings.grpc, caller);

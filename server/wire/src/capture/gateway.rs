@@ -181,6 +181,7 @@ impl GatewayCapture {
 
 /// A JSON value of a response: a message or an error, which streams wrap in another object.
 fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, Opaque> {
+    // A failed unary call has its error at the top level, and a stream has it under `error`.
     let error =
         if status != 200 && value["message"].is_string() { &value } else { &value["error"] };
     if let Some(text) = error["message"].as_str() {

@@ -71,6 +71,7 @@ impl GrpcCapture {
                     self.end(stream, Captured::Ended(Ending::of_reset(frame.number()?)), events);
                 }
                 (Some(Kind::GoAway), _) => {
+                    // GOAWAY names the last stream that the server may have processed.
                     let unprocessed = self.calls.split_off(&(frame.number()? + 1)).into_keys();
                     events.extend(
                         unprocessed.map(|stream| (stream, Captured::Ended(Ending::Unprocessed))),

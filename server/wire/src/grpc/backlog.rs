@@ -12,7 +12,9 @@ use detcd::proto::etcdserverpb as pb;
 use pb::request_op::Request as Op;
 
 /// The buffer space reserved for a list, that is, a response with any number of values, in
-/// multiples of the maximum message size.
+/// multiples of the maximum message size. The real size is unknown until the write has run, so this
+/// is an estimate. A higher value lets fewer such writes run at once, and a lower one lets their
+/// responses exceed the limit by more.
 const LIST_MESSAGES: usize = 32;
 
 /// A repeated read may exceed its claim by this factor, because the store may have grown while the
@@ -81,6 +83,8 @@ impl Backlog {
 
     /// Decides how much space a new call needs, and whether it must wait for that space.
     pub fn claim(&mut self, request: &Request, unsent: usize) -> Claim {
+        // A transaction with many operations reserves no more than one list. Otherwise a single
+        // claim could exceed the whole limit, and delay all other lists.
         let bytes = estimated_values(request).min(LIST_MESSAGES) * self.message_bytes;
         let lane = self.lane(bytes);
         let is_waiting = match bytes {
@@ -92,8 +96,9 @@ impl Backlog {
         Claim { bytes, is_waiting }
     }
 
-    /// Whether a read's response of `bytes` may be sent: it fits its claim, or its lane is not yet
-    /// over the limit. One response may therefore exceed the limit by its whole size.
+    /// Whether a read's response of `bytes` may be sent: it is at most `GROWTH_FACTOR` times its
+    /// claim, or the `unsent` bytes are within its lane's limit. One response may therefore exceed
+    /// the limit by its whole size.
     pub fn has_room(&mut self, bytes: usize, claim: Claim, unsent: usize) -> bool {
         bytes <= GROWTH_FACTOR * claim.bytes || unsent <= self.lane(bytes).limit
     }
@@ -120,8 +125,8 @@ pub(super) fn is_repeatable(request: &Request) -> bool {
     }
 }
 
-/// How many values the response to a write may hold. Reads count as 0, because they can be
-/// repeated.
+/// Estimates how many values the response to a write holds. A list counts as `LIST_MESSAGES`. Reads
+/// count as 0, because they can be repeated.
 fn estimated_values(request: &Request) -> usize {
     match request {
         Request::Put(put) => usize::from(put.prev_kv),

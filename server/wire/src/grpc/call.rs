@@ -190,6 +190,8 @@ impl Call {
         settings: &GrpcSettings,
         inputs: &mut Vec<Input>,
     ) -> Result<Progress, Status> {
+        // A message that `push` returns needs no size check. It came in one HTTP/2 frame, which is
+        // smaller than the `OVERHEAD_BYTES` that the size limit always includes.
         let mut unbuffered = if data.is_empty() { None } else { self.messages.push(data) };
         loop {
             let next = match unbuffered.take() {
@@ -235,6 +237,7 @@ impl Call {
     pub fn start(&mut self, id: u64, request: Box<Request>) -> Input {
         self.is_dispatched = true;
         self.is_repeatable = backlog::is_repeatable(&request);
+        // A request that may be repeated needs its credentials again.
         let options = if self.is_repeatable {
             self.options.clone()
         } else {
@@ -306,6 +309,7 @@ impl Call {
                 self.unanswered += u32::from(method.kind == StreamKind::KeepAlive);
                 inputs.push(Input::StreamMessage { id, message });
             }
+            // `receive` handles the health service without calling this function.
             Method::HealthCheck | Method::HealthList | Method::HealthWatch => {}
         }
         Ok(())
@@ -324,7 +328,8 @@ impl Call {
     }
 
     /// Records sent bytes. Returns window credit for the member once it reaches a quarter of the
-    /// window or the queue is empty.
+    /// window or the queue is empty. Each credit is an input to the member, so small ones are
+    /// combined.
     pub fn record_sent(&mut self, mut bytes: u64) -> Option<u64> {
         while let Some(Unsent { left, counted }) = self.unsent.front_mut() {
             let part = bytes.min(*left);

@@ -99,6 +99,7 @@ impl Calls {
 
     /// The streams that watch the health of the server.
     pub fn health_watches(&self) -> Vec<u32> {
+        // `Check` asks the same question, but it is answered and removed as soon as it has asked.
         let is_watch = |call: &Call| call.question == Some(Question::Server);
         self.calls.iter().filter(|(_, call)| is_watch(call)).map(|(stream, _)| *stream).collect()
     }

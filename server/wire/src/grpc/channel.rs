@@ -60,8 +60,10 @@ struct Call {
 
 impl Call {
     /// The window increment to send now. Nonzero once a quarter of the window is consumed, or when
-    /// a partial message needs more window and the application has nothing else to read.
-    fn window_increment(&mut self, window_bytes: u32) -> u32 {
+    /// a partial message needs more window and the application has nothing else to read. Without
+    /// the second rule, a message that is larger than the window could never arrive. The increment
+    /// is added to `window`, so the caller must send it.
+    fn take_window_increment(&mut self, window_bytes: u32) -> u32 {
         let missing = self.messages.missing() as u32;
         let lacking = if self.unconsumed == 0 { missing.saturating_sub(self.window) } else { 0 };
         if lacking == 0 && self.unacknowledged < window_bytes / 4 {
@@ -184,7 +186,7 @@ impl Channel {
     pub fn consumed(&mut self, stream: u32, bytes: u32) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.consumed(bytes);
-        let more = call.window_increment(self.window_bytes);
+        let more = call.take_window_increment(self.window_bytes);
         self.caller.send_window_update(stream, more);
     }
 
@@ -259,7 +261,7 @@ impl Channel {
             received.push(ChannelEvent::Message { stream, message, bytes });
         });
         fed.map_err(|_| Broken("a message cannot be read"))?;
-        let more = call.window_increment(self.window_bytes);
+        let more = call.take_window_increment(self.window_bytes);
         self.caller.send_window_update(stream, more);
         Ok(())
     }
@@ -278,7 +280,9 @@ impl Ending {
         Ok(Ending::Failed(Code::of_number(number), text))
     }
 
-    /// The outcome of a call whose stream the server has reset with this error code.
+    /// The outcome of a call whose stream the server has reset with this error code. Only
+    /// REFUSED_STREAM guarantees that the call had no effect (RFC 9113, section 8.7). All other
+    /// codes become `Internal`, and appear in the message.
     pub(crate) fn of_reset(code: u32) -> Ending {
         if code == ErrorCode::RefusedStream as u32 {
             return Ending::Unprocessed;

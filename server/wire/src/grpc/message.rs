@@ -26,7 +26,8 @@ const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;
 /// are sent uncompressed, which gRPC allows for each message.
 const COMPRESSED_BYTES_MAX: usize = 4 << 20;
 
-/// Setting up a compressor takes as long as compressing this many bytes.
+/// Setting up a compressor takes as long as compressing this many bytes, so every message is
+/// charged at least this much against the budget.
 const COMPRESSOR_BYTES: usize = 4 << 10;
 
 /// The values of the compression flag, which is the first byte of a prefix.

@@ -76,8 +76,9 @@ const HEADER_BYTES_MAX: usize = 16 << 20;
 /// Cap on concurrent calls per connection, even if the flags allow more.
 pub const STREAMS_MAX: u32 = 1 << 17;
 
-/// Two limits of a connection, in multiples of the maximum message size. Calls fail once incomplete
-/// and delayed requests exceed it, and lists are delayed once unsent responses exceed it.
+/// The limit on a connection's buffers in each direction, in multiples of the maximum message size,
+/// which makes 1 GiB by default. Calls fail once incomplete and delayed requests exceed it. Calls
+/// with large responses are delayed once unsent responses exceed it (see `Backlog`).
 const BUFFERED_MESSAGES_MAX: usize = 512;
 
 /// After decompressing this many bytes, a connection waits for the node's next step. The data of
@@ -136,6 +137,8 @@ impl GrpcSettings {
             },
             keep_alive: KeepAlive::of(flags),
             has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",
+            // `SlowLog` has a log line for each of these limits, so it needs the calls that exceed
+            // either one.
             slow_after: config.warning_unary_request_duration.min(config.warning_apply_duration),
         }
     }
@@ -543,7 +546,8 @@ impl GrpcConnection {
         let Some(call) =
             self.calls.get_mut(stream).filter(|call| call.has_begun && !call.compresses)
         else {
-            // The shared encoding has no response headers and is not compressed.
+            // The shared encoding has no response headers and is not compressed, so a call that
+            // needs either gets its own encoding. `item` ignores a call that has ended.
             for (item, bytes) in shared.items(to.watch_id) {
                 self.item(to.stream, item, bytes, inputs);
             }

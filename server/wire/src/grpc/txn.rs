@@ -13,7 +13,9 @@ const OPS_MIN: usize = 128;
 const DEPTH_MAX: usize = 100;
 
 /// Whether a `TxnRequest` has more comparisons and operations, including nested ones,
-/// than the square of `--max-txn-ops`. Malformed input is left for the decoder to reject.
+/// than the square of `--max-txn-ops`. etcd has no such limit. The square leaves room for a full
+/// list of nested transactions that each have a nearly full list. Malformed input is left for the
+/// decoder to reject.
 pub(super) fn is_too_large(txn: &[u8], txn_ops: usize) -> bool {
     let limit = txn_ops.max(OPS_MIN).saturating_pow(2);
     // An operation takes at least two bytes, so a short request needs no counting.

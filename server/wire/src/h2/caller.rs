@@ -147,8 +147,9 @@ impl Caller {
             &mut output,
             &[(setting::ENABLE_PUSH, 0), (setting::INITIAL_WINDOW_SIZE, window_bytes)],
         );
-        // Otherwise the connection's window would hold wide streams back. Streams of up to twice
-        // its size leave it at the default.
+        // SETTINGS does not change the connection's receive window, which all streams share. If the
+        // stream window is more than twice as large, the connection's window is raised to match it,
+        // because it would otherwise limit the throughput of even a single stream.
         if i64::from(window_bytes) > 2 * WINDOW {
             write_window_update(&mut output, 0, window_bytes - WINDOW as u32);
         }
@@ -329,6 +330,7 @@ impl Caller {
             if self.flush_request(id) {
                 self.sending.remove(&id);
             } else if self.window <= 0 {
+                // All requests share this window, so no later one can send data either.
                 return;
             }
             next = id + 1;

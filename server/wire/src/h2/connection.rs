@@ -20,21 +20,26 @@ use super::stream::{Ending, Stream};
 /// The client connection preface.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// The receive windows of each stream and of the connection.
+/// The receive windows of each stream and of the connection. Each is refilled as soon as half of it
+/// is used, so it limits the data in flight, but not the data that the layer above buffers.
 const STREAM_WINDOW: i64 = 1 << 20;
 const CONNECTION_WINDOW: i64 = 1 << 24;
 
-/// How many unproductive frames a client may send. Useful traffic refills the budget.
+/// How many unproductive frames a client may send before its connection fails. Such frames, for
+/// example pings, resets and empty data, cost the server work without advancing a request. Useful
+/// traffic refills the budget.
 const FLOOD_BUDGET: u32 = 1_000;
 
 /// What a useful frame adds to the flood budget. This is a chosen margin: a higher value tolerates
 /// more pings and resets between calls, from honest and hostile clients alike.
 const FLOOD_REFILL: u32 = 4;
 
-/// Visiting this many streams costs one unit of the flood budget.
+/// A change of the initial window size visits every open stream. For each this many streams, it is
+/// charged to the flood budget like one more unproductive frame.
 const STREAMS_PER_FRAME: usize = 1_000;
 
-/// The number of decoded header blocks to cache.
+/// The number of decoded header blocks to cache. A client repeats about one block for each method
+/// that it calls, and every request searches the cache linearly.
 const BLOCKS_MAX: usize = 8;
 
 /// A repeated header block consists of table indexes, so a longer block is not worth caching.
@@ -183,7 +188,8 @@ impl Connection {
                     events.push(Event::Reset { stream });
                 }
                 self.reset(stream, code);
-                // Provoking resets costs the server as much as sending them.
+                // A client that provokes resets is charged like one that sends them. During
+                // shutdown, the server refuses every new stream, which is not the client's fault.
                 if self.is_closing || self.charge_flood_budget().is_ok() {
                     return true;
                 }
@@ -320,8 +326,8 @@ impl Connection {
             write_window_update(&mut self.output, id, more as u32);
         }
         if let Some(left) = &mut stream.left {
-            // A body that is too long wraps around, so `end_body` rejects it like one that is too
-            // short.
+            // The length is checked only when the body ends. The subtraction wraps if the body is
+            // too long, so `left` is zero then only if the body had exactly the announced length.
             *left = left.wrapping_sub(data.len() as u64);
         }
         if is_last {
@@ -407,6 +413,8 @@ impl Connection {
         // Always decode, to keep the HPACK table in sync.
         let fields = self.decode_fields(&block)?;
         let Some(stream) = self.streams.get_mut(&id) else {
+            // Unless the stream has ended recently, the client is opening a stream whose ID does
+            // not ascend, which section 5.1.1 of RFC 9113 forbids.
             let is_known = self.ended.iter().any(|(ended, _)| *ended == id);
             return if is_known { self.check_late(id) } else { Err(PROTOCOL) };
         };

@@ -61,6 +61,8 @@ impl Frames {
             self.input.advance(HEAD_BYTES);
             let payload = content(head, self.input.split_to(head.length).freeze());
             let payload = payload.ok_or(Broken("a frame is too short"))?;
+            // While a block is open, only a CONTINUATION on its stream may follow. At any other
+            // time, no CONTINUATION may.
             let continued = (head.kind == Some(Kind::Continuation)).then_some(head.stream);
             if self.block.as_ref().map(|(first, _)| first.stream) != continued {
                 return Err(Broken("a header block is interrupted"));

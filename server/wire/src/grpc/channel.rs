@@ -302,6 +302,7 @@ mod tests {
     use detcd::id::{RequestId, StreamId};
     use detcd::member::io::{Credentials, Input, StreamItem, StreamMessage};
     use detcd::proto::etcdserverpb as pb;
+    use detcd::proto::mvccpb::{Event, KeyValue};
     use detcd::time::Monotonic;
 
     use super::*;
@@ -447,6 +448,21 @@ mod tests {
         assert_eq!(both.exchange().len(), 1, "there is as much room as at first");
         both.channel.consumed(stream, 615);
         assert_eq!(both.exchange().len(), 1, "the next one has begun");
+    }
+
+    #[test]
+    fn a_watch_response_above_two_gibibytes_ends_its_stream() {
+        let mut both = Both::with_window(65_535);
+        let (_, id) = both.watch();
+        // The events share one value, so they take little memory.
+        let kv = Some(KeyValue { value: vec![7; 1 << 20].into(), ..KeyValue::default() });
+        let events = vec![Event { kv, ..Event::default() }; 2_048];
+        let item = StreamItem::Watch(pb::WatchResponse { events, ..Default::default() });
+        both.server.item(id, item, 1 << 31, &mut both.inputs);
+        assert!(matches!(both.inputs.last(), Some(Input::StreamClose(_))));
+        let received = both.exchange();
+        let [ChannelEvent::Ended { ending, .. }] = &received[..] else { panic!("{received:?}") };
+        assert!(matches!(ending, Ending::Failed(Code::ResourceExhausted, _)), "{ending:?}");
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::h2::Later;
 pub use crate::sizes::PREFIX_BYTES;
 
 /// The largest response, as for etcd's clients.
-const MESSAGE_MAX: usize = i32::MAX as usize;
+pub(super) const MESSAGE_MAX: usize = i32::MAX as usize;
 
 /// A larger response is encoded in parts. A response of this size fits into one HTTP/2 frame.
 const WHOLE_BYTES_MAX: usize = (16 << 10) - PREFIX_BYTES;

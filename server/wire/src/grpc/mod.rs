@@ -46,6 +46,7 @@ pub use self::health::Health;
 pub use self::keepalive::KeepAlive;
 use self::keepalive::KeepAliveState;
 pub use self::large::{Answer, LargeResponses};
+use self::message::MESSAGE_MAX;
 pub use self::message::{Compressor, PREFIX_BYTES, frame as framed};
 pub(crate) use self::message::{Framed, Messages};
 pub(crate) use self::methods::framed_item;
@@ -446,11 +447,11 @@ impl GrpcConnection {
         }
         match progress {
             Ok(Progress::Open) => {}
-            Ok(Progress::Complete) => self.finish_stream(stream, inputs),
+            Ok(Progress::Complete) => self.finish_stream(stream, Status::OK, inputs),
             Ok(Progress::Health { is_last }) => {
                 self.send_health(stream);
                 if is_last {
-                    self.finish_stream(stream, inputs);
+                    self.finish_stream(stream, Status::OK, inputs);
                 }
             }
             Err(status) => {
@@ -482,12 +483,11 @@ impl GrpcConnection {
         self.send(stream, fields, response);
     }
 
-    /// Ends a half-closed, fully answered stream with status OK.
-    fn finish_stream(&mut self, stream: u32, inputs: &mut Vec<Input>) {
-        let id = self.id(stream);
+    /// Ends a call that the member has not ended, and cancels it in the member.
+    fn finish_stream(&mut self, stream: u32, status: Status, inputs: &mut Vec<Input>) {
         let call = self.calls.remove(stream).expect("a call is finished once");
-        inputs.extend(cancellation(id, &call));
-        self.end(stream, &call, Status::OK);
+        inputs.extend(cancellation(self.id(stream), &call));
+        self.end(stream, &call, status);
     }
 
     /// Answers a request, or delays a read if the buffer has no room for its response.
@@ -523,7 +523,10 @@ impl GrpcConnection {
     pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
         let (_, stream) = ids::split(id.0);
         let Some(call) = self.calls.get_mut(stream) else { return };
-        let message = framed_item(item);
+        let message = match framed_item(item).check_size() {
+            Ok(message) => message,
+            Err(status) => return self.finish_stream(stream, status, inputs),
+        };
         self.tally.of(call.method.path()).send(1, message.len());
         let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);
@@ -531,7 +534,7 @@ impl GrpcConnection {
         let is_done = call.record_response();
         self.send(stream, fields, message);
         if is_done {
-            self.finish_stream(stream, inputs);
+            self.finish_stream(stream, Status::OK, inputs);
         }
     }
 
@@ -543,11 +546,10 @@ impl GrpcConnection {
         inputs: &mut Vec<Input>,
     ) {
         let (_, stream) = ids::split(to.stream.0);
-        let Some(call) =
-            self.calls.get_mut(stream).filter(|call| call.has_begun && !call.compresses)
-        else {
-            // The shared encoding has no response headers and is not compressed, so a call that
-            // needs either gets its own encoding. `item` ignores a call that has ended.
+        let call = self.calls.get_mut(stream).filter(|call| call.has_begun && !call.compresses);
+        let Some(call) = call.filter(|_| to.bytes <= MESSAGE_MAX as u64) else {
+            // Only `item` sends response headers, compresses, and checks the size of each message.
+            // It ignores a call that has ended.
             for (item, bytes) in shared.items(to.watch_id) {
                 self.item(to.stream, item, bytes, inputs);
             }

@@ -258,9 +258,6 @@ impl ClientConnection {
         if self.is_undetected() {
             self.detect_protocol(bytes);
         }
-        if self.is_undetected() {
-            return;
-        }
         match &mut self.protocol {
             Protocol::None(_) => {}
             Protocol::Grpc(grpc) => grpc.receive(bytes, now, inputs),

@@ -25,7 +25,7 @@ pub struct Traced {
 impl Parent {
     /// Parses the header. A malformed value is treated as absent.
     pub(super) fn read(field: &[u8]) -> Option<Parent> {
-        let mut parts = std::str::from_utf8(field).ok()?.trim().split('-');
+        let mut parts = str::from_utf8(field).ok()?.trim().split('-');
         let [version] = bytes(parts.next()?)?;
         let trace = bytes(parts.next()?)?;
         let span = bytes(parts.next()?)?;
@@ -33,7 +33,7 @@ impl Parent {
         // Version ff is invalid, and only versions after 00 may have further fields.
         let is_known = version < 0xff && (version > 0 || parts.next().is_none());
         let parent = Parent { trace, span, is_sampled: flags & 1 == 1 };
-        (is_known && parent.trace != [0; 16] && parent.span != [0; 8]).then_some(parent)
+        (is_known && trace != [0; 16] && span != [0; 8]).then_some(parent)
     }
 }
 

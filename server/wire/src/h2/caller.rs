@@ -235,7 +235,7 @@ impl Caller {
 
     fn frame(&mut self, frame: Frame, answers: &mut Vec<Answer>) -> Result<(), Broken> {
         let head = frame.head;
-        let id = frame.head.stream;
+        let id = head.stream;
         let is_last = frame.is_last();
         if !self.is_ready && head.kind != Some(Kind::Settings) {
             return Err(Broken("the first frame is not SETTINGS"));

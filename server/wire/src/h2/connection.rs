@@ -524,13 +524,9 @@ impl Connection {
         if head.stream != 0 {
             return Err(PROTOCOL);
         }
-        let is_ack = head.has(flag::ACK);
         let settings = read_settings(payload).ok_or(FRAME_SIZE)?;
-        if is_ack && !payload.is_empty() {
-            return Err(FRAME_SIZE);
-        }
-        if is_ack {
-            return Ok(());
+        if head.has(flag::ACK) {
+            return if payload.is_empty() { Ok(()) } else { Err(FRAME_SIZE) };
         }
         self.charge_flood_budget()?;
         let mut window = None;

@@ -117,7 +117,7 @@ pub struct HttpConnection {
     origin: Option<String>,
     reader: Reader,
     output: Outbox,
-    /// The sequence number of the latest request.
+    /// The sequence number of the latest request. It may wrap, because only one is in progress.
     sequence: u32,
     /// The HTTP/2 stream served, if any. It replaces `sequence` in request ids.
     stream: Option<u32>,
@@ -245,7 +245,7 @@ impl HttpConnection {
                 &text,
             );
         };
-        self.sequence += 1;
+        self.sequence = self.sequence.wrapping_add(1);
         let id = RequestId(self.id());
         let options = CallOptions { credentials: Credentials::Process, ..CallOptions::default() };
         // The planted defect changes only the copy that is sent, so the check does not notice it.

@@ -21,7 +21,7 @@ impl HttpConnection {
     /// Answers a complete request, or starts the exchange that will answer it.
     pub(super) fn request(&mut self, message: Message, now: Monotonic, inputs: &mut Vec<Input>) {
         let Message { head, body } = message;
-        self.sequence += 1;
+        self.sequence = self.sequence.wrapping_add(1);
         self.deadline = None;
         self.framing = Framing::of(&head);
         // The bridge to HTTP/2 needs the whole response to find its end.

@@ -290,3 +290,13 @@ fn a_large_websocket_message_is_fragmented_and_keeps_its_place() {
     }
     assert!(client.read().unwrap().is_close() && http.is_over());
 }
+
+#[test]
+fn request_numbers_wrap_around() {
+    let mut http = connection();
+    http.sequence = u32::MAX;
+    let mut inputs = Vec::new();
+    let mut bytes = BytesMut::from("POST /v3/kv/put HTTP/1.1\r\nContent-Length: 2\r\n\r\n{}");
+    http.receive(&mut bytes, Monotonic::ZERO, &mut inputs);
+    assert!(matches!(inputs[..], [Input::Request { id, .. }] if id.0 == 1 << 32));
+}

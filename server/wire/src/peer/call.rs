@@ -193,10 +193,10 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, Pee
     }
     // Go leaves zero values out of JSON, and reads a missing field as zero or as empty.
     let answer = match call {
-        PeerCall::Members => decode_members(body).ok().map(|members| {
-            let cluster = message.head.field("X-Etcd-Cluster-ID");
-            let cluster = cluster.and_then(hex);
-            PeerAnswer::Members { cluster: ClusterId(cluster.unwrap_or_default()), members }
+        PeerCall::Members => decode_members(body).ok().and_then(|members| {
+            // A joining member adopts this ID, so an answer without a valid one is unusable.
+            let cluster = ClusterId(hex(message.head.field("X-Etcd-Cluster-ID")?)?);
+            Some(PeerAnswer::Members { cluster, members })
         }),
         PeerCall::Promote(..) => decode_members(body).ok().map(PeerAnswer::Promoted),
         PeerCall::Version => serde_json::from_slice(body).ok().map(|reply: Value| {
@@ -308,5 +308,15 @@ mod tests {
                 Err(NoCall { status, text: text.to_owned() })
             );
         }
+    }
+
+    #[test]
+    fn a_member_list_without_a_cluster_id_is_no_answer() {
+        let mut out = Vec::new();
+        h1::response(&mut out, 200, &[], encode_members(&[MemberInfo::default()]).as_bytes());
+        let mut bytes = BytesMut::from(&out[..]);
+        let message = Reader::of_responses().next(&mut bytes, usize::MAX).unwrap().unwrap();
+        let answer = read_answer(&PeerCall::Members, &message);
+        assert!(matches!(answer, Err(PeerCallError::Unreachable(_))), "{answer:?}");
     }
 }

@@ -79,7 +79,10 @@ pub fn read_call(head: &Head, body: &Bytes) -> Result<PeerCall, NoCall> {
         "/members/hashkv" => {
             let requested: Value = serde_json::from_slice(body).map_err(|_| unreadable())?;
             // Go leaves out a revision of 0, which stands for the newest.
-            let revision = requested["revision"].as_i64().unwrap_or_default();
+            let revision = match &requested["revision"] {
+                Value::Null => 0,
+                revision => revision.as_i64().ok_or_else(unreadable)?,
+            };
             PeerCall::HashKv { cluster: named_cluster(head), revision }
         }
         _ => {
@@ -318,5 +321,15 @@ mod tests {
         let message = Reader::of_responses().next(&mut bytes, usize::MAX).unwrap().unwrap();
         let answer = read_answer(&PeerCall::Members, &message);
         assert!(matches!(answer, Err(PeerCallError::Unreachable(_))), "{answer:?}");
+    }
+
+    #[test]
+    fn the_revision_of_a_hash_request_is_an_integer_or_absent() {
+        let target = "/members/hashkv".to_owned();
+        let start = h1::Start::Request { method: "GET".to_owned(), target };
+        let head = Head { start, is_http_1_0: false, fields: Vec::new() };
+        let read = |body: &'static str| read_call(&head, &Bytes::from(body));
+        assert_eq!(read("{}"), Ok(PeerCall::HashKv { cluster: None, revision: 0 }));
+        assert_eq!(read(r#"{"revision":"4"}"#).unwrap_err().status, 400);
     }
 }

@@ -27,7 +27,7 @@ pub(crate) struct MessageCounts {
 
 impl MessageCounts {
     /// Counts `count` sent messages, whose total size including prefixes is `framed_bytes`.
-    pub fn send(&mut self, count: u64, framed_bytes: usize) {
+    pub fn count_sent(&mut self, count: u64, framed_bytes: usize) {
         self.sent += count;
         self.sent_bytes += framed_bytes as u64 - count * PREFIX_BYTES as u64;
     }
@@ -60,7 +60,7 @@ pub(crate) struct Tally {
 impl Tally {
     /// Counts a call. A connection has one client library, so `version` is read only for the first
     /// call since the tally was last merged.
-    pub fn call<'a>(&mut self, is_stream: bool, version: impl FnOnce() -> Option<&'a [u8]>) {
+    pub fn count_call<'a>(&mut self, is_stream: bool, version: impl FnOnce() -> Option<&'a [u8]>) {
         if self.unary_calls + self.stream_calls == 0
             && let Some(version) = version()
             && version.len() <= VERSION_BYTES_MAX
@@ -77,7 +77,7 @@ impl Tally {
 
     /// The counts of a method, which are added if they are missing. Comparing addresses is cheaper
     /// than comparing paths.
-    pub fn of(&mut self, path: &'static str) -> &mut MessageCounts {
+    pub fn entry(&mut self, path: &'static str) -> &mut MessageCounts {
         let found = self.methods.iter().position(|(known, _)| std::ptr::eq(*known, path));
         let index = found.unwrap_or_else(|| {
             self.methods.push((path, MessageCounts::default()));
@@ -94,7 +94,7 @@ impl Tally {
         self.unary_calls += other.unary_calls;
         self.stream_calls += other.stream_calls;
         for (path, counts) in &other.methods {
-            self.of(path).add(counts);
+            self.entry(path).add(counts);
         }
     }
 

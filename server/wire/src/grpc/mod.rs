@@ -417,7 +417,7 @@ impl GrpcConnection {
         inputs.extend(call.open(StreamId(self.id(stream))));
         self.log.started.push(call.method.path());
         let api_version = || head.field("client-api-version").map(Bytes::as_ref);
-        self.tally.call(call.method.is_stream(), api_version);
+        self.tally.count_call(call.method.is_stream(), api_version);
         self.calls.insert(stream, call);
         if is_whole {
             self.receive_data(stream, Bytes::new(), true, inputs);
@@ -437,7 +437,7 @@ impl GrpcConnection {
         let progress = self.calls.update(stream, |call| {
             let progress = call.receive(data, is_last, id, &self.settings, inputs);
             self.inflated += call.take_inflated();
-            self.tally.of(call.method.path()).add(&std::mem::take(&mut call.counts));
+            self.tally.entry(call.method.path()).add(&std::mem::take(&mut call.counts));
             progress
         });
         let Some(mut progress) = progress else { return };
@@ -456,7 +456,7 @@ impl GrpcConnection {
             }
             Err(status) => {
                 let call = self.calls.remove(stream).expect("the call has just taken data");
-                self.tally.of(call.method.path()).unreadable += 1;
+                self.tally.entry(call.method.path()).unreadable += 1;
                 inputs.extend(cancellation(id, &call));
                 self.end(stream, &call, status);
             }
@@ -478,7 +478,7 @@ impl GrpcConnection {
         let question = call.question.expect("a question precedes its answer");
         let fields = call.begin_answer();
         let response = question.answer(self.health);
-        self.tally.of(call.method.path()).send(1, response.len());
+        self.tally.entry(call.method.path()).count_sent(1, response.len());
         let response = self.compressor.apply(response.into(), call.compresses);
         self.send(stream, fields, response);
     }
@@ -512,7 +512,7 @@ impl GrpcConnection {
             }
             return self.calls.insert(stream, call);
         }
-        self.tally.of(call.method.path()).send(1, answer.len());
+        self.tally.entry(call.method.path()).count_sent(1, answer.len());
         call.answer = Some(AnswerSummary { bytes: answer.len() - PREFIX_BYTES, ..summary });
         let answer = self.compressor.apply(answer, call.compresses);
         self.send(stream, call.begin_answer(), answer);
@@ -527,7 +527,7 @@ impl GrpcConnection {
             Ok(message) => message,
             Err(status) => return self.finish_stream(stream, status, inputs),
         };
-        self.tally.of(call.method.path()).send(1, message.len());
+        self.tally.entry(call.method.path()).count_sent(1, message.len());
         let message = self.compressor.apply(message, call.compresses);
         call.record_queued(message.len() as u64, bytes);
         let fields = call.begin_answer();
@@ -558,7 +558,7 @@ impl GrpcConnection {
         let count = shared.count();
         let parts = shared.messages(to.watch_id);
         let bytes = parts.iter().map(Bytes::len).sum();
-        self.tally.of(call.method.path()).send(count, bytes);
+        self.tally.entry(call.method.path()).count_sent(count, bytes);
         call.record_queued(bytes as u64, to.bytes);
         self.reset_ping_strikes();
         self.http.send(stream, parts.iter().cloned(), &mut self.events);

@@ -325,7 +325,7 @@ impl Connection {
             stream.receive_window = STREAM_WINDOW;
             write_window_update(&mut self.output, id, more as u32);
         }
-        if let Some(left) = &mut stream.left {
+        if let Some(left) = &mut stream.body_bytes_left {
             // The length is checked only when the body ends. The subtraction wraps if the body is
             // too long, so `left` is zero then only if the body had exactly the announced length.
             *left = left.wrapping_sub(data.len() as u64);
@@ -342,7 +342,7 @@ impl Connection {
         let stream = self.streams.get_mut(&id).expect("only an open stream has a body");
         assert!(stream.is_receiving, "a request ends once");
         stream.is_receiving = false;
-        match stream.left {
+        match stream.body_bytes_left {
             Some(1..) => Err(Violation::Stream(id, ErrorCode::ProtocolError)),
             _ => Ok(()),
         }
@@ -458,8 +458,8 @@ impl Connection {
             receive_window: STREAM_WINDOW,
             send_window: self.initial_window,
             queue: VecDeque::new(),
-            is_waiting: false,
-            left: head.length,
+            is_scheduled: false,
+            body_bytes_left: head.length,
         };
         self.streams.insert(id, stream);
         events.push(Event::Request { stream: id, head, is_whole });

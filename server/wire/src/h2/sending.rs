@@ -105,10 +105,10 @@ impl Connection {
     /// Schedules a stream for sending if it can make progress.
     pub(super) fn schedule(&mut self, id: u32) {
         if let Some(stream) = self.streams.get_mut(&id)
-            && !stream.is_waiting
+            && !stream.is_scheduled
             && stream.is_due()
         {
-            stream.is_waiting = true;
+            stream.is_scheduled = true;
             self.waiting.push_back(id);
         }
     }
@@ -123,7 +123,7 @@ impl Connection {
                 self.waiting.pop_front();
                 continue;
             };
-            assert!(stream.is_waiting, "a stream knows that it waits for its turn");
+            assert!(stream.is_scheduled, "a stream knows that it waits for its turn");
             match stream.queue.front_mut() {
                 Some(Chunk::Data(data)) => {
                     let window = stream.send_window.min(self.send_window).max(0) as usize;
@@ -133,7 +133,7 @@ impl Connection {
                             return;
                         }
                         // The stream leaves the queue until a window update schedules it again.
-                        stream.is_waiting = false;
+                        stream.is_scheduled = false;
                         self.waiting.pop_front();
                         continue;
                     }
@@ -158,7 +158,7 @@ impl Connection {
                 self.waiting.pop_front();
             }
             if let Some(stream) = self.streams.get_mut(&id) {
-                stream.is_waiting = false;
+                stream.is_scheduled = false;
                 self.schedule(id);
             }
         }

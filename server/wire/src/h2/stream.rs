@@ -79,9 +79,9 @@ pub(super) struct Stream {
     /// The send queue.
     pub queue: VecDeque<Chunk>,
     /// Whether the stream is in the connection's round-robin queue.
-    pub is_waiting: bool,
+    pub is_scheduled: bool,
     /// Request bytes still expected, if `content-length` was given.
-    pub left: Option<u64>,
+    pub body_bytes_left: Option<u64>,
 }
 
 impl Stream {

@@ -18,13 +18,13 @@ impl CallCounts {
     pub(super) fn start(&mut self, method: Method) {
         self.open = Some(method.path());
         self.log.started.push(method.path());
-        self.tally.call(method.is_stream(), || None);
+        self.tally.count_call(method.is_stream(), || None);
     }
 
     /// Counts a request by its size as protobuf.
     pub(super) fn received(&mut self, message: &[u8]) {
         if let Some(method) = self.open {
-            let counts = self.tally.of(method);
+            let counts = self.tally.entry(method);
             counts.received += 1;
             counts.received_bytes += message.len() as u64;
         }
@@ -32,7 +32,7 @@ impl CallCounts {
 
     pub(super) fn sent(&mut self, message: &Framed) {
         if let Some(method) = self.open {
-            self.tally.of(method).send(1, message.len());
+            self.tally.entry(method).count_sent(1, message.len());
         }
     }
 

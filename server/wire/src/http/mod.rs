@@ -129,11 +129,11 @@ pub struct HttpConnection {
     /// Call counts for the metrics.
     pub counts: CallCounts,
     /// The head of a streaming response has been written.
-    has_begun: bool,
+    has_stream_head: bool,
     /// Stream bytes not yet returned to the member as window credit.
     uncredited_bytes: u64,
     /// Keep-alive requests in the body that await a response.
-    unanswered: usize,
+    pending_keep_alives: usize,
     /// The form of the current response.
     framing: Framing,
     /// No further request is served. The socket closes once the output is encoded and written.
@@ -162,9 +162,9 @@ impl HttpConnection {
             deadline: None,
             head_deadline: None,
             counts: CallCounts::default(),
-            has_begun: false,
+            has_stream_head: false,
             uncredited_bytes: 0,
-            unanswered: 0,
+            pending_keep_alives: 0,
             framing: Framing::default(),
             is_closing: false,
         }
@@ -209,7 +209,7 @@ impl HttpConnection {
             let head_deadline = self.head_deadline.take();
             let message = self.reader.next(bytes, self.body_max());
             if message.is_ok() {
-                self.reader.write_continue(self.output.end());
+                self.reader.write_continue(self.output.tail());
             }
             match message {
                 Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
@@ -309,8 +309,8 @@ impl HttpConnection {
                 let kind = streaming.kind;
                 let form = self.negotiate_form(head);
                 inputs.push(Input::StreamOpen { id, kind, options, window_bytes: STREAM_WINDOW });
-                self.has_begun = false;
-                self.unanswered = messages.len();
+                self.has_stream_head = false;
+                self.pending_keep_alives = messages.len();
                 self.exchange = Some(Exchange::Stream(gateway, streaming, form));
                 self.forward(streaming, messages, inputs);
             }
@@ -324,7 +324,7 @@ impl HttpConnection {
     /// client asks for it.
     fn negotiate_form(&mut self, head: &Head) -> Form {
         if let Some(key) = head.websocket_key() {
-            WebSocket::accept(key, head, self.output.end());
+            WebSocket::accept(key, head, self.output.tail());
             Form::Socket(Box::new(WebSocket::new(self.body_max())))
         } else if head.is_http_1_0 {
             self.framing.is_last = true;
@@ -337,17 +337,17 @@ impl HttpConnection {
     /// Writes the head of a streaming response. Deferred because the first item may be an error.
     fn begin_stream(&mut self, status: u16) {
         let Some(Exchange::Stream(_, _, form)) = &self.exchange else { return };
-        if self.has_begun {
+        if self.has_stream_head {
             return;
         }
-        self.has_begun = true;
+        self.has_stream_head = true;
         // An error response has no gRPC metadata.
         let fields = [JSON, GRPC_METADATA];
         let fields = if status == 200 { &fields[..] } else { &[JSON] };
         let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
         match form {
-            Form::Chunks => h1::chunked_response(self.output.end(), status, &fields),
-            Form::Lines => h1::endless_response(self.output.end(), status, &fields),
+            Form::Chunks => h1::chunked_response(self.output.tail(), status, &fields),
+            Form::Lines => h1::endless_response(self.output.tail(), status, &fields),
             Form::Socket(_) => {}
         }
     }
@@ -369,7 +369,7 @@ impl HttpConnection {
         inputs: &mut Vec<Input>,
     ) {
         while let Some(Exchange::Stream(_, _, Form::Socket(socket))) = &mut self.exchange {
-            match socket.read(bytes, self.output.end()) {
+            match socket.read(bytes, self.output.tail()) {
                 Ok(None) => return,
                 Ok(Some(text)) => match gateway.read(&text, self.settings.grpc.txn_ops) {
                     Ok(messages) => self.forward(method, messages, inputs),
@@ -454,12 +454,12 @@ impl HttpConnection {
         self.framing.is_last |= self.framing.is_http_1_0;
         let fields = with_common_headers(&fields, self.origin.as_deref(), self.framing);
         if self.framing.is_http_1_0 {
-            h1::endless_response(self.output.end(), 200, &fields);
+            h1::endless_response(self.output.tail(), 200, &fields);
             self.output.push(text, Wrapping::Plain);
         } else {
-            h1::chunked_response(self.output.end(), 200, &fields);
+            h1::chunked_response(self.output.tail(), 200, &fields);
             self.output.push(text, Wrapping::Chunks);
-            h1::last_chunk(self.output.end());
+            h1::last_chunk(self.output.tail());
         }
         self.is_closing |= self.framing.is_last;
     }
@@ -507,8 +507,8 @@ impl HttpConnection {
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.uncredited_bytes += bytes;
         self.write_message(text);
-        self.unanswered = self.unanswered.saturating_sub(1);
-        if is_finite && self.unanswered == 0 {
+        self.pending_keep_alives = self.pending_keep_alives.saturating_sub(1);
+        if is_finite && self.pending_keep_alives == 0 {
             inputs.push(Input::StreamClose(id));
             self.end_stream();
         }
@@ -544,9 +544,9 @@ impl HttpConnection {
     fn end_stream(&mut self) {
         self.counts.end(Code::Ok);
         match self.exchange.take() {
-            Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(self.output.end()),
+            Some(Exchange::Stream(_, _, Form::Chunks)) => h1::last_chunk(self.output.tail()),
             Some(Exchange::Stream(_, _, Form::Socket(mut socket))) => {
-                socket.close(self.output.end());
+                socket.close(self.output.tail());
                 self.is_closing = true;
             }
             _ => {}
@@ -578,9 +578,9 @@ impl HttpConnection {
         T: AsRef<[u8]> + ?Sized,
     {
         let fields = with_common_headers(fields, self.origin.as_deref(), self.framing);
-        let start = self.output.end().len();
-        h1::response(self.output.end(), status, &fields, body.as_ref());
-        self.framing.adapt(self.output.end(), start);
+        let start = self.output.tail().len();
+        h1::response(self.output.tail(), status, &fields, body.as_ref());
+        self.framing.adapt(self.output.tail(), start);
         self.is_closing |= self.framing.is_last;
     }
 }

@@ -60,14 +60,14 @@ struct LargeText {
 
 impl Outbox {
     /// The buffer to which further bytes are appended.
-    pub fn end(&mut self) -> &mut Vec<u8> {
+    pub fn tail(&mut self) -> &mut Vec<u8> {
         self.later.back_mut().map_or(&mut self.ready, |text| &mut text.after)
     }
 
     /// Appends a text.
     pub fn push(&mut self, text: Text, mut wrapping: Wrapping) {
         match text {
-            Text::Whole(text) => wrapping.write(text, true, self.end()),
+            Text::Whole(text) => wrapping.write(text, true, self.tail()),
             Text::Parts(parts) => {
                 self.later.push_back(LargeText { parts, wrapping, after: Vec::new() })
             }

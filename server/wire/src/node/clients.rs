@@ -185,7 +185,7 @@ impl Clients {
         let client = self.clients.get_mut(&number).filter(|client| !client.is_timed_out())?;
         client.drained(now, inputs);
         let address = || self.addresses.get(&number).copied();
-        note_calls(client, address, now, metrics, &mut self.traced, &mut self.slow);
+        drain_calls(client, address, now, metrics, &mut self.traced, &mut self.slow);
         Some(client.output())
     }
 
@@ -211,7 +211,7 @@ impl Clients {
         if let Some(mut client) = self.clients.remove(&number) {
             client.close(inputs);
             let address = self.addresses.remove(&number);
-            note_calls(&mut client, || address, now, metrics, &mut self.traced, &mut self.slow);
+            drain_calls(&mut client, || address, now, metrics, &mut self.traced, &mut self.slow);
             metrics.collect(client.tally());
         }
     }
@@ -313,7 +313,7 @@ impl Clients {
 }
 
 /// Counts started and finished calls, and collects those that are traced or slow.
-fn note_calls(
+fn drain_calls(
     client: &mut ClientConnection,
     address: impl Fn() -> Option<SocketAddr>,
     now: Monotonic,
@@ -327,10 +327,10 @@ fn note_calls(
     let CallLog { started, handled } = client.take_calls();
     // Consecutive calls mostly share a method, so look up each counter once per run.
     for run in started.chunk_by(PartialEq::eq) {
-        metrics.started(run[0], run.len());
+        metrics.count_started(run[0], run.len());
     }
     for run in handled.chunk_by(PartialEq::eq) {
-        metrics.handled(run[0], run.len());
+        metrics.count_handled(run[0], run.len());
     }
     for (handled, traced) in client.take_traced() {
         metrics.record_latency(handled.path, now.since(traced.began_at));

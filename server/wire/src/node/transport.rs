@@ -153,14 +153,14 @@ impl Transport for Wire {
     }
 
     fn on_input(&mut self, input: &Input, now: Now) {
-        self.metrics.input(input, now.monotonic);
+        self.metrics.on_input(input, now.monotonic);
         if let Input::WorkDone(done) = input {
             self.slow.work_done(done.id, now.monotonic);
         }
     }
 
     fn on_output(&mut self, output: &Output, node: &mut Context<'_>) {
-        self.metrics.output(output, node.now);
+        self.metrics.on_output(output, node.now);
         match output {
             Output::Note(Note::Role { leader, .. }) => self.metrics.set_leader(leader.0),
             Output::Work(work) => self.slow.work_began(work, node.now.monotonic),

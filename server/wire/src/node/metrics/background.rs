@@ -54,7 +54,7 @@ impl Background {
     }
 
     /// Records the duration of a hash that has succeeded.
-    pub fn input(&mut self, input: &Input, now: Monotonic) {
+    pub fn on_input(&mut self, input: &Input, now: Monotonic) {
         let Input::WorkDone(done) = input else { return };
         let Some(began) = self.hashing.remove(&done.id) else { return };
         if done.result.is_ok() {
@@ -63,7 +63,7 @@ impl Background {
     }
 
     /// Counts an output, and adds the warning that etcd logs for a late heartbeat.
-    pub fn output(&mut self, output: &Output, now: Now, warnings: &mut Vec<LogLine>) {
+    pub fn on_output(&mut self, output: &Output, now: Now, warnings: &mut Vec<LogLine>) {
         let Now { monotonic: now, wall } = now;
         match output {
             Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {

@@ -132,7 +132,7 @@ impl Metrics {
         };
         for path in method_paths(config.compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
-            metrics.messages.of(path);
+            metrics.messages.entry(path);
             for code in Code::ALL {
                 metrics.calls.insert(Handled { path, code }, 0);
             }
@@ -161,15 +161,15 @@ impl Metrics {
     }
 
     /// Counts an input of the member.
-    pub fn input(&mut self, input: &Input, now: Monotonic) {
-        self.requests.input(input, now);
-        self.background.input(input, now);
+    pub fn on_input(&mut self, input: &Input, now: Monotonic) {
+        self.requests.on_input(input, now);
+        self.background.on_input(input, now);
     }
 
     /// Counts an output of the member.
-    pub fn output(&mut self, output: &Output, now: Now) {
-        self.requests.output(output, now.monotonic);
-        self.background.output(output, now, &mut self.warnings);
+    pub fn on_output(&mut self, output: &Output, now: Now) {
+        self.requests.on_output(output, now.monotonic);
+        self.background.on_output(output, now, &mut self.warnings);
         match output {
             Output::StreamItem { item, .. } => self.events += event_count(item),
             Output::Broadcast(all) => {
@@ -207,12 +207,12 @@ impl Metrics {
     }
 
     /// Counts started calls.
-    pub fn started(&mut self, path: &'static str, count: usize) {
+    pub fn count_started(&mut self, path: &'static str, count: usize) {
         *self.started.entry(path).or_default() += count as u64;
     }
 
     /// Counts finished calls.
-    pub fn handled(&mut self, call: Handled, count: usize) {
+    pub fn count_handled(&mut self, call: Handled, count: usize) {
         *self.calls.entry(call).or_default() += count as u64;
     }
 
@@ -493,7 +493,10 @@ mod tests {
     fn calls_are_labeled_by_method_and_code() {
         let mut metrics = Metrics::default();
         let mut page = Page::default();
-        metrics.handled(Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable }, 1);
+        metrics.count_handled(
+            Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable },
+            1,
+        );
         metrics.write_calls(&mut page);
         let line = concat!(
             r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch","#,

@@ -62,7 +62,7 @@ impl Requests {
         started.stream += tally.stream_calls;
     }
 
-    pub fn input(&mut self, input: &Input, now: Monotonic) {
+    pub fn on_input(&mut self, input: &Input, now: Monotonic) {
         match input {
             Input::Request { id, request, .. } => {
                 if self.is_leader && matches!(**request, Request::MemberPromote(_)) {
@@ -81,7 +81,7 @@ impl Requests {
         }
     }
 
-    pub fn output(&mut self, output: &Output, now: Monotonic) {
+    pub fn on_output(&mut self, output: &Output, now: Monotonic) {
         match output {
             Output::Note(Note::Role { role, .. }) => self.is_leader = *role == Role::Leader,
             // Usually no request is tracked, and a reply then costs no lookup.
@@ -202,7 +202,7 @@ mod tests {
         let invalid = ["\u{7f}".to_owned(), "1".repeat(1_000)];
         for version in invalid.into_iter().chain((0..100).map(|number| number.to_string())) {
             let mut tally = Tally::default();
-            tally.call(false, || Some(version.as_bytes()));
+            tally.count_call(false, || Some(version.as_bytes()));
             requests.collect(&tally);
         }
         assert_eq!(requests.by_version.len(), VERSIONS_MAX);

@@ -161,9 +161,9 @@ pub struct PeerConnections {
     connections: BTreeMap<u32, Connection>,
     inbound: BTreeMap<CallId, Inbound>,
     /// The most recently assigned connection number.
-    pub(super) last: u32,
+    pub(super) last_number: u32,
     /// No timer is due before this time; `None` after a change that may have set an earlier one.
-    due: Cell<Option<Monotonic>>,
+    cached_deadline: Cell<Option<Monotonic>>,
     /// Scheduled dials.
     delayed: Vec<DelayedDial>,
     /// Connections that may have output.
@@ -187,8 +187,8 @@ impl PeerConnections {
             peers: Peers::default(),
             connections: BTreeMap::new(),
             inbound: BTreeMap::new(),
-            last: 0,
-            due: Cell::new(None),
+            last_number: 0,
+            cached_deadline: Cell::new(None),
             delayed: Vec::new(),
             touched: BTreeSet::new(),
             dial_timeout: config.dial_timeout(),
@@ -201,7 +201,7 @@ impl PeerConnections {
 
     /// Allocates a connection number.
     pub(super) fn next_number(&mut self) -> u32 {
-        ids::next_connection(&mut self.last, |number| self.connections.contains_key(&number))
+        ids::next_connection(&mut self.last_number, |number| self.connections.contains_key(&number))
     }
 
     /// Adds an accepted connection.
@@ -255,12 +255,12 @@ impl PeerConnections {
             && let Some(answer_timeout) = answer_timeout.take()
         {
             *deadline = now.after(answer_timeout);
-            self.due.set(None);
+            self.cached_deadline.set(None);
         }
     }
 
     /// Removes a connection and tells the host to close it.
-    fn forget(&mut self, context: &mut PeerContext<'_>, number: u32) -> Option<Connection> {
+    fn close(&mut self, context: &mut PeerContext<'_>, number: u32) -> Option<Connection> {
         let connection = self.connections.remove(&number)?;
         context.actions.push(NodeAction::Close(number));
         Some(connection)
@@ -272,7 +272,7 @@ impl PeerConnections {
         context: &mut PeerContext<'_>,
         change: impl FnOnce(&mut Peers<u32>, &mut Vec<PeerAction<u32>>),
     ) {
-        self.due.set(None);
+        self.cached_deadline.set(None);
         let mut actions = Vec::new();
         change(&mut self.peers, &mut actions);
         while !actions.is_empty() {
@@ -314,7 +314,7 @@ impl PeerConnections {
                 }
             }
             PeerAction::Close(stream) => {
-                self.forget(context, stream);
+                self.close(context, stream);
             }
             PeerAction::Deliver(input) => {
                 if let Input::PeerUnreachable(to) | Input::MessageLost(to) = *input {
@@ -333,7 +333,7 @@ impl PeerConnections {
                 self.change(context, |peers, out| peers.send(to, message, out));
             }
             Output::Peers(change) => self.change(context, |peers, out| peers.change(change, out)),
-            Output::DialAnswer { id, result } => self.decided(context, id, result),
+            Output::DialAnswer { id, result } => self.on_dial_answer(context, id, result),
             Output::PeerCall { id, url, call, timeout } => {
                 self.call(context, id, &url, call, timeout);
             }
@@ -364,7 +364,7 @@ impl PeerConnections {
     fn post(
         &mut self,
         context: &mut PeerContext<'_>,
-        number: u64,
+        post: u64,
         url: &str,
         message: &RaftMessage,
         database: Option<SentDatabase>,
@@ -384,14 +384,14 @@ impl PeerConnections {
         request.extend_from_slice(&start);
         self.counts.sent(message.to(), start.len());
         if database.is_some() {
-            self.counts.sent_snapshots.begin(number, message.to(), context.now.monotonic);
+            self.counts.sent_snapshots.begin(post, message.to(), context.now.monotonic);
         }
         let database = database.map(|database| Outgoing::new(database.pin));
         self.send_request(
             context,
             url,
             Outbound {
-                purpose: Purpose::Post(number),
+                purpose: Purpose::Post(post),
                 bytes: request,
                 database,
                 timeout: self.dial_timeout,
@@ -422,8 +422,8 @@ impl PeerConnections {
     /// Sends a request on an idle or a new connection.
     fn send_request(&mut self, context: &mut PeerContext<'_>, url: &str, request: Outbound) {
         let Outbound { purpose, bytes: output, database, timeout, answer_timeout } = request;
-        self.due.set(None);
-        let idle = purpose.reused_for().and_then(|url| self.idle(url, context.now.monotonic));
+        self.cached_deadline.set(None);
+        let idle = purpose.reused_for().and_then(|url| self.find_idle(url, context.now.monotonic));
         let number = idle.unwrap_or_else(|| self.next_number());
         let deadline = context.now.monotonic.after(timeout);
         let role = Role::Client {
@@ -457,7 +457,7 @@ impl PeerConnections {
     /// Handles a closed or failed connection. `why` must be exactly [`EOF`] if the peer has closed
     /// it in good order, because that completes a response that has no length.
     pub(super) fn lost(&mut self, context: &mut PeerContext<'_>, number: u32, why: &str) {
-        let Some(connection) = self.forget(context, number) else { return };
+        let Some(connection) = self.close(context, number) else { return };
         match connection.role {
             Role::Server { upload, .. } => match upload {
                 // Only partial snapshots are abandoned; a complete one belongs to the member.
@@ -499,14 +499,14 @@ impl PeerConnections {
     }
 
     /// Handles the end of a post, which may have carried a snapshot.
-    fn posted(&mut self, context: &mut PeerContext<'_>, number: u64, result: Posted) {
+    fn posted(&mut self, context: &mut PeerContext<'_>, post: u64, result: Posted) {
         if result == Posted::Accepted {
-            self.counts.sent_snapshots.complete(number, context.now.monotonic);
+            self.counts.sent_snapshots.complete(post, context.now.monotonic);
         } else {
-            self.counts.sent_snapshots.abort(number);
+            self.counts.sent_snapshots.abort(post);
         }
         // The result of a cancelled post is ignored.
-        self.change(context, |peers, out| peers.posted(number, result, out));
+        self.change(context, |peers, out| peers.posted(post, result, out));
     }
 
     /// Handles the response to an outbound request.
@@ -518,13 +518,13 @@ impl PeerConnections {
                 let result = refusal.map_or(Dialed::Failed, Dialed::Refused);
                 self.change(context, |peers, out| peers.dialed(attempt, result, out));
             }
-            Purpose::Post(number) => {
+            Purpose::Post(post) => {
                 let result = if status == 204 {
                     Posted::Accepted
                 } else {
                     refusal.map_or(Posted::Failed, Posted::Refused)
                 };
-                self.posted(context, number, result);
+                self.posted(context, post, result);
             }
             Purpose::Call(id, call, _) => {
                 let result = Box::new(peer::read_answer(&call, message));

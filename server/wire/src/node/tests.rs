@@ -14,7 +14,7 @@ fn connection_numbers_wrap_around_and_skip_those_in_use() {
         [Port::Peers, Port::Clients(PortRole::All)].map(|port| node.accept(port, false))
     };
     assert_eq!(accept(&mut node), [1, ids::CONNECTIONS + 1]);
-    (node.wire.peers.last, node.wire.last_client) =
+    (node.wire.peers.last_number, node.wire.last_client) =
         (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
     assert_eq!(accept(&mut node), [2, ids::CONNECTIONS]);
     assert_eq!(accept(&mut node), [3, ids::CONNECTIONS + 2]);

@@ -63,7 +63,7 @@ impl PeerConnections {
             }
         }
         for number in aborted {
-            self.forget(context, number);
+            self.close(context, number);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use detcd::config::CompatVersion;
-use detcd::driver::peers::Stream as Kind;
+use detcd::driver::peers::Stream;
 use detcd::id::{CallId, MemberId};
 use detcd::member::io::{DialRefusal, Input, PeerAnswer, PeerCallError};
 use detcd::message::RaftMessage;
@@ -114,7 +114,7 @@ impl PeerConnections {
     }
 
     /// Acts on the member's approval or refusal of a raft request.
-    pub(super) fn decided(
+    pub(super) fn on_dial_answer(
         &mut self,
         context: &mut PeerContext<'_>,
         id: CallId,
@@ -171,7 +171,7 @@ impl PeerConnections {
         &mut self,
         context: &mut PeerContext<'_>,
         number: u32,
-        kind: Kind,
+        kind: Stream,
         from: MemberId,
     ) {
         let Some(header) = (context.peer_header)(None) else { return };

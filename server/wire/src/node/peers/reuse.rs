@@ -25,7 +25,7 @@ impl Purpose {
 
 impl PeerConnections {
     /// Finds an idle connection to a URL.
-    pub(super) fn idle(&self, target: &str, now: Monotonic) -> Option<u32> {
+    pub(super) fn find_idle(&self, target: &str, now: Monotonic) -> Option<u32> {
         self.connections.iter().find_map(|(number, connection)| match &connection.role {
             Role::Idle { url, deadline } if url == target && now < *deadline => Some(*number),
             _ => None,
@@ -45,9 +45,9 @@ impl PeerConnections {
                 url: url.to_owned(),
                 deadline: context.now.monotonic.after(IDLE_TIMEOUT),
             };
-            self.due.set(None);
+            self.cached_deadline.set(None);
             return Some(std::mem::replace(role, idle));
         }
-        self.forget(context, number).map(|connection| connection.role)
+        self.close(context, number).map(|connection| connection.role)
     }
 }

@@ -28,8 +28,8 @@ impl PeerConnections {
     /// When `tick` is next due, or earlier.
     #[inline]
     pub(in crate::node) fn next_deadline(&self) -> Monotonic {
-        let due = self.due.get().unwrap_or_else(|| self.earliest_timer());
-        self.due.set(Some(due));
+        let due = self.cached_deadline.get().unwrap_or_else(|| self.earliest_timer());
+        self.cached_deadline.set(Some(due));
         due
     }
 
@@ -37,14 +37,15 @@ impl PeerConnections {
         let dials = self.delayed.iter().map(|dial| dial.at);
         let has_peers = self.peers.addresses().next().is_some();
         let probes = has_peers.then(|| self.prober.next_deadline());
-        let connections = self.connections.values().map(|it| it.role.deadline(self.read_timeout));
+        let connections =
+            self.connections.values().map(|connection| connection.role.deadline(self.read_timeout));
         connections.chain(dials).chain(probes).min().unwrap_or(Monotonic::NEVER)
     }
 
     /// Runs the timers that are due.
     pub(in crate::node) fn tick(&mut self, context: &mut PeerContext<'_>) {
         let now = context.now.monotonic;
-        self.due.set(None);
+        self.cached_deadline.set(None);
         if self.earliest_timer() > now {
             return;
         }

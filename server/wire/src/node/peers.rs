@@ -304,7 +304,7 @@ impl PeerConnections {
                 self.post(context, number, &url, &message, database);
             }
             PeerAction::Write { to, stream, message } => {
-                if !self.write_message(stream, &message, context.now.monotonic) {
+                if self.write_message(stream, &message, context.now.monotonic).is_err() {
                     let text = "dropped internal Raft message since sending buffer is full";
                     let line = LogLine::warn(text)
                         .with("message-type", format!("{:?}", message.kind()))

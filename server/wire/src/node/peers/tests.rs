@@ -200,7 +200,7 @@ fn a_congested_stream_queues_a_repeated_probe_once() {
         if is_drained {
             side.connections.connections.get_mut(&stream).expect("it is open").output.clear();
         }
-        assert!(side.connections.write_message(stream, &probe, Monotonic::ZERO));
+        assert!(side.connections.write_message(stream, &probe, Monotonic::ZERO).is_ok());
         side.connections.connections[&stream].output.len() >> 20
     };
     let queued = [probe(2, false), probe(2, false), probe(3, false), probe(3, true)];

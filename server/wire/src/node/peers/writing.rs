@@ -12,8 +12,12 @@ use crate::h1;
 /// The maximum number of queued messages per stream. Further ones are dropped, as in etcd.
 const UNSENT_MAX: usize = 4096;
 
-/// A stream with more unsent bytes is congested.
+/// A stream with more unsent bytes than this is congested, and drops repeated appends.
 const CONGESTED_BYTES: usize = 1 << 18;
+
+/// A message was dropped because `UNSENT_MAX` others wait on its stream.
+#[derive(Debug)]
+pub(super) struct QueueFull;
 
 /// Tracks the messages in a stream's output buffer.
 #[derive(Debug)]
@@ -44,32 +48,41 @@ impl Append {
 }
 
 impl Unsent {
-    /// Starts with no messages and `waiting` bytes already in the output buffer.
-    pub fn new(waiting: usize) -> Unsent {
-        Unsent { ends: VecDeque::new(), written: waiting as u64, append: None }
+    /// Starts with no messages and `buffered` bytes already in the output buffer.
+    pub fn new(buffered: usize) -> Unsent {
+        Unsent { ends: VecDeque::new(), written: buffered as u64, append: None }
     }
 
-    /// Whether another message fits, given `waiting` bytes in the output buffer. This also forgets
-    /// the messages that have left the buffer.
-    pub fn has_capacity(&mut self, waiting: usize) -> bool {
-        let sent = self.written - waiting as u64;
-        while self.ends.pop_front_if(|end| *end <= sent).is_some() {}
-        self.ends.len() < UNSENT_MAX
+    /// Whether a message that ends at the offset `end` has wholly left the output buffer, which now
+    /// holds `buffered` bytes.
+    fn is_sent(&self, end: u64, buffered: usize) -> bool {
+        end + buffered as u64 <= self.written
     }
 
-    /// Whether the same append is still unsent in a congested buffer of `waiting` bytes, so that a
+    /// How many of the messages in `ends` have left an output buffer of `buffered` bytes.
+    fn sent_count(&self, buffered: usize) -> usize {
+        self.ends.partition_point(|end| self.is_sent(*end, buffered))
+    }
+
+    /// Whether another message fits, given `buffered` bytes in the output buffer.
+    pub fn has_capacity(&self, buffered: usize) -> bool {
+        self.ends.len() - self.sent_count(buffered) < UNSENT_MAX
+    }
+
+    /// Whether the same append is still unsent in a congested buffer of `buffered` bytes, so that a
     /// copy can be dropped. Raft repeats a probe of up to 1 MiB for each heartbeat response, and a
     /// slow follower sends those by the hundred. Dropping is safe: the copy could only arrive after
     /// the original.
-    fn is_duplicate(&self, append: Append, waiting: usize) -> bool {
-        let sent = self.written - waiting as u64;
-        waiting > CONGESTED_BYTES
-            && self.append.is_some_and(|(last, end)| last == append && end > sent)
+    fn is_duplicate(&self, append: Append, buffered: usize) -> bool {
+        buffered > CONGESTED_BYTES
+            && self.append.is_some_and(|(last, end)| last == append && !self.is_sent(end, buffered))
     }
 
-    /// Appends a message to the output buffer.
+    /// Appends a message to the output buffer, and forgets the messages that have left it.
     pub fn write(&mut self, frame: &[u8], output: &mut Vec<u8>) {
         let before = output.len();
+        let sent_count = self.sent_count(before);
+        self.ends.drain(..sent_count);
         h1::chunk(output, frame);
         self.written += (output.len() - before) as u64;
         self.ends.push_back(self.written);
@@ -77,24 +90,28 @@ impl Unsent {
 }
 
 impl PeerConnections {
-    /// Writes a message to a stream. Returns false only if its queue is full, which the caller must
-    /// report as a loss. A duplicate append, or a message for a closed stream, is dropped silently.
+    /// Writes a message to a stream. A duplicate append, or a message for a closed stream, is
+    /// dropped silently.
+    ///
+    /// # Errors
+    ///
+    /// If the stream's queue is full, which the caller must report as a loss.
     pub(super) fn write_message(
         &mut self,
         stream: u32,
         message: &RaftMessage,
         now: Monotonic,
-    ) -> bool {
+    ) -> Result<(), QueueFull> {
         let Some(Connection { output, role, .. }) = self.connections.get_mut(&stream) else {
-            return true;
+            return Ok(());
         };
-        let Role::Writer { to, writer, unsent, last_write } = role else { return true };
+        let Role::Writer { to, writer, unsent, last_write } = role else { return Ok(()) };
         if !unsent.has_capacity(output.len()) {
-            return false;
+            return Err(QueueFull);
         }
         let append = Append::of(message);
         if append.is_some_and(|append| unsent.is_duplicate(append, output.len())) {
-            return true;
+            return Ok(());
         }
         let mut frame = Vec::new();
         writer.write(message, &mut frame);
@@ -105,6 +122,6 @@ impl PeerConnections {
         *last_write = now;
         self.counts.sent(*to, frame.len());
         self.touched.insert(stream);
-        true
+        Ok(())
     }
 }

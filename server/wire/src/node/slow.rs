@@ -86,15 +86,17 @@ impl SlowLog {
         let began = began.expect("64 bits of nanoseconds are within its range");
         let remote =
             client.map_or("No remote client info.".to_owned(), |address| address.to_string());
-        let (numbers, content) = statistics(&request, &call);
-        let mut line = LogLine::warn("request stats")
+        let statistics = Statistics::of(&request, &call);
+        let line = LogLine::warn("request stats")
             .with("start time", began.strftime("%Y-%m-%dT%H:%M:%S.%6fZ"))
             .with("time spent", span(took))
             .with("remote", remote)
-            .with("response type", call.method.path);
-        let names = ["request count", "request size", "response count", "response size"];
-        line.fields.extend(names.into_iter().zip(numbers.map(|number| number.to_string())));
-        self.lines.push(line.with("request content", content));
+            .with("response type", call.method.path)
+            .with("request count", statistics.request_count)
+            .with("request size", statistics.request_size)
+            .with("response count", statistics.response_count)
+            .with("response size", statistics.response_size);
+        self.lines.push(line.with("request content", statistics.content));
     }
 
     /// Starts timing a job on a worker, if it executes a request.
@@ -133,23 +135,51 @@ impl SlowLog {
     }
 }
 
-/// The count and size of the request and of the response, and the request as text. Requests other
-/// than range, put, delete and txn report -1 and no text.
-fn statistics(request: &Request, call: &UnaryCall) -> ([i64; 4], String) {
-    // A call that failed reports an empty response.
-    let AnswerSummary { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
-    let (operations, size, content) = match request {
-        Request::Range(request) => (0, call.request.len(), range_text(request)),
-        Request::Put(request) => (1, call.request.len(), put_text(request)),
-        Request::DeleteRange(request) => (0, call.request.len(), delete_text(request)),
-        Request::Txn(request) => {
-            let taken = if has_succeeded { &request.success } else { &request.failure };
-            let taken = if call.answer.is_some() { &taken[..] } else { &[] };
-            (taken.len(), taken.iter().map(pb::RequestOp::encoded_len).sum(), txn_text(request))
-        }
-        _ => return ([-1; 4], String::new()),
+/// What a `request stats` line says about a request and its response. Sizes are in bytes.
+struct Statistics {
+    /// 1 for a put, the operations of the executed branch for a transaction, and otherwise 0.
+    request_count: i64,
+    /// The size of the request. For a transaction, only the executed branch counts.
+    request_size: i64,
+    /// The keys that a range has counted, or a deletion has deleted.
+    response_count: i64,
+    response_size: i64,
+    /// The request as text.
+    content: String,
+}
+
+impl Statistics {
+    /// What etcd logs for requests other than range, put, delete and txn.
+    const UNKNOWN: Statistics = Statistics {
+        request_count: -1,
+        request_size: -1,
+        response_count: -1,
+        response_size: -1,
+        content: String::new(),
     };
-    ([operations as i64, size as i64, count, bytes as i64], content)
+
+    fn of(request: &Request, call: &UnaryCall) -> Statistics {
+        // A call that failed reports an empty response.
+        let AnswerSummary { bytes, count, has_succeeded, .. } = call.answer.unwrap_or_default();
+        let (operations, size, content) = match request {
+            Request::Range(request) => (0, call.request.len(), range_text(request)),
+            Request::Put(request) => (1, call.request.len(), put_text(request)),
+            Request::DeleteRange(request) => (0, call.request.len(), delete_text(request)),
+            Request::Txn(request) => {
+                let taken = if has_succeeded { &request.success } else { &request.failure };
+                let taken = if call.answer.is_some() { &taken[..] } else { &[] };
+                (taken.len(), taken.iter().map(pb::RequestOp::encoded_len).sum(), txn_text(request))
+            }
+            _ => return Statistics::UNKNOWN,
+        };
+        Statistics {
+            request_count: operations as i64,
+            request_size: size as i64,
+            response_count: count,
+            response_size: bytes as i64,
+            content,
+        }
+    }
 }
 
 /// Protobuf's text format, which leaves out fields with default values.

@@ -8,6 +8,7 @@ pub(crate) const CONNECTIONS: u32 = 1 << 30;
 /// within their range, and are never 0.
 pub(crate) fn next_connection(last: &mut u32, is_taken: impl Fn(u32) -> bool) -> u32 {
     loop {
+        // The quotient keeps the range, and the remainder advances within it.
         *last = *last / CONNECTIONS * CONNECTIONS + (*last + 1) % CONNECTIONS;
         if *last != 0 && !is_taken(*last) {
             return *last;

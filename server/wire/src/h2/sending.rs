@@ -216,13 +216,16 @@ impl Connection {
         self.close(id, Ending::Done);
     }
 
+    /// Removes a stream with its queued data, and remembers how it ended. Its place in `waiting`
+    /// may remain, and `resume` skips it.
     pub(super) fn close(&mut self, id: u32, ending: Ending) {
         if let Some(stream) = self.streams.remove(&id) {
             self.unsent_bytes -= stream.queue.iter().map(Chunk::size).sum::<usize>();
         }
         assert!(self.unsent_bytes == 0 || !self.streams.is_empty(), "unsent bytes have a stream");
         // A stalled client must not be able to fill the queue with closed streams. Sweeping only
-        // once they are the majority keeps the cost per closed stream constant.
+        // once they are the majority keeps the cost per closed stream constant. The margin of
+        // `ENDED_MAX` spares a connection with few streams from frequent sweeps.
         if self.waiting.len() > 2 * self.streams.len() + ENDED_MAX {
             self.waiting.retain(|id| self.streams.contains_key(id));
         }

@@ -14,7 +14,7 @@ pub struct Later {
 }
 
 impl Later {
-    /// The parts must add up to `bytes`.
+    /// The parts must add up to `bytes`, or `next` panics. No part may follow the last byte.
     pub fn new(bytes: usize, parts: impl Iterator<Item = Bytes> + Send + 'static) -> Later {
         Later { bytes, parts: Box::new(parts) }
     }
@@ -70,7 +70,7 @@ impl Chunk {
 /// A stream that is not closed.
 #[derive(Debug)]
 pub(super) struct Stream {
-    /// The client may still send.
+    /// The client has not ended its request, so it may still send.
     pub is_receiving: bool,
     /// Bytes that the client may send before the next window update.
     pub receive_window: i64,

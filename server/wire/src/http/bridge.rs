@@ -62,6 +62,7 @@ impl BridgedRequest {
             if written.is_empty() {
                 return;
             }
+            // `http` writes a head in one piece, so it is complete here.
             if !self.response.is_in_body() {
                 let Ok(Some(head @ Head { start: Start::Response { status }, .. })) =
                     self.response.head(&mut written)

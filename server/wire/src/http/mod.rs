@@ -1,5 +1,8 @@
 //! HTTP/1.1 on the client port: health, the version, and etcd's methods as JSON, also over a
 //! WebSocket. One request at a time; others wait. Source: contract-api.md, section 8.
+//!
+//! Long because `HttpConnection` is one state machine, with a handler for each kind of request and
+//! each output of the member.
 
 mod access;
 mod bridge;
@@ -200,7 +203,8 @@ impl HttpConnection {
         listens && !self.is_closing && self.output.is_encoded()
     }
 
-    /// Processes received bytes.
+    /// Processes received bytes. They stay in `bytes` during an exchange, except for a WebSocket's,
+    /// and a new request also waits while the output is backed up.
     pub fn receive(&mut self, bytes: &mut BytesMut, now: Monotonic, inputs: &mut Vec<Input>) {
         if !self.output.is_encoded() {
             return;
@@ -212,6 +216,7 @@ impl HttpConnection {
                 self.reader.write_continue(self.output.tail());
             }
             match message {
+                // Only a partly received head has a deadline, which further bytes do not extend.
                 Ok(None) if bytes.is_empty() || self.reader.is_in_body() => return,
                 Ok(None) => {
                     self.head_deadline = head_deadline.or(Some(now.after(HEAD_TIMEOUT)));
@@ -271,6 +276,7 @@ impl HttpConnection {
         let is_upgrade = head.websocket_key().is_some() && matches!(method, Method::Streaming(_));
         let is_post = matches!(&head.start, Start::Request { method, .. } if method == "POST");
         if !is_post && !is_upgrade {
+            // From etcd 3.6 on, the gateway derives the status from the gRPC code `Unimplemented`.
             let status = if self.settings.grpc.compat == CompatVersion::V3_5 { 405 } else { 501 };
             return self.no_route(status, Code::Unimplemented, "Method Not Allowed");
         }
@@ -352,6 +358,7 @@ impl HttpConnection {
         }
     }
 
+    /// Passes a client's messages, already converted to protobuf, to the member's stream.
     fn forward(&mut self, method: &Streaming, messages: Vec<Bytes>, inputs: &mut Vec<Input>) {
         let id = StreamId(self.id());
         for message in messages {
@@ -361,6 +368,7 @@ impl HttpConnection {
         }
     }
 
+    /// Forwards the complete messages of a WebSocket. An invalid one closes the connection.
     fn read_socket(
         &mut self,
         gateway: &Gateway,
@@ -383,7 +391,8 @@ impl HttpConnection {
         }
     }
 
-    /// Resumes sending when the socket can accept more.
+    /// Encodes more output when the socket can accept it. Once all is written, the stream's window
+    /// is returned to the member, so a slow client holds back its own stream.
     pub fn drained(&mut self, inputs: &mut Vec<Input>) {
         self.output.refill();
         if self.output.ready.is_empty() && self.uncredited_bytes > 0 {
@@ -442,6 +451,8 @@ impl HttpConnection {
         }
     }
 
+    /// Writes the response to a unary call. A large one is converted to JSON as the client reads
+    /// it, so its length is unknown and it has no `Content-Length`.
     fn call_answered(&mut self, gateway: &Gateway, message: Framed) {
         self.counts.sent(&message);
         self.counts.end(Code::Ok);
@@ -507,6 +518,7 @@ impl HttpConnection {
         let is_finite = method.kind == StreamKind::KeepAlive && !matches!(form, Form::Socket(_));
         self.uncredited_bytes += bytes;
         self.write_message(text);
+        // Other streams send any number of messages, and ignore this count.
         self.pending_keep_alives = self.pending_keep_alives.saturating_sub(1);
         if is_finite && self.pending_keep_alives == 0 {
             inputs.push(Input::StreamClose(id));
@@ -526,6 +538,7 @@ impl HttpConnection {
         self.end_stream();
     }
 
+    /// Writes an error on a stream. It sets the HTTP status only if it is the first message.
     fn write_failure(&mut self, status: &Status) {
         self.counts.end(status.code);
         self.begin_stream(http_status(status.code));

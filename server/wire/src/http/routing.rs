@@ -24,7 +24,8 @@ impl HttpConnection {
         self.sequence = self.sequence.wrapping_add(1);
         self.deadline = None;
         self.framing = Framing::of(&head);
-        // The bridge to HTTP/2 needs the whole response to find its end.
+        // The bridge to HTTP/2 finds the end of a response by its body, so it gets one even for
+        // `HEAD`, and drops it itself.
         self.framing.is_head &= self.stream.is_none();
         let Start::Request { method, target } = &head.start else { return };
         let path = head.path();

@@ -14,7 +14,8 @@ use crate::grpc::Status;
 pub(super) const HEAD_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 impl HttpConnection {
-    /// When `tick` is due.
+    /// When `tick` is due. A call's `deadline` stays set until the next request, so it counts only
+    /// during an exchange. A head is read only between exchanges, so at most one of the two runs.
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.deadline.filter(|_| self.exchange.is_some()).or(self.head_deadline)
     }
@@ -31,6 +32,7 @@ impl HttpConnection {
             self.write_failure(&Status::DEADLINE_EXCEEDED);
             self.end_stream();
         } else {
+            // Only gateway calls have a deadline, so the exchange is a unary call.
             inputs.push(Input::Cancel(RequestId(self.id())));
             self.exchange = None;
             self.fail(&Status::DEADLINE_EXCEEDED);

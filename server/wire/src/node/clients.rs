@@ -30,12 +30,13 @@ pub struct Clients {
     pub touched: BTreeSet<u32>,
     /// Timers for deadlines and keepalive.
     timers: Timers,
+    /// Responses that are measured or freed over several steps, so that no step takes long.
     large: LargeResponses,
     /// Client addresses, for traces and the log.
     addresses: BTreeMap<u32, SocketAddr>,
     /// Trace data of finished calls.
     pub traced: Vec<EndedCall>,
-    /// Calls that are yet to be logged.
+    /// Slow calls that are yet to be logged.
     pub slow: Vec<SlowCall>,
 }
 
@@ -152,7 +153,7 @@ impl Clients {
         self.settings.compressor.renew();
     }
 
-    /// When `tick` is due.
+    /// When `tick` is due, which is at once while large responses need work.
     pub fn next_deadline(&self) -> Monotonic {
         if self.large.is_due() { Monotonic::ZERO } else { self.timers.next_at() }
     }
@@ -312,7 +313,8 @@ impl Clients {
     }
 }
 
-/// Counts started and finished calls, and collects those that are traced or slow.
+/// Takes a connection's health checks and calls, counts them in `metrics`, and appends the traced
+/// and the slow calls to `traces` and `slow`. `address` is lazy because most calls are neither.
 fn drain_calls(
     client: &mut ClientConnection,
     address: impl Fn() -> Option<SocketAddr>,

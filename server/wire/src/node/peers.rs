@@ -164,7 +164,7 @@ pub struct PeerConnections {
     pub(super) last_number: u32,
     /// No timer is due before this time; `None` after a change that may have set an earlier one.
     cached_deadline: Cell<Option<Monotonic>>,
-    /// Scheduled dials.
+    /// Dials that wait for their pause to end.
     delayed: Vec<DelayedDial>,
     /// Connections that may have output.
     pub(super) touched: BTreeSet<u32>,
@@ -361,6 +361,7 @@ impl PeerConnections {
         );
     }
 
+    /// Posts a raft message. For a snapshot, `database` follows it in the same body.
     fn post(
         &mut self,
         context: &mut PeerContext<'_>,
@@ -471,6 +472,7 @@ impl PeerConnections {
             },
             Role::Idle { .. } | Role::Closing => {}
             Role::Writer { .. } => {
+                // The duration is the time spent reading, and this member has only written.
                 self.change(context, |peers, out| peers.broken(number, Duration::ZERO, out));
             }
             Role::Reader { established, .. } => {

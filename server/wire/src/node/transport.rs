@@ -25,7 +25,8 @@ pub struct Wire {
     pub(super) metrics: Metrics,
     pub(super) slow: SlowLog,
     pub(super) traces: Option<Traces>,
-    /// When to next check for stalled peer connections.
+    /// When to next check for stalled peer connections. Checks are one write timeout apart, so a
+    /// connection is closed after it has stalled for one to two timeouts.
     stall_check_at: Monotonic,
     /// Events that are still to be encoded, once for all their watchers. Empty between steps.
     broadcasts: Broadcasts,
@@ -37,6 +38,7 @@ impl Wire {
         Wire {
             clients: Clients::new(config),
             peers: PeerConnections::new(config),
+            // The clients' range of numbers begins where that of the peers ends.
             last_client: ids::CONNECTIONS,
             metrics: Metrics::new(config),
             slow: SlowLog::new(config),

@@ -105,6 +105,7 @@ pub fn read_raft_request(head: &Head) -> Option<(RaftRequest, PeerHeader)> {
     let (from, urls) = match request {
         RaftRequest::Stream(_) => (path.rsplit('/').next().and_then(hex)?, urls),
         RaftRequest::Message | RaftRequest::Snapshot => (id("X-Server-From"), urls),
+        // The member registers an unknown sender that names URLs. An invalid path must not do so.
         RaftRequest::Invalid(_) => (id("X-Server-From"), ""),
     };
     let urls = urls.split(',').map(str::trim_ascii).filter(|url| !url.is_empty());
@@ -214,6 +215,7 @@ pub fn read_snapshot(body: &mut BytesMut) -> Result<Option<RaftMessage>, Snapsho
     }
     body.advance(LENGTH_BYTES);
     let message = RaftMessage::decode(body.split_to(length).freeze())?;
+    // The index is 0 if the message has no snapshot, or an empty one.
     match message.snapshot_index() {
         0 => Err(SnapshotStartError::WrongType),
         _ => Ok(Some(message)),

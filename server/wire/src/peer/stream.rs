@@ -27,9 +27,11 @@ pub enum StreamError {
     Entry(#[from] prost::DecodeError),
 }
 
-/// The frame types of the append stream.
+/// The append stream's frame type for a link heartbeat, which has no content.
 const KEEP_ALIVE: u8 = 0;
+/// The type of a compact frame, which has only the entries and the commit index of a `MsgApp`.
 const ENTRIES: u8 = 1;
+/// The type of a frame with a whole message. The message stream has only these, and omits the type.
 const WHOLE: u8 = 2;
 
 /// The log position after the previous message on an append stream.
@@ -79,6 +81,7 @@ impl StreamWriter {
             return write_with_length(&message, out);
         }
         let before = LogPosition { term: message.log_term(), index: message.index() };
+        // The reader of a compact frame takes the index and both terms from its own `position`.
         if before == self.position && message.log_term() == message.term() {
             out.push(ENTRIES);
             out.extend_from_slice(&(message.entries.len() as u64).to_be_bytes());
@@ -141,7 +144,8 @@ impl StreamReader {
             let mut left = &whole[..];
             let message = self.decode(&mut left)?;
             assert!(left.is_empty(), "a message ends where its scan did");
-            // A link heartbeat has no recipient.
+            // A link heartbeat has no recipient. Any other message without one is skipped too,
+            // because it is not for this member.
             if message.to.is_some_and(|to| to != 0) {
                 if self.kind == Stream::Append {
                     self.position = LogPosition::after(&message);
@@ -179,6 +183,7 @@ impl StreamReader {
             scan.next += LENGTH_BYTES + length as usize;
             scan.parts_left -= 1;
         }
+        // A compact frame ends with the commit index.
         let end = scan.next + if kind == ENTRIES { LENGTH_BYTES } else { 0 };
         Ok((input.len() >= end).then_some(end))
     }

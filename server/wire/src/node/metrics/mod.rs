@@ -55,8 +55,11 @@ pub struct Metrics {
     last_checks: LiteMap<Check, bool>,
     /// Defragmentations that are queued or running.
     defrags: Vec<DatabaseTaskId>,
+    /// Time to defragment the database.
     defrag: Histogram,
+    /// Time to hash the database.
     hash: Histogram,
+    /// Time to save a snapshot.
     snapshot_save: Histogram,
     requests: Requests,
     background: Background,
@@ -132,6 +135,7 @@ impl Metrics {
         };
         for path in method_paths(config.compat).filter(|path| !path.starts_with("/v3")) {
             metrics.started.insert(path, 0);
+            // Looking the entry up creates it.
             metrics.messages.entry(path);
             for code in Code::ALL {
                 metrics.calls.insert(Handled { path, code }, 0);
@@ -276,6 +280,7 @@ impl Metrics {
         let Some(view) = member.raft_view() else { return };
         let stats = member.stats(now).unwrap_or_default();
         let is_leader = u8::from(view.role == Role::Leader);
+        // The planted defect keeps reporting a leader once there has been one.
         let has_leader = view.leader.0 != 0
             || config.planted.is(Defect::MetricsStaleLeader) && self.leader_changes > 0;
         let is_learner =

@@ -65,6 +65,9 @@ pub struct Page {
 
 impl Page {
     /// One sample of the metric whose `family` was written last.
+    ///
+    /// Label values must consist of printable characters and newlines. `Debug` escapes those as
+    /// Prometheus does, but uses escapes for other characters that Prometheus rejects.
     pub(super) fn line(&mut self, name: &str, labels: &[(&str, &str)], value: impl Display) {
         let labels: Vec<String> =
             labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();

@@ -41,7 +41,8 @@ impl Outgoing {
 /// The state of an inbound snapshot, which arrives over several turns.
 #[derive(Debug)]
 pub(super) enum Upload {
-    /// The snapshot is not approved or has failed; its data is discarded.
+    /// The snapshot awaits approval, was refused or has failed. Reading pauses while it awaits
+    /// approval, so only the data of a refused or failed snapshot is discarded.
     Unwanted,
     /// Reading the raft message, which comes first.
     Begun { id: CallId, from: MemberId, start: BytesMut },
@@ -110,7 +111,7 @@ impl PeerConnections {
         }
     }
 
-    /// The busy flag and upload state of an accepted connection.
+    /// The fields `is_busy` and `upload` of an accepted connection, or `None` if it has closed.
     fn upload(&mut self, number: u32) -> Option<(&mut bool, &mut Option<Upload>)> {
         match &mut self.connections.get_mut(&number)?.role {
             Role::Server { is_busy, upload, .. } => Some((is_busy, upload)),
@@ -122,7 +123,8 @@ impl PeerConnections {
     pub(super) fn resume_upload(&mut self, number: u32, next: Option<Upload>) {
         if let Some((is_busy, upload)) = self.upload(number) {
             *is_busy = false;
-            // An upload whose last chunk has been read stays over.
+            // `upload` is `None` once the last chunk has been read. Setting it again would make the
+            // connection's next request look like more of this snapshot.
             if upload.is_some() && next.is_some() {
                 *upload = next;
             }

@@ -63,6 +63,8 @@ impl PeerConnections {
             }
             match &mut connection.role {
                 Role::Writer { writer, unsent, last_write, .. } => {
+                    // The timer restarts even if the queue is full, or it would stay due. The
+                    // queued messages then serve as the keep-alive.
                     *last_write = now;
                     if unsent.has_capacity(connection.output.len()) {
                         let mut frame = Vec::new();

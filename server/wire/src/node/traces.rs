@@ -58,14 +58,14 @@ impl Traces {
     /// Reads the flags. Returns `None` if tracing is disabled.
     pub fn of(config: &Config) -> Option<Traces> {
         let Tracing { service, instance, rate, .. } = Tracing::of(&config.flags)?;
-        let resource_attributes = [("service.instance.id", instance), ("service.name", service)];
-        let resource_attributes =
-            resource_attributes.into_iter().filter(|(_, value)| !value.is_empty());
+        let resource_attributes = [("service.instance.id", instance), ("service.name", service)]
+            .into_iter()
+            .filter(|(_, value)| !value.is_empty())
+            .map(|(key, value)| (key, value.to_owned()))
+            .collect();
         Some(Traces {
             rate: rate.unsigned_abs(),
-            resource_attributes: resource_attributes
-                .map(|(key, value)| (key, value.to_owned()))
-                .collect(),
+            resource_attributes,
             ids: ChaCha8Rng::from_seed([0; 32]),
             calls: Vec::new(),
         })

@@ -279,7 +279,7 @@ impl Metrics {
         // A member that has not joined its cluster has none of these values.
         let Some(view) = member.raft_view() else { return };
         let stats = member.stats(now).unwrap_or_default();
-        let is_leader = u8::from(view.role == Role::Leader);
+        let is_leader = view.role == Role::Leader;
         // The planted defect keeps reporting a leader once there has been one.
         let has_leader = view.leader.0 != 0
             || config.planted.is(Defect::MetricsStaleLeader) && self.leader_changes > 0;

@@ -81,8 +81,7 @@ impl Unsent {
     /// Appends a message to the output buffer, and forgets the messages that have left it.
     pub fn write(&mut self, frame: &[u8], output: &mut Vec<u8>) {
         let before = output.len();
-        let sent_count = self.sent_count(before);
-        self.ends.drain(..sent_count);
+        self.ends.drain(..self.sent_count(before));
         h1::chunk(output, frame);
         self.written += (output.len() - before) as u64;
         self.ends.push_back(self.written);

@@ -73,7 +73,7 @@ fn catch_up_time(run: &RunRecord, fault: &Fault) -> Option<u64> {
 
 /// The time of the first success among the requests that were invoked at or after `since`.
 fn first_success<'a>(requests: impl Iterator<Item = &'a Operation>, since: Time) -> Option<Time> {
-    let later = requests.filter(|request| succeeded(request) && since <= request.invoked);
+    let later = requests.filter(|request| request.has_succeeded() && since <= request.invoked);
     later.map(|request| request.completed).min()
 }
 
@@ -103,7 +103,7 @@ fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
     // If neither has one, every request that waited at all counts as stalled.
     let p95 = |is_within: &dyn Fn(&Operation) -> bool| {
         let writes = operations.iter().filter(|request| request.call.is_write());
-        let writes = writes.filter(|write| succeeded(write) && is_within(write));
+        let writes = writes.filter(|write| write.has_succeeded() && is_within(write));
         Latencies::from_iter(writes.map(|write| write.completed.0 - write.invoked.0))
             .at(P95)
             .unwrap_or(0)
@@ -115,7 +115,7 @@ fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
     pending.filter(|request| request.call.is_linearizable()).any(|request| {
         let is_relevant = hits_all || !fault.members.contains(&request.member);
         let waited = request.completed.min(to).0 - request.invoked.max(from).0;
-        let has_failed = request.completed <= to && !succeeded(request);
+        let has_failed = request.completed <= to && !request.has_succeeded();
         is_relevant && (waited > STALL_FACTOR * usual || has_failed)
     })
 }
@@ -147,14 +147,12 @@ pub fn cost(
         .operations
         .iter()
         .filter(|request| {
-            succeeded(request) && is_counted(&request.call) && period.contains(&request.completed)
+            request.has_succeeded()
+                && is_counted(&request.call)
+                && period.contains(&request.completed)
         })
         .count();
     (requests > 0 && growth > 0.0).then(|| growth / requests as f64)
-}
-
-fn succeeded(operation: &Operation) -> bool {
-    operation.reply().is_some()
 }
 
 /// A moment at which members were killed, lost power or were asked to stop.

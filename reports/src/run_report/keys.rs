@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::observed;
 use crate::story::cited;
 use detsim_record::{
-    Blob, Body, Call, Command, DeleteRange, KeyValue, OpId, Operation, Outcome, Put, RunRecord,
-    Txn, TxnOp, TxnOpReply, TxnReply,
+    Blob, Body, Call, Command, DeleteRange, KeyValue, OpId, Operation, Put, RunRecord, Txn, TxnOp,
+    TxnOpReply, TxnReply,
 };
 
 /// Once a write has this many readers, only those that a finding cites are added. A key can be read
@@ -249,7 +249,7 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             if before.is_some_and(|((_, _, value), _)| value.is_some()) {
                 let row = versions.entry((cluster, revision, None)).or_default();
                 row.op = Some(operation.id);
-                row.is_acknowledged |= operation.reply().is_some();
+                row.is_acknowledged |= operation.has_succeeded();
             }
         }
     }
@@ -265,7 +265,7 @@ type UnknownPuts = BTreeMap<(Blob, Blob), Vec<OpId>>;
 fn unknown_puts(run: &RunRecord) -> UnknownPuts {
     let mut unknown = UnknownPuts::new();
     for operation in &run.history.operations {
-        if !matches!(operation.outcome, Some(Outcome::Unknown(_)) | None) {
+        if !operation.is_indefinite() {
             continue;
         }
         let mut puts = Vec::new();

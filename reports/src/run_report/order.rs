@@ -252,7 +252,7 @@ fn pending(run: &RunRecord, order: &LongestOrder) -> Vec<OpId> {
     let blocked = run.history.operation(order.blocked);
     let placed: BTreeSet<OpId> = order.placed.iter().copied().chain([blocked.id]).collect();
     let concurrent = run.history.operations.iter().filter(|operation| {
-        operation.reply().is_some()
+        operation.has_succeeded()
             && operation.invoked <= blocked.completed
             && operation.completed >= blocked.invoked
     });

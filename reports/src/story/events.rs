@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::names::Names;
 use detsim_record::{
-    Body, Call, FaultEvent, Finding, MemberIndex, Operation, Outcome, PerMember, RunRecord,
-    ServerProcess, Time,
+    Body, Call, FaultEvent, Finding, MemberIndex, Operation, PerMember, RunRecord, ServerProcess,
+    Time,
 };
 
 use super::bands::Band;
@@ -323,9 +323,7 @@ pub fn maintenance(run: &RunRecord) -> impl Iterator<Item = Event> {
     let sent = run.history.operations.iter().filter(|operation| {
         let is_listed_elsewhere = operation.call.is_membership_change()
             && !matches!(operation.call, Call::MemberUpdate { .. });
-        run.is_shrunk
-            && !is_listed_elsewhere
-            && !matches!(operation.outcome, Some(Outcome::Fail(_)))
+        run.is_shrunk && !is_listed_elsewhere && !operation.has_failed()
     });
     sent.filter_map(|request| {
         let who = member_name(run, request.member);
@@ -369,7 +367,7 @@ pub fn preconditions(run: &RunRecord, finding: &Finding) -> Vec<Event> {
 fn last_compaction(run: &RunRecord, until: Time) -> Option<(Time, MemberIndex, i64)> {
     run.history.operations.iter().rev().find_map(|operation| match operation.call {
         Call::Compact { revision, .. }
-            if operation.invoked <= until && operation.reply().is_some() =>
+            if operation.invoked <= until && operation.has_succeeded() =>
         {
             Some((operation.invoked, operation.member, revision))
         }

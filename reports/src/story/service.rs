@@ -68,7 +68,7 @@ fn append_intervals(
     // serve before that. Without such a report, nothing is known about its start.
     let mut covered = ready.unwrap_or(from);
     push(services, Service { from, to: covered, is_served: false });
-    let answered = requests.iter().filter(|request| request.reply().is_some());
+    let answered = requests.iter().filter(|request| request.has_succeeded());
     let first_answer = answered.map(|request| request.completed.0).filter(is_within).min();
     // Nothing shows that the member serves before this time, so no served interval begins earlier.
     // A process that never became ready and never answered gets no served interval at all.

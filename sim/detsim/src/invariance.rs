@@ -125,7 +125,7 @@ fn reuse_lease_ids(run: &mut RunRecord) {
 fn close_gaps(run: &mut RunRecord) {
     let History { operations, nemesis_events, .. } = &mut run.history;
     let invocations: Vec<Time> = operations.iter().map(|operation| operation.invoked).collect();
-    for operation in operations.iter_mut().filter(|operation| operation.reply().is_some()) {
+    for operation in operations.iter_mut().filter(|operation| operation.has_succeeded()) {
         let is_of_keys = matches!(
             operation.call,
             Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)

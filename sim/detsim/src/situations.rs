@@ -105,7 +105,7 @@ impl Subject<'_> {
                 pauses.any(|pause| self.length_of(pause) == FaultLength::BeyondTtl)
             }
             Situation::BrokenWatch => watches_of(history, app).iter().any(|watch| {
-                watch.operation.reply().is_none()
+                !watch.operation.has_succeeded()
                     && watch.is_broken(history)
                     && self.outlives(watch.operation)
             }),
@@ -247,7 +247,7 @@ impl Subject<'_> {
     /// hears of the compaction.
     fn has_compacted_watch(&self) -> bool {
         let compactions = self.history.operations.iter().filter(|operation| {
-            matches!(operation.call, Call::Compact { .. }) && operation.reply().is_some()
+            matches!(operation.call, Call::Compact { .. }) && operation.has_succeeded()
         });
         let cuts =
             Vec::from_iter(self.isolations(self.host).filter(|cut| {

@@ -98,7 +98,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
     let output = refusal.last_words.as_deref().unwrap_or_default().to_lowercase();
     let is_later = |at: Time| refusal.at < at && at <= failed;
     let mut calls = history.calls_of(app);
-    let has_worked = calls.any(|it| is_later(it.invoked) && it.reply().is_some())
+    let has_worked = calls.any(|it| is_later(it.invoked) && it.has_succeeded())
         || app
             .claims
             .iter()

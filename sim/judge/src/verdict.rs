@@ -335,7 +335,7 @@ fn vacuity(run: &RunRecord) -> Option<String> {
         "the scenario's checkers had nothing to check"
     } else if execution.has_workloads
         && !execution.has_expectations
-        && history.operations.iter().all(|it| it.reply().is_none())
+        && history.operations.iter().all(|it| !it.has_succeeded())
     {
         "no request succeeded"
     } else {

@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{
-    Blob, Call, Command, History, Internals, MemberIndex, Operation, Outcome, Retention, Settings,
-    Time,
+    Blob, Call, Command, History, Internals, MemberIndex, Operation, Retention, Settings, Time,
 };
 
 use crate::errors::waits;
@@ -120,7 +119,7 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     let mut unanswered = history.operations.iter().filter(|operation| {
         operation.member == member
             && process.started <= operation.invoked
-            && !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
+            && operation.is_indefinite()
     });
     if unanswered.any(is_physical_compaction) {
         return Some("a physical compaction");

@@ -263,7 +263,7 @@ pub fn login_of<'a>(history: &'a History, operation: &Operation) -> Option<&'a O
     let is_shared = |operation: &&Operation| {
         matches!(operation.call, Call::Authenticate { .. })
             && operation.login.is_none()
-            && operation.reply().is_some()
+            && operation.has_succeeded()
     };
     let own = operation.login.map(|login| history.operation(login));
     own.or_else(|| history.operations.iter().filter(is_shared).rfind(|it| it.precedes(operation)))
@@ -277,7 +277,7 @@ pub fn may_lack_token(history: &History, operation: &Operation) -> bool {
     let mut changes = history.operations.iter().filter(|it| revokes_token(&it.call, &login.call));
     // A change without a reply may take effect at any later time.
     let may_come_between = |change: &Operation| {
-        (change.reply().is_none() || !change.precedes(login)) && !operation.precedes(change)
+        (!change.has_succeeded() || !change.precedes(login)) && !operation.precedes(change)
     };
     has_restarted || changes.any(may_come_between)
 }

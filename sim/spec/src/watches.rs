@@ -101,7 +101,7 @@ impl AppWatch<'_> {
         let Operation { invoked, completed, member, .. } = self.operation;
         // A watch that ended without a reply may have been lost to any disturbance while it was
         // open, to an instantaneous fault at the moment of its end, or to its member's downtime.
-        let is_lost = self.operation.reply().is_none()
+        let is_lost = !self.operation.has_succeeded()
             && (facts.disturbances().any(|at| (*invoked..*completed).contains(&at))
                 || facts.faults.instant.iter().any(|it| it.at == *completed)
                 || facts.processes.is_down(*member, *invoked, *completed));

@@ -144,9 +144,8 @@ impl Caller {
             callees: [latest].into_iter().chain(open.clone()).map(|call| call.member).collect(),
             opens_watch: matches!(latest.call, Call::Watch(_)),
             is_watching: open.any(|call| matches!(call.call, Call::Watch(_))),
-            has_token: calls.any(|call| {
-                matches!(call.call, Call::Authenticate { .. }) && call.reply().is_some()
-            }),
+            has_token: calls
+                .any(|call| matches!(call.call, Call::Authenticate { .. }) && call.has_succeeded()),
             ttl: history.ttl_of(app, Time::NEVER),
         })
     }

@@ -36,7 +36,7 @@ pub fn shown(
             working.map(|watch| watch.request.key.clone()).collect()
         }
         Activity::Calling | Activity::Writing => keyless(calls.any(|call| {
-            call.reply().is_some()
+            call.has_succeeded()
                 && (activity == Activity::Calling || call.call.is_mutation())
                 && matches!(
                     call.call,

@@ -51,7 +51,7 @@ pub struct Sample<'a> {
 /// first response, which would measure the bootstrap. It also excludes the runner's own requests at
 /// the end of a run.
 pub fn period(history: &History, now: Time) -> Range<Time> {
-    let answered = history.operations.iter().filter(|request| request.reply().is_some());
+    let answered = history.operations.iter().filter(|request| request.has_succeeded());
     let first = answered
         .filter(|request| RequestClass::All.contains(&request.call))
         .map(|request| request.completed)
@@ -219,7 +219,7 @@ pub fn measurement(history: &History) -> Measurement {
 fn is_disturbed(history: &History, period: &Range<Time>) -> bool {
     let is_unusual = |request: &Operation| match request.call {
         Call::Http { .. } => false,
-        _ => request.reply().is_none() || !RequestClass::All.contains(&request.call),
+        _ => !request.has_succeeded() || !RequestClass::All.contains(&request.call),
     };
     let mut measured =
         history.operations.iter().filter(|request| period.contains(&request.invoked));
@@ -298,7 +298,7 @@ fn outages_of(
     // A prompt refusal of an invalid request is not an outage. It does not end one either, because
     // it may not have needed a quorum.
     let is_refused = |request: &Operation| {
-        request.reply().is_none()
+        !request.has_succeeded()
             && request.outcome.as_ref().is_some_and(is_served)
             && request.completed.since(request.invoked) < Outage::NOTABLE
     };
@@ -310,8 +310,7 @@ fn outages_of(
             .operations
             .iter()
             .rfind(|request| is_relevant(&request.call) && request.invoked < measured.end);
-        if newest.is_some_and(|newest| newest.reply().is_some() && newest.completed <= measured.end)
-        {
+        if newest.is_some_and(|newest| newest.has_succeeded() && newest.completed <= measured.end) {
             // The newest request has succeeded, so the older ones were only lost, for example at a
             // deposed leader. That is not an outage.
             all.pop();
@@ -322,7 +321,7 @@ fn outages_of(
             last.has_ended = history.operations.iter().any(|request| {
                 later.contains(&request.invoked)
                     && request.call.may_put()
-                    && request.reply().is_some()
+                    && request.has_succeeded()
             });
         }
     }

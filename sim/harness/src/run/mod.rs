@@ -365,7 +365,7 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
     // Clients are held up until the first election. That phase is over when every request that was
     // sent before the first linearizable success has completed.
     let first_success = requests()
-        .find(|request| request.call.is_linearizable() && request.reply().is_some())
+        .find(|request| request.call.is_linearizable() && request.has_succeeded())
         .map_or(Time::NEVER, |request| request.completed);
     let started = requests()
         .take_while(|request| request.invoked < first_success)

@@ -286,7 +286,7 @@ fn lost(run: &RunRecord) -> Option<Lost> {
         run.history
             .operations
             .iter()
-            .filter(|request| request.call.is_write() && request.reply().is_some())
+            .filter(|request| request.call.is_write() && request.has_succeeded())
     };
     if let (Some(restored_at), Some(restored)) =
         (restore_began(run, step_began(run)), run.history.restored.last())

@@ -91,7 +91,7 @@ impl<'a> Case<'a> {
     /// Whether a write was acknowledged, and the log is known to lack it.
     fn is_missing_from_the_log(&self, write: &Operation) -> bool {
         let log = &self.internals.committed;
-        write.reply().is_some() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
+        write.has_succeeded() && !log.is_empty() && !log.iter().any(|it| it.op == Some(write.id))
     }
 
     /// Whether the finding cites a read that lacks a put from before the time `before`, to a key

@@ -298,7 +298,7 @@ impl<'a> Case<'a> {
                 operation.call.is_mutation()
                     && !read.precedes(operation)
                     && (range.serializable
-                        || operation.reply().is_none()
+                        || !operation.has_succeeded()
                         || !operation.precedes(read))
             };
             range.streamed

@@ -150,7 +150,7 @@ impl<'a> Case<'a> {
             let ttl_s = promised_ttl(renewal, id);
             // A keep-alive without a response may have renewed the lease too.
             let is_keep_alive = renewal.call == Call::LeaseKeepAlive { id };
-            let is_unanswered_keep_alive = is_keep_alive && renewal.reply().is_none();
+            let is_unanswered_keep_alive = is_keep_alive && !renewal.has_succeeded();
             if ttl_s.is_none() && !is_unanswered_keep_alive {
                 continue;
             }
@@ -211,7 +211,7 @@ impl<'a> Case<'a> {
             || self.earlier().any(|transfer| {
                 matches!(transfer.call, Call::MoveLeader { .. })
                     && self.led_during(transfer.member, renewal)
-                    && !matches!(transfer.outcome, Some(Outcome::Fail(_)))
+                    && !transfer.has_failed()
                     && (since..=renewal.completed).contains(&transfer.invoked)
             })
     }
@@ -342,7 +342,7 @@ impl<'a> Case<'a> {
             let mut own = self.earlier().filter(|it| it.member == member && began <= it.invoked);
             let has_caught_up = own.any(|request| {
                 request.call.is_linearizable()
-                    && request.reply().is_some()
+                    && request.has_succeeded()
                     && request.precedes(answer)
             });
             is_new && may_lag && !has_caught_up && self.is_affected(member, answer.completed)

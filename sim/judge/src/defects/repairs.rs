@@ -82,7 +82,7 @@ impl Case<'_> {
         }
         let is_refused = |update: &&Operation| {
             let since = update.invoked..list.completed;
-            matches!(update.outcome, Some(Outcome::Fail(_)))
+            update.has_failed()
                 && self.facts().processes.starts(list.member).any(|at| since.contains(&at))
         };
         self.earlier().filter(is_refused).any(|update| {

@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 use self::Grade::*;
 use crate::words;
 use crate::{
-    Fault, FaultEvent, FaultKind, Finding, History, LinkEnd, MemberIndex, NemesisEvent, Outcome,
-    PerMember, RunRecord, Severity, Time,
+    Fault, FaultEvent, FaultKind, Finding, History, LinkEnd, MemberIndex, NemesisEvent, PerMember,
+    RunRecord, Severity, Time,
 };
 
 /// Describes a kind of fault, in the singular and in the plural. `#` stands for the members' names.
@@ -110,7 +110,7 @@ fn preceding_events<'a>(history: &'a History, finding: &Finding) -> Vec<&'a Neme
     // A script continues at the very instant at which a response arrives. So a fault with the same
     // time as that response came after it.
     let [_, last] = super::loss::first_and_last(history, finding);
-    let ends_with_reply = last.is_some_and(|op| op.reply().is_some() && op.completed == finding.at);
+    let ends_with_reply = last.is_some_and(|op| op.has_succeeded() && op.completed == finding.at);
     let is_later = |at| at > finding.at || (at == finding.at && ends_with_reply);
     history.nemesis_events.iter().filter(|event| !is_later(event.at) && !is_exit(event)).collect()
 }
@@ -129,9 +129,10 @@ fn causes(run: &RunRecord, finding: &Finding, events: &[&NemesisEvent]) -> Optio
         }
         Some((event.at, text))
     });
-    let sent = history.operations.iter().filter(|request| {
-        request.invoked < finding.at && !matches!(request.outcome, Some(Outcome::Fail(_)))
-    });
+    let sent = history
+        .operations
+        .iter()
+        .filter(|request| request.invoked < finding.at && !request.has_failed());
     let requests = sent.filter_map(|request| {
         Some((request.invoked, format!("{} was requested", request.call.maintenance()?)))
     });

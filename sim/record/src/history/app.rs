@@ -327,7 +327,7 @@ impl History {
             self.app_of(operation.client).is_some_and(|owner| owner.host == app.host)
                 || Some(operation.member) == app.host
         };
-        let answered = self.operations.iter().filter(|operation| operation.reply().is_some());
+        let answered = self.operations.iter().filter(|operation| operation.has_succeeded());
         let watches = self.watched.iter().map(|watched| self.operation(watched.op));
         app.unread.is_some() || !app.commands.is_empty() || answered.chain(watches).any(is_own)
     }

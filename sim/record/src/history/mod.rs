@@ -118,6 +118,21 @@ impl Operation {
         (ttl_s > 0).then(|| (id, Duration::from_secs(ttl_s.unsigned_abs())))
     }
 
+    /// Whether it has succeeded.
+    pub fn has_succeeded(&self) -> bool {
+        self.reply().is_some()
+    }
+
+    /// Whether it has failed for certain, and so has had no effect.
+    pub fn has_failed(&self) -> bool {
+        matches!(self.outcome, Some(Outcome::Fail(_)))
+    }
+
+    /// Whether it may or may not take effect: it is pending, or its outcome is unknown.
+    pub fn is_indefinite(&self) -> bool {
+        matches!(self.outcome, None | Some(Outcome::Unknown(_)))
+    }
+
     /// Its reply, if it has succeeded.
     pub fn reply(&self) -> Option<&Reply> {
         if let Some(Outcome::Ok(reply)) = &self.outcome { Some(reply) } else { None }

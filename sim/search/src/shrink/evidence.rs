@@ -404,7 +404,7 @@ fn is_fault(step: &Step) -> bool {
 /// The time by which an operation is ordered in a sequential guess: its completion if it succeeded,
 /// and otherwise its invocation.
 fn time_of_effect(operation: &Operation) -> Time {
-    let is_answered = operation.reply().is_some() && !matches!(operation.call, Call::Watch(_));
+    let is_answered = operation.has_succeeded() && !matches!(operation.call, Call::Watch(_));
     if is_answered { operation.completed } else { operation.invoked }
 }
 

@@ -10,7 +10,7 @@ use detsim_language::Script;
 use detsim_language::ast::Statement;
 use detsim_record::{
     Call, DataChange, Facts, FaultKind, History, LastingFault, MemberIndex, NewData, Operation,
-    Outcome, RunRecord, Time,
+    RunRecord, Time,
 };
 
 /// What is left of an acknowledged write, from the best case to the worst.
@@ -52,7 +52,7 @@ impl Loss {
     fn at(at: Time, losses: &[(Time, MemberIndex)], record: &RunRecord, plan: &Script) -> Loss {
         let operations = record.history.operations.iter();
         let writes =
-            operations.filter(|operation| operation.reply().is_some() && !operation.call.is_read());
+            operations.filter(|operation| operation.has_succeeded() && !operation.call.is_read());
         let Some(write) =
             writes.filter(|write| write.completed <= at).max_by_key(|write| write.completed)
         else {
@@ -116,7 +116,7 @@ fn follows_member_add(wipe: &DataChange, history: &History) -> bool {
     let started = history.facts().processes.starts(wipe.host).rfind(|at| *at < wipe.at);
     history.operations.iter().any(|operation| {
         matches!(operation.call, Call::MemberAdd { .. })
-            && !matches!(operation.outcome, Some(Outcome::Fail(_)))
+            && !operation.has_failed()
             && (started.unwrap_or(Time::ZERO)..=wipe.at).contains(&operation.invoked)
     })
 }
@@ -152,7 +152,7 @@ fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
     let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
     let operations = record.history.operations.iter();
     let done = operations
-        .filter(|change| change.reply().is_some() && (since..=at).contains(&change.completed));
+        .filter(|change| change.has_succeeded() && (since..=at).contains(&change.completed));
     done.fold(founders, |size, operation| match operation.call {
         Call::MemberAdd { .. } => size + 1,
         Call::MemberRemove { .. } => size.saturating_sub(1),
@@ -167,7 +167,7 @@ fn signs_of_quorum(record: &RunRecord) -> impl Iterator<Item = (Time, MemberInde
         .history
         .operations
         .iter()
-        .filter(|request| request.call.is_linearizable() && request.reply().is_some());
+        .filter(|request| request.call.is_linearizable() && request.has_succeeded());
     let ready = record.internals.ready.iter().map(|ready| (ready.at, ready.member));
     served.map(|request| (request.invoked, request.member)).chain(ready)
 }

@@ -244,7 +244,7 @@ impl<'a> Converter<'a> {
             return number.into();
         };
         let earlier = self.history.operations[..operation.id.0 as usize].iter();
-        let answered = earlier.filter(|other| other.reply().is_some() && other.precedes(operation));
+        let answered = earlier.filter(|other| other.has_succeeded() && other.precedes(operation));
         let is_compaction = |request: &Operation| matches!(request.call, Call::Compact { .. });
         self.referred.insert(write.id);
         if !is_compaction(operation) {
@@ -271,7 +271,7 @@ fn revision_name(write: &Operation) -> String {
 /// Whether an operation has successfully executed a put or a delete.
 fn has_written(operation: &Operation) -> bool {
     let mut requests = branches(operation).into_iter().flatten();
-    operation.reply().is_some() && requests.any(|request| !matches!(request, TxnOp::Range(_)))
+    operation.has_succeeded() && requests.any(|request| !matches!(request, TxnOp::Range(_)))
 }
 
 /// The options of a range, apart from its revision.

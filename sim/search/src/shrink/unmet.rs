@@ -190,7 +190,7 @@ impl Unmet {
                 .and_then(|own| own.response.clone());
             is_inexcusable = finding.operations.iter().any(|op| {
                 let operation = record.history.operation(*op);
-                operation.reply().is_some() && !may_lag(&operation.call)
+                operation.has_succeeded() && !may_lag(&operation.call)
             });
         }
         let strain = (!is_inexcusable).then(|| Strain::of(record, finding.at));

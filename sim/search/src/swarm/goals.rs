@@ -168,7 +168,7 @@ pub const GOALS: &[Goal] = &[
     .needing_internals(),
     goal("unknown-applied", "a write of unknown outcome took effect", |run| {
         run.invocation(|operation| {
-            clients::is_unknown(operation) && run.committed_at(operation.id).is_some()
+            operation.is_indefinite() && run.committed_at(operation.id).is_some()
         })
     })
     .needing_simulation(),

@@ -190,7 +190,7 @@ fn faults(run: &RunRecord, kinds: &[FaultKind]) -> Periods {
 /// The periods in which successful requests of a kind were in flight.
 fn served(run: &RunRecord, predicate: fn(&Call) -> bool) -> Periods {
     let all = run.history.operations.iter();
-    all.filter(|request| predicate(&request.call) && request.reply().is_some())
+    all.filter(|request| predicate(&request.call) && request.has_succeeded())
         .map(|request| request.invoked..request.completed)
         .collect()
 }

@@ -128,7 +128,7 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
             // The arm above has taken every keep-alive that renewed its lease. Any other reply to a
             // keep-alive has a TTL of 0, which is how etcd says that the lease is gone.
             (Call::LeaseRevoke { id } | Call::LeaseKeepAlive { id }, _)
-                if is_gone || operation.reply().is_some() =>
+                if is_gone || operation.has_succeeded() =>
             {
                 renewed.remove(id);
             }
@@ -154,15 +154,16 @@ pub fn abandoned_leases(history: &History, now: Time) -> (BTreeSet<i64>, Time) {
 /// can have revealed the loss then.
 pub fn has_unread_loss(history: &History) -> bool {
     let mut requests = history.operations.iter();
-    let answered = requests.rfind(|it| it.call.is_linearizable() && it.reply().is_some());
+    let answered = requests.rfind(|it| it.call.is_linearizable() && it.has_succeeded());
     answered.is_some_and(|request| history.has_lost_quorum_data(request.invoked, Time::NEVER))
 }
 
 /// Whether a quorum has lost its data after a lease was granted. A grant does not change the
 /// revision, so a read cannot reveal that loss.
 pub fn may_have_lost_leases(history: &History) -> bool {
-    let granted = history.operations.iter().find(|request| {
-        matches!(request.call, Call::LeaseGrant { .. }) && request.reply().is_some()
-    });
+    let granted = history
+        .operations
+        .iter()
+        .find(|request| matches!(request.call, Call::LeaseGrant { .. }) && request.has_succeeded());
     granted.is_some_and(|grant| history.has_lost_quorum_data(grant.invoked, Time::NEVER))
 }

@@ -103,7 +103,7 @@ pub fn copy(
 fn load_snapshot(runner: &mut Runner<'_>, name: &str) -> Result<OpId, Stop> {
     let saves = runner.history.operations.iter().filter(|operation| {
         matches!(&operation.call, Call::Snapshot { into } if into == name)
-            && operation.reply().is_some()
+            && operation.has_succeeded()
     });
     let Some(saved) = saves.max_by_key(|save| save.completed).map(|save| save.id) else {
         return Err(Stop::Harness(format!(

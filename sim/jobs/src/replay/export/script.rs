@@ -12,8 +12,8 @@ use detsim::language::ast::{Action, Configuration, Statement};
 use detsim::timeline::Step;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{
-    Body, Call, FaultKind, MemberIndex, NewData, Operation, Outcome, PerMember, Restored, Rule,
-    RunRecord, ServerProcess, Time, words,
+    Body, Call, FaultKind, MemberIndex, NewData, Operation, PerMember, Restored, Rule, RunRecord,
+    ServerProcess, Time, words,
 };
 use detsim_results::command;
 
@@ -300,7 +300,7 @@ fn requests(
     // A read that the finding does not cite may get another response without changing anything.
     let is_compared = is_cited || !call.is_read();
     let summary = if is_compared { responses::summary(&record.history, operation) } else { None };
-    let is_unknown = matches!(operation.outcome, None | Some(Outcome::Unknown(_)));
+    let is_unknown = operation.is_indefinite();
     let is_watch = matches!(call, Call::Watch(_));
     // The events of a watch are evidence even if the watch has no definite outcome.
     let needs_response = is_cited && (is_watch || !is_unknown);

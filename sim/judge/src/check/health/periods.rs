@@ -197,7 +197,7 @@ struct Served {
 impl Served {
     fn by(history: &History, member: MemberIndex) -> Served {
         let own =
-            history.sent_to(member).filter(|it| it.reply().is_some() && it.call.is_linearizable());
+            history.sent_to(member).filter(|it| it.has_succeeded() && it.call.is_linearizable());
         let mut times = Vec::from_iter(own.map(|it| (it.invoked, it.completed)));
         times.sort_unstable();
         Served { member, times }
@@ -465,7 +465,7 @@ fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
         };
         // Raft aborts a transfer after an election timeout. The second timeout is a margin.
         let lingers =
-            if request.reply().is_some() { Duration::ZERO } else { health.bounds.election() * 2 };
+            if request.has_succeeded() { Duration::ZERO } else { health.bounds.election() * 2 };
         transfer.until = request.completed.after(lingers);
     }
     all.extend(load::overloads(health));

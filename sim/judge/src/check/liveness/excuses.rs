@@ -215,7 +215,7 @@ fn unreached_process(health: &Health<'_>, obligation: &Obligation<'_>) -> Option
     }
     let process = health.history.process_of(operation)?;
     let is_reached = health.history.sent_to(operation.member).any(|earlier| {
-        earlier.reply().is_some()
+        earlier.has_succeeded()
             && earlier.precedes(operation)
             && health.history.process_of(earlier) == Some(process)
     });
@@ -374,7 +374,7 @@ fn slow_hardware(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
     }
     // A backlog counts only the responses that have arrived, so it misses a large response that is
     // still on its way.
-    let may_be_arriving = operation.reply().is_none()
+    let may_be_arriving = !operation.has_succeeded()
         && matches!(operation.call, Call::Range(_) | Call::Txn(_) | Call::Snapshot { .. });
     let backlog = health.backlogs().iter().find(|(began, ended)| *began <= until && from <= *ended);
     let since = backlog.map(|(began, _)| *began).or(may_be_arriving.then_some(from))?;

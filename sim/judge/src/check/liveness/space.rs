@@ -96,7 +96,7 @@ fn is_alarm_raised(history: &History, operation: &Operation) -> bool {
                 && raise.precedes(other)
                 && other.precedes(operation)
         };
-        let is_disarmed = || raise.reply().is_some() && answered(history).any(disarms);
+        let is_disarmed = || raise.has_succeeded() && answered(history).any(disarms);
         entry.alarm == Alarm::NoSpace
             && !had_no_effect(raise)
             && !operation.precedes(raise)
@@ -114,7 +114,7 @@ fn bytes_of_puts(history: &History, replaced: &BTreeMap<&Blob, Time>) -> u64 {
             continue;
         }
         for put in puts(&operation.call) {
-            let is_gone = operation.reply().is_some()
+            let is_gone = operation.has_succeeded()
                 && replaced.get(&put.key).is_some_and(|at| operation.completed <= *at);
             if !is_gone {
                 bytes = bytes.saturating_add(row_bytes(put_bytes(put)));
@@ -150,7 +150,7 @@ fn last_replacements(history: &History, revision: i64) -> BTreeMap<&Blob, Time> 
 
 /// The operations that succeeded.
 fn answered(history: &History) -> impl DoubleEndedIterator<Item = &Operation> {
-    history.operations.iter().filter(|it| it.reply().is_some())
+    history.operations.iter().filter(|it| it.has_succeeded())
 }
 
 /// The result of the last physical compaction after which every member was defragmented. `None` if

@@ -5,9 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{
-    Call, History, Internals, MemberIndex, OpId, Operation, Outcome, ServerProcess, Time,
-};
+use detsim_record::{Call, History, Internals, MemberIndex, OpId, Operation, ServerProcess, Time};
 
 /// Assigns members and operations to stores, which are identified by their numbers.
 ///
@@ -64,7 +62,7 @@ impl<'a> Owners<'a> {
     /// errors carry no cluster ID. A refused request has no effect on either cluster.
     pub fn is_unassignable(&self, operation: &Operation) -> bool {
         let (first, last) = self.stores_at_both_ends(operation);
-        let is_refused = matches!(operation.outcome, Some(Outcome::Fail(_)));
+        let is_refused = operation.has_failed();
         is_refused && first != last && !self.by_entry.contains_key(&operation.id)
     }
 

@@ -56,7 +56,7 @@ impl<'a> Served<'a> {
         let replaced = if is_proxy { next_replacement(history, began) } else { Time::NEVER };
         let is_late = |op: OpId, at| replaced <= at && calls.operation(op).member == host;
         let has_later_answers = own
-            .any(|call| call.reply().is_some() && is_late(call.id, call.completed))
+            .any(|call| call.has_succeeded() && is_late(call.id, call.completed))
             || calls.watched.iter().any(|response| is_late(response.op, response.at));
         let calls = match replaced {
             Time::NEVER => Cow::Borrowed(calls),

@@ -282,7 +282,7 @@ impl Matching<'_> {
         let may_own = |operation: &&Operation| {
             operation.invoked <= entry.at
                 && is_same_request(call, &operation.call)
-                && (is_only_sent_by_clients || operation.reply().is_some())
+                && (is_only_sent_by_clients || operation.has_succeeded())
         };
         let free = self.free.entry(bucket(call)).or_default();
         entry.op = free.iter().rposition(may_own).map(|at| free.remove(at).id);

@@ -63,7 +63,7 @@ impl<'a> Progress<'a> {
         }
         // A member that answers a linearizable request has applied all that was committed before.
         for operation in
-            history.operations.iter().filter(|it| it.reply().is_some() && it.call.is_linearizable())
+            history.operations.iter().filter(|it| it.has_succeeded() && it.call.is_linearizable())
         {
             progress.note(
                 operation.member,

@@ -62,8 +62,7 @@ impl<'a> Writes<'a> {
                         // earlier, or if there is no such put.
                         let mut sources =
                             puts.iter().rev().filter(|(_, other)| other.value == kv.value);
-                        sources
-                            .all(|(source, _)| source.reply().is_some() && source.precedes(write))
+                        sources.all(|(source, _)| source.has_succeeded() && source.precedes(write))
                     }
                     Some(_) => false,
                     None => is_whole(range, reply) && !self.may_be_deleted((write, put), read),
@@ -80,7 +79,7 @@ impl<'a> Writes<'a> {
     fn may_be_deleted(&self, (write, put): Write<'_>, read: &Operation) -> bool {
         // An operation without a reply may take effect at any later time.
         let may_be_between = |operation: &Operation| {
-            !read.precedes(operation) && (operation.reply().is_none() || !operation.precedes(write))
+            !read.precedes(operation) && (!operation.has_succeeded() || !operation.precedes(write))
         };
         let has_other_lease = |other: &Put| other.lease != 0 && other.lease != put.lease;
         // With `ignore_lease`, the key keeps a lease that the request does not show.

@@ -61,7 +61,7 @@ pub fn outages<'a>(
 ) -> Vec<Outage> {
     let requests: Vec<&Operation> =
         requests.into_iter().filter(|request| period.start < request.completed).collect();
-    let successes = requests.iter().filter(|request| request.reply().is_some());
+    let successes = requests.iter().filter(|request| request.has_succeeded());
     let mut ends: Vec<Time> = successes.map(|request| request.completed).collect();
     let last_success = ends.iter().copied().max();
     let last_try = requests.iter().map(|request| request.completed.min(period.end)).max();

@@ -157,7 +157,7 @@ fn lifetime(history: &History, name: &str) -> Option<Duration> {
 pub(super) fn users(history: &History) -> BTreeMap<String, String> {
     let logins = |app: &App| {
         Vec::from_iter(history.calls_of(app).filter_map(|request| match &request.call {
-            Call::Authenticate { user, password } if request.reply().is_none() => {
+            Call::Authenticate { user, password } if !request.has_succeeded() => {
                 Some((user.clone(), password.clone()))
             }
             _ => None,

@@ -5,19 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use detsim_record::{Blob, Body, Call, Command, ConcurrencyCall, Operation, Outcome, Time};
+use detsim_record::{Blob, Body, Call, Command, ConcurrencyCall, Time};
 
 use super::evidence::{Evidence, pairs};
-
-/// An operation that was still pending at the end of the run counts too.
-pub fn is_unknown(operation: &Operation) -> bool {
-    matches!(operation.outcome, None | Some(Outcome::Unknown(_)))
-}
 
 pub fn unknown_lost(run: &Evidence<'_>) -> Option<Time> {
     run.invocation(|operation| {
         let is_write = operation.call.is_write();
-        is_write && is_unknown(operation) && run.committed_at(operation.id).is_none()
+        is_write && operation.is_indefinite() && run.committed_at(operation.id).is_none()
     })
 }
 
@@ -97,7 +92,7 @@ pub fn watch_leaderless(run: &Evidence<'_>) -> Option<Time> {
 
 pub fn lease_expired_unrenewed(run: &Evidence<'_>) -> Option<Time> {
     let mut first_failed_renewals = BTreeMap::new();
-    for operation in run.operations().filter(|operation| operation.reply().is_none()) {
+    for operation in run.operations().filter(|operation| !operation.has_succeeded()) {
         if let Call::LeaseKeepAlive { id } = operation.call {
             first_failed_renewals.entry(id).or_insert(operation.invoked);
         }

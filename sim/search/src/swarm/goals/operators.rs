@@ -21,7 +21,7 @@ pub fn changes_in_succession(run: &Evidence<'_>) -> Option<Time> {
 
 pub fn changes_in_a_second(run: &Evidence<'_>) -> Option<Time> {
     let is_change = |operation: &&Operation| {
-        operation.reply().is_some()
+        operation.has_succeeded()
             && matches!(
                 operation.call,
                 Call::MemberAdd { .. } | Call::MemberRemove { .. } | Call::MemberPromote { .. }

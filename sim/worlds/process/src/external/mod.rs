@@ -466,9 +466,7 @@ impl World for ExternalWorld {
     fn conclude(&mut self, history: &mut History) {
         // A successful write's response contains its revision. Only the watch reveals the revisions
         // of writes with unknown outcomes, and of keys that an expired lease deleted.
-        let is_unknown = |operation: &detsim_record::Operation| {
-            !matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
-        };
+        let is_unknown = |operation: &detsim_record::Operation| operation.is_indefinite();
         let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
         let gap =
             if needs_watch && self.revision_watch.is_some() { self.catch_up().err() } else { None };

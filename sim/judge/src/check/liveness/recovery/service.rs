@@ -24,7 +24,7 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
     let history = health.history;
     report.count(
         &[Rule::NotServing],
-        history.own_operations().filter(|it| it.reply().is_some()).count(),
+        history.own_operations().filter(|it| it.has_succeeded()).count(),
     );
     let failures = history.own_operations().filter_map(|operation| failure(health, operation));
     // An application whose calls cannot be decoded may have caused a failure that nothing else

@@ -44,7 +44,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
 /// why it need not accept the addition yet. `None` unless the member leads several voters.
 fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Waiver>> {
     // A successful addition changes the voters, so look at the voters before it.
-    let at = if operation.reply().is_some() { operation.invoked } else { operation.completed };
+    let at = if operation.has_succeeded() { operation.invoked } else { operation.completed };
     let mut voters = health.following_voters(operation.member, at);
     let leader = *voters.first()?;
     // The voters that follow the leader sort first, and among them those that have followed
@@ -85,7 +85,7 @@ fn may_change_urls(history: &History, op: OpId) -> bool {
             return true;
         }
         // An update without a reply may have had no effect.
-        is_confirmed |= urls.is_some() && operation.reply().is_some();
+        is_confirmed |= urls.is_some() && operation.has_succeeded();
     }
     !is_confirmed
 }

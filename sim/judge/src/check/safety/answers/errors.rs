@@ -87,7 +87,7 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
         };
         let mut between =
             known.changes.iter().filter(|it| raise.precedes(it) && it.precedes(operation));
-        between.any(|it| it.call == Call::AlarmDisarm(entry) && it.reply().is_some())
+        between.any(|it| it.call == Call::AlarmDisarm(entry) && it.has_succeeded())
     };
     let has_cause = match alarm {
         Alarm::NoSpace => known.history.preexisting() > 0 || known.health.bounds.may_fill_quota(),

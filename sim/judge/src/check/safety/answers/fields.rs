@@ -230,9 +230,9 @@ fn check_lease_list(known: &Known<'_>, operation: &Operation, ids: &[i64]) -> Fi
             .partition(|it| matches!(it.call, Call::LeaseGrant { .. }));
         // A revocation is final if the member had applied it, and it follows every grant of the ID.
         let is_final = |revoke: &&Operation| {
-            revoke.reply().is_some()
+            revoke.has_succeeded()
                 && (revoke.completion() < current_at || revoke.invocation() == current_at)
-                && grants.iter().all(|it| it.reply().is_some() && it.precedes(revoke))
+                && grants.iter().all(|it| it.has_succeeded() && it.precedes(revoke))
         };
         require!(
             !revokes.iter().any(is_final),
@@ -341,10 +341,10 @@ fn check_alarms(known: &Known<'_>, operation: &Operation, listed: &[AlarmEntry])
         return Ok(());
     }
     // A list must have every alarm that was raised before it, unless it may have been disarmed.
-    for raise in known.changes.iter().filter(|it| it.reply().is_some() && it.precedes(operation)) {
+    for raise in known.changes.iter().filter(|it| it.has_succeeded() && it.precedes(operation)) {
         let Call::AlarmRaise(alarm) = raise.call else { continue };
         let may_disarm = |other: &&Operation| {
-            let is_too_early = other.reply().is_some() && other.precedes(raise);
+            let is_too_early = other.has_succeeded() && other.precedes(raise);
             other.call == Call::AlarmDisarm(alarm) && !is_too_early && !operation.precedes(other)
         };
         require!(

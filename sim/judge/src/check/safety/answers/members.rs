@@ -143,8 +143,7 @@ fn check_after_transfers(known: &Known<'_>, operation: &Operation, leader: u64) 
         return Ok(());
     }
     let settled = operation.invoked.before(known.health.bounds.election());
-    for transfer in known.changes.iter().filter(|it| it.reply().is_some() && it.completed < settled)
-    {
+    for transfer in known.changes.iter().filter(|it| it.has_succeeded() && it.completed < settled) {
         let Call::MoveLeader { target } = transfer.call else { continue };
         let mut before = known.history.operations.iter().take_while(|it| it.id < transfer.id);
         require!(

@@ -75,9 +75,7 @@ pub(super) fn check(history: &History, report: &mut Report) {
             (_, Body::Acquired { create_revision: Some(own), .. }) => {
                 let mut later = history.operations[operation.id.0 as usize..].iter();
                 let later = later.find(|next| {
-                    operation.precedes(next)
-                        && next.call.is_linearizable()
-                        && next.reply().is_some()
+                    operation.precedes(next) && next.call.is_linearizable() && next.has_succeeded()
                 });
                 require_gone(0..=own - 1, later.and_then(Operation::revision).unwrap_or(i64::MAX));
             }

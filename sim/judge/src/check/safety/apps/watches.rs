@@ -64,7 +64,7 @@ fn was_reading(history: &History, app: &App, watch: &AppWatch<'_>, exited: Time)
     let has_tried = |at: Time| {
         history.calls_of(app).any(|call| {
             let Call::Range(range) = &call.call else { return false };
-            call.reply().is_none()
+            !call.has_succeeded()
                 && watch.span().holds(&range.key)
                 && call.invoked <= at.after(RETRY).min(exited)
                 && at.before(RETRY) <= call.completed

@@ -171,7 +171,7 @@ impl<'a> Authorization<'a> {
     /// Records an operation's change of users or roles, or its login. A linearizable response also
     /// shows that the member was up to date.
     fn note(&mut self, operation: &'a Operation) {
-        let is_answered = operation.reply().is_some();
+        let is_answered = operation.has_succeeded();
         match &operation.call {
             Call::Auth(change) if !change.is_read() => self.note_change(operation, change),
             Call::Authenticate { user, .. } if is_answered && operation.login.is_none() => {

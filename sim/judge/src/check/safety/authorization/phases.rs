@@ -75,8 +75,7 @@ fn events<'a>(
         (Call::Auth(change), _) if !change.is_read() => Some((it, &**change)),
         _ => None,
     });
-    let unknown_count =
-        changes.clone().filter(|(operation, _)| !is_acknowledged(operation)).count();
+    let unknown_count = changes.clone().filter(|(operation, _)| !operation.has_succeeded()).count();
     // If the history has an `origin`, its log lacks the changes from before that restore.
     let log = match internals {
         Some(internals) if unknown_count > UNKNOWN_MAX && history.origin.is_none() => {
@@ -86,7 +85,7 @@ fn events<'a>(
     };
     let mut events = Vec::new();
     for (operation, change) in changes {
-        let end = if is_acknowledged(operation) {
+        let end = if operation.has_succeeded() {
             Some(operation.completed)
         } else if let Some(log) = &log {
             // A change that the log lacks never took effect.
@@ -114,7 +113,7 @@ fn applied_times(history: &History, internals: &Internals) -> Option<BTreeMap<Op
         return None;
     }
     let auth_calls = history.operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
-    let unacknowledged = Vec::from_iter(auth_calls.filter(|it| !is_acknowledged(it)));
+    let unacknowledged = Vec::from_iter(auth_calls.filter(|it| !it.has_succeeded()));
     let mut times = BTreeMap::new();
     for (entry, by) in log.iter().zip(applied_by(history, internals)) {
         let Command::Client(call @ Call::Auth(_)) = &entry.command else { continue };
@@ -132,7 +131,7 @@ fn applied_times(history: &History, internals: &Internals) -> Option<BTreeMap<Op
 /// The possible states once a change can no longer take effect. An acknowledged change must be in
 /// the state. Any other change may have been refused for lack of permission.
 fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> {
-    states.retain(|state| !is_acknowledged(operation) || state.applied.contains(&operation.id));
+    states.retain(|state| !operation.has_succeeded() || state.applied.contains(&operation.id));
     // Of two states that become equal, the one that is not doubtful must remain.
     states.sort_by_key(|state| state.is_doubtful);
     let mut distinct: Vec<AuthState> = Vec::new();
@@ -143,10 +142,6 @@ fn settled(mut states: Vec<AuthState>, operation: &Operation) -> Vec<AuthState> 
         }
     }
     distinct
-}
-
-fn is_acknowledged(operation: &Operation) -> bool {
-    operation.reply().is_some()
 }
 
 /// The states that any of the pending changes lead to, in any order. `None` if there are too many.
@@ -162,9 +157,9 @@ fn reachable(
             let mut after = state.clone();
             after.users.change(change);
             after.applied.insert(position, operation.id);
-            after.is_doubtful |= !is_acknowledged(operation);
+            after.is_doubtful |= !operation.has_succeeded();
             // If a change of unknown outcome has no effect in this state, it adds no new state.
-            let is_void = !is_acknowledged(operation) && after.users == state.users;
+            let is_void = !operation.has_succeeded() && after.users == state.users;
             if !is_void && !states.contains(&after) {
                 states.push(after);
             }

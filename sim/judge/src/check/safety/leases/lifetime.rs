@@ -147,7 +147,7 @@ fn lifetime<'a>(
     let until = next.map_or(Time::NEVER, |next| next.invoked);
     let is_within = |op: &Operation| op.invoked >= grant.completed && op.completed <= until;
     // A revocation that was answered before the grant has ended an earlier lease.
-    let is_spent = |revoke: &Operation| revoke.reply().is_some() && revoke.precedes(grant);
+    let is_spent = |revoke: &Operation| revoke.has_succeeded() && revoke.precedes(grant);
     let mut renewals = vec![grant];
     renewals.extend(evidence.renewals.iter().copied().filter(|op| is_within(op)));
     let mut ends: Vec<End<'a>> =

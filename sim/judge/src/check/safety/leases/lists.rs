@@ -55,7 +55,7 @@ fn last_linearizable<'a>(history: &'a History, list: &Operation) -> Option<&'a O
     earlier.take_while(|it| it.invoked >= started).find(|earlier_call| {
         earlier_call.member == list.member
             && earlier_call.call.is_linearizable()
-            && earlier_call.reply().is_some()
+            && earlier_call.has_succeeded()
             && earlier_call.precedes(list)
     })
 }

@@ -65,7 +65,7 @@ fn suspect<'a>(history: &'a History, first: &Violation) -> Option<&'a Operation>
     let is_right = |other: &&Operation| {
         other.member == wrong.member
             && other.call.is_linearizable()
-            && other.reply().is_some()
+            && other.has_succeeded()
             && other.precedes(wrong)
     };
     let since = earlier.clone().find(is_right).map_or(Time::ZERO, |right| right.invoked);

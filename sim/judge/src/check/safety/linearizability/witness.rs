@@ -199,7 +199,7 @@ impl<'a> Pass<'a> {
         for operation in &self.history.operations {
             if !self.is_logged(operation)
                 && operation.call.is_mutation()
-                && operation.reply().is_some()
+                && operation.has_succeeded()
             {
                 // Entries are matched to requests by content, so this write's entry may have been
                 // given to an equal request.
@@ -299,7 +299,7 @@ impl<'a> Pass<'a> {
         result: Option<Result<Answer, Refusal>>,
     ) {
         let Some(result) = result else {
-            if operation.reply().is_some() && operation.call.is_mutation() {
+            if operation.has_succeeded() && operation.call.is_mutation() {
                 let text = format!(
                     "{operation} was acknowledged, but its log entry {} had no effect",
                     entry.index

@@ -34,7 +34,7 @@ pub(super) fn check(
             && renewal.member == scrape.member
             && renewal.completed >= began
             && !scrape.precedes(renewal)
-            && renewal.reply().is_none()
+            && !renewal.has_succeeded()
     });
     // A client that gave up before the member's shortest timeout cannot have got an error from the
     // member.

@@ -137,7 +137,7 @@ impl<'a> Tallies<'a> {
             }
             let is_certain = operation.invoked >= began
                 && operation.precedes(scrape)
-                && operation.reply().is_some();
+                && operation.has_succeeded();
             for (Bounds { least, most, .. }, amount) in bounds.iter_mut().zip(adds) {
                 if is_certain {
                     *least += amount;

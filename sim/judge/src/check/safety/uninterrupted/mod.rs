@@ -15,8 +15,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Applied, Finding, History, Internals, MemberIndex, Operation, Outcome, RaftEvent, Rule,
-    RunRecord, Time, words,
+    Applied, Finding, History, Internals, MemberIndex, Operation, RaftEvent, Rule, RunRecord, Time,
+    words,
 };
 use detsim_spec::describe;
 use detsim_spec::model::Model;
@@ -177,7 +177,7 @@ impl<'a> Uninterrupted<'a> {
         let generation = self.record.history.restored.len();
         let may_change = |record: &RunRecord| {
             record.history.operations.iter().any(|operation| {
-                let is_over = operation.completed < crash && is_settled(operation);
+                let is_over = operation.completed < crash && !operation.is_indefinite();
                 operation.call.is_membership_change() && !is_over
             })
         };
@@ -276,11 +276,6 @@ fn is_alike(one: &Operation, other: &Operation, crash: Time) -> bool {
     }
     (one.client, one.member, one.invoked, &one.call)
         == (other.client, other.member, other.invoked, &other.call)
-}
-
-/// Whether an operation cannot take effect after it has ended.
-fn is_settled(operation: &Operation) -> bool {
-    matches!(operation.outcome, Some(Outcome::Ok(_) | Outcome::Fail(_)))
 }
 
 /// The model after replaying the log, if the log is complete and of a single cluster.

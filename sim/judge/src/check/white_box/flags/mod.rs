@@ -190,7 +190,7 @@ impl FlagChecker<'_> {
     fn check_max_request_bytes(&self, operation: &Operation, report: &mut Report) {
         let is_write =
             matches!(operation.call, Call::Put(_) | Call::Txn(_)) && !operation.call.is_read();
-        if !is_write || operation.reply().is_none() {
+        if !is_write || !operation.has_succeeded() {
             return;
         }
         let Some(flags) = self.flags(operation.member, operation.completed) else { return };

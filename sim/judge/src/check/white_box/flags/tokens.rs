@@ -16,7 +16,7 @@ use crate::check::report::Report;
 /// token before it denies permission. Watches never count.
 fn is_served(operation: &Operation) -> bool {
     let is_denied = matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == DENIED);
-    !matches!(operation.call, Call::Watch(_)) && (is_denied || operation.reply().is_some())
+    !matches!(operation.call, Call::Watch(_)) && (is_denied || operation.has_succeeded())
 }
 
 impl FlagChecker<'_> {
@@ -28,7 +28,7 @@ impl FlagChecker<'_> {
         let changes: Vec<&Operation> = operations
             .iter()
             .filter(|it| matches!(it.call, Call::Auth(_)))
-            .filter(|it| !matches!(it.outcome, Some(Outcome::Fail(_))))
+            .filter(|it| !it.has_failed())
             .collect();
         let disable = Call::Auth(Box::new(AuthCall::Disable));
         let may_be_disabled = changes.iter().any(|it| it.call == disable);
@@ -123,7 +123,7 @@ fn may_be_revoked(login: &Operation, by: Time, changes: &[&Operation]) -> bool {
     let mut revoking =
         changes.iter().filter(|it| it.invoked <= by && revokes_token(&it.call, &login.call));
     !matches!(login.call, Call::Authenticate { .. })
-        || revoking.any(|it| it.reply().is_none() || it.completed >= login.invoked)
+        || revoking.any(|it| !it.has_succeeded() || it.completed >= login.invoked)
 }
 
 #[cfg(test)]

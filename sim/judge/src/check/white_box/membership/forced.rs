@@ -46,7 +46,7 @@ fn forced_at(history: &History, operation: &Operation) -> Option<Time> {
     let is_replaced = processes
         .data_changed(member)
         .any(|at| previous_process.started < at && at <= operation.completed);
-    let mut answered = history.sent_to(member).filter(|other| other.reply().is_some());
+    let mut answered = history.sent_to(member).filter(|other| other.has_succeeded());
     let mut stops = history.exits.iter().filter(|exit| exit.is_orderly_stop());
     // The effect is certain if the forced process itself answered this operation or another one,
     // or if it stopped in an orderly way.

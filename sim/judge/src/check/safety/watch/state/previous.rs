@@ -19,7 +19,7 @@ impl WatchState<'_> {
         let before = timeline.get_at(&event.kv.key, revision - 1).filter(|_| !is_new);
         let may_be_compacted = revision - 1 < timeline.compact_revision_by(self.now);
         // etcd forgets a watch's options when the client cancels it, but still sends queued events.
-        let is_canceled = self.operation.reply().is_some() && self.operation.completed < self.now;
+        let is_canceled = self.operation.has_succeeded() && self.operation.completed < self.now;
         let fits = |before: Option<&KeyValue>| match &event.prev_kv {
             Some(found) => before.is_some_and(|before| is_consistent_with(before, found)),
             // An imported history may lack compactions.

@@ -209,7 +209,9 @@ fn add_acknowledged(rows: &mut Rows, operation: &Operation) {
 /// A transaction is left out, because its entry does not show which branch ran.
 fn add_logged(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
     for ((cluster, revision), entry) in entries {
-        let Some(operation) = operation(run, entry.op) else { continue };
+        let Some(operation) = entry.op.and_then(|op| run.history.find_operation(op)) else {
+            continue;
+        };
         let (key, value) = match &operation.call {
             Call::Put(put) if !put.ignore_value => (put.key.clone(), Some(put.value.clone())),
             Call::DeleteRange(delete) if delete.range_end.is_empty() => (delete.key.clone(), None),
@@ -231,7 +233,7 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
         (!deleted_nothing).then_some((reply.header.cluster_id, reply.header.revision, operation))
     });
     let logged = entries.iter().filter_map(|((cluster, revision), entry)| {
-        Some((*cluster, *revision, operation(run, entry.op)?))
+        Some((*cluster, *revision, run.history.find_operation(entry.op?)?))
     });
     for (cluster, revision, operation) in replied.chain(logged) {
         let Call::DeleteRange(delete) = &operation.call else { continue };
@@ -253,10 +255,6 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
             }
         }
     }
-}
-
-fn operation(run: &RunRecord, op: Option<OpId>) -> Option<&Operation> {
-    run.history.operations.get(op?.0 as usize)
 }
 
 /// The puts whose outcome is unknown, by key and value.

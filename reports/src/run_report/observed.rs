@@ -39,7 +39,7 @@ pub fn observations(history: &History) -> Vec<Seen<'_>> {
         all.extend(response_kvs(operation).into_iter().map(|kv| seen(cluster, operation.id, kv)));
     }
     for watched in &history.watched {
-        let watch = history.operations.get(watched.op.0 as usize);
+        let watch = history.find_operation(watched.op);
         let known = watch.and_then(|watch| {
             clusters.get(&(watch.member, generation(history, watch.member, watched.at)))
         });

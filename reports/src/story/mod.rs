@@ -46,7 +46,7 @@ pub(crate) fn cited<'a>(
     run: &'a RunRecord,
     ids: impl IntoIterator<Item = &'a OpId>,
 ) -> impl Iterator<Item = &'a Operation> {
-    ids.into_iter().filter_map(|id| run.history.operations.get(id.0 as usize))
+    ids.into_iter().filter_map(|id| run.history.find_operation(*id))
 }
 
 /// A run's members and faults over time, derived once from its record for all renderers.

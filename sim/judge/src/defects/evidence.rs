@@ -60,7 +60,7 @@ pub(super) fn is_in_progress(operation: &Operation, at: Time) -> bool {
 impl<'a> Case<'a> {
     /// The operations that the finding cites.
     pub fn cited(&self) -> impl Iterator<Item = &'a Operation> {
-        self.finding.operations.iter().filter_map(|it| self.history.operations.get(it.0 as usize))
+        self.finding.operations.iter().filter_map(|it| self.history.find_operation(*it))
     }
 
     /// All operations that were invoked by the time of the finding.

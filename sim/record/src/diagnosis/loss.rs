@@ -8,8 +8,7 @@ use crate::{Body, Finding, History, Operation, Rule, Time, TxnOpReply, TxnReply,
 
 /// The first and the last operation of a finding's evidence.
 pub fn first_and_last<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
-    [finding.operations.first(), finding.operations.last()]
-        .map(|op| history.operations.get(op?.0 as usize))
+    [finding.operations.first(), finding.operations.last()].map(|op| history.find_operation(*op?))
 }
 
 /// The revision that an operation showed to its client. For a watch, that is the highest revision
@@ -50,7 +49,7 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
             let mut latest_first = restores.filter(|(at, _)| *at <= finding.at).rev();
             let (until, snapshot) = latest_first.next()?;
             let since = latest_first.next().map_or(Time::ZERO, |(at, _)| at);
-            let kept = match history.operations.get(snapshot.0 as usize).and_then(Operation::body) {
+            let kept = match history.find_operation(snapshot).and_then(Operation::body) {
                 Some(&Body::Snapshot { revision: revision @ 1.., .. }) => revision,
                 // The history does not show the snapshot's revision.
                 _ => before_later?,

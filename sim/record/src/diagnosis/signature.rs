@@ -41,7 +41,7 @@ fn divergence_point(internals: &Internals, finding: &Finding) -> Option<&'static
 
 /// etcd's name for the request of a finding, if it is one on keys or leases.
 fn request_kind(history: &History, finding: &Finding) -> Option<&'static str> {
-    Some(match history.operations.get(finding.operations.last()?.0 as usize)?.call {
+    Some(match history.find_operation(*finding.operations.last()?)?.call {
         Call::Range(_) => "Range",
         Call::Put(_) => "Put",
         Call::DeleteRange(_) => "DeleteRange",

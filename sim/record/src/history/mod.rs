@@ -365,6 +365,11 @@ impl History {
         period.healed.after(self.recovery_within(period.until))
     }
 
+    /// The operation with this number, if the history has it.
+    pub fn find_operation(&self, op: OpId) -> Option<&Operation> {
+        self.operations.get(op.0 as usize)
+    }
+
     /// The operation with this number. Panics if the history does not have it.
     pub fn operation(&self, op: OpId) -> &Operation {
         &self.operations[op.0 as usize]

@@ -58,7 +58,7 @@ impl<'a> Evidence<'a> {
         let alike = record.findings.iter().filter(|finding| finding.severity == primary.severity);
         let earliest = alike.min_by_key(|finding| finding.at)?;
         let ids = BTreeSet::from_iter(primary.operations.iter().chain(&earliest.operations));
-        let cited = ids.iter().filter_map(|op| record.history.operations.get(op.0 as usize));
+        let cited = ids.into_iter().filter_map(|op| record.history.find_operation(*op));
         let cited = Vec::from_iter(cited);
         let end = cited.iter().map(|operation| operation.invoked).fold(primary.at, Time::max);
         Some(Evidence { record, vocabulary, steps: steps(record, vocabulary), cited, end })

@@ -65,7 +65,7 @@ impl<'a> Store<'a> {
     /// Whether a client sent this operation to this store. `effects` also has inherited operations
     /// and the members' own requests.
     pub fn has_served(&self, op: OpId) -> bool {
-        let own = self.calls.history.operations.get(op.0 as usize);
+        let own = self.calls.history.find_operation(op);
         own.is_some_and(
             |own| !matches!(&own.outcome, Some(Outcome::Fail(text)) if text == ELSEWHERE),
         )

@@ -54,7 +54,7 @@ pub(in crate::check) fn origin(
     restored: &Restored,
     owners: &Owners<'_>,
 ) -> Option<Origin> {
-    let saved = history.operations.get(restored.saved.0 as usize)?;
+    let saved = history.find_operation(restored.saved)?;
     let &Body::Snapshot { index, .. } = saved.body()? else { return None };
     Some(Origin { store: owners.store_of(saved), index })
 }
@@ -62,7 +62,7 @@ pub(in crate::check) fn origin(
 /// The revision at which a store began. `None` unless it was restored from a known snapshot.
 pub(in crate::check) fn initial_revision(history: &History, store: usize) -> Option<i64> {
     let restored = history.restored.get(store.checked_sub(1)?)?;
-    let saved = history.operations.get(restored.saved.0 as usize)?;
+    let saved = history.find_operation(restored.saved)?;
     Some(bumped_revision(saved_revision(saved)?, restored.bumped))
 }
 

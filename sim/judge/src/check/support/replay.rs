@@ -70,7 +70,7 @@ impl<'a> Replay<'a> {
             self.note_refusal(entry);
             return None;
         }
-        let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
+        let operation = entry.op.and_then(|op| self.history.find_operation(op));
         if enables_auth(self.history, entry) {
             self.expired_since_auth = Some(BTreeSet::new());
         }
@@ -149,7 +149,7 @@ impl<'a> Replay<'a> {
 
 /// Whether the entry is a request to enable authentication.
 pub(in crate::check) fn enables_auth(history: &History, entry: &Committed) -> bool {
-    let operation = entry.op.and_then(|op| history.operations.get(op.0 as usize));
+    let operation = entry.op.and_then(|op| history.find_operation(op));
     matches!(operation.map(|it| &it.call), Some(Call::Auth(call)) if **call == AuthCall::Enable)
 }
 

@@ -237,7 +237,7 @@ impl Raft<'_> {
     /// Checks that a quorum had synced the entry of each put before the put was acknowledged.
     fn check_puts_synced(&mut self, cluster: &Cluster<'_>) {
         for entry in cluster.log {
-            let operation = entry.op.and_then(|op| self.history.operations.get(op.0 as usize));
+            let operation = entry.op.and_then(|op| self.history.find_operation(op));
             let Some(put) = operation.filter(|put| matches!(put.body(), Some(Body::Put { .. })))
             else {
                 continue;

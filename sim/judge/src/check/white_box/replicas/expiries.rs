@@ -84,7 +84,7 @@ fn is_in_flight(
     let enabled_at = applied.map(|it| it.at).or(reported.map(|it| it.at)).unwrap_or(Time::NEVER);
     // The expiry was proposed after that if it follows a later request in the log, or if it took
     // longer than a request may without any fault.
-    let invoked = |entry: &&Committed| Some(history.operations.get(entry.op?.0 as usize)?.invoked);
+    let invoked = |entry: &&Committed| Some(history.find_operation(entry.op?)?.invoked);
     let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > enabled_at);
     // A member that was never started delays nothing.
     let delays = |window: &Window| window.impairs() && window.from > Time::ZERO;

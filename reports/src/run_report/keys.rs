@@ -154,8 +154,7 @@ fn log_entries(run: &RunRecord) -> Entries {
 
 /// Appends to `writes` what a transaction wrote, according to its response.
 fn collect_txn_changes(txn: &Txn, reply: &TxnReply, writes: &mut Changes) {
-    let branch = if reply.succeeded { &txn.success } else { &txn.failure };
-    for (op, reply) in branch.iter().zip(&reply.responses) {
+    for (op, reply) in txn.branch(reply.succeeded).iter().zip(&reply.responses) {
         match (op, reply) {
             (TxnOp::Put(put), _) => writes.extend(put_change(put)),
             (TxnOp::DeleteRange(delete), TxnOpReply::DeleteRange { deleted, prev_kvs, .. }) => {

@@ -83,8 +83,7 @@ fn response_kvs(operation: &Operation) -> Vec<&KeyValue> {
 
 /// Appends the key-value pairs in a transaction's response to `found`.
 fn collect_txn_kvs<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyValue>) {
-    let branch = if reply.succeeded { &txn.success } else { &txn.failure };
-    for (op, reply) in branch.iter().zip(&reply.responses) {
+    for (op, reply) in txn.branch(reply.succeeded).iter().zip(&reply.responses) {
         match (op, reply) {
             (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) if !range.keys_only => {
                 found.extend(&reply.kvs);
@@ -99,7 +98,7 @@ fn collect_txn_kvs<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyVa
 
 /// Appends the puts of both branches of a transaction to `found`, including nested transactions.
 pub fn collect_puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
-    for op in txn.success.iter().chain(&txn.failure) {
+    for op in txn.operations() {
         match op {
             TxnOp::Put(put) => found.push(put),
             TxnOp::Txn(txn) => collect_puts(txn, found),
@@ -129,7 +128,7 @@ pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
 /// Appends the keys that a transaction compares, and the single keys that its operations name.
 fn collect_named_keys<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
     keys.extend(txn.compare.iter().map(|compare| &compare.key));
-    for op in txn.success.iter().chain(&txn.failure) {
+    for op in txn.operations() {
         match op {
             TxnOp::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
             TxnOp::Put(put) => keys.push(&put.key),

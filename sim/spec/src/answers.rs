@@ -18,7 +18,6 @@ use detsim_record::{
 use crate::describe;
 use crate::model::{Answer, Model, Refusal, by_target, shown};
 use crate::outcomes::Completion;
-use crate::requests::{branch, has_changes};
 
 /// How an outcome differs from the outcomes that the model allows.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +67,7 @@ impl Model {
 fn has_effect(body: &Body) -> bool {
     match body {
         Body::DeleteRange { deleted, .. } => *deleted > 0,
-        Body::Txn(reply) => has_changes(reply),
+        Body::Txn(reply) => reply.has_changes(),
         _ => true,
     }
 }
@@ -121,7 +120,7 @@ fn compare_txns(
     compare_field("succeeded", got.succeeded, expected.succeeded)?;
     compare_field("the number of responses", got.responses.len(), expected.responses.len())?;
     let responses = got.responses.iter().zip(&expected.responses);
-    for (op, (got, expected)) in branch(txn, expected.succeeded).iter().zip(responses) {
+    for (op, (got, expected)) in txn.branch(expected.succeeded).iter().zip(responses) {
         compare_responses(op, got, expected, sorted)?;
     }
     Ok(())

@@ -84,7 +84,7 @@ impl<'a> Taken<'a> {
         if reply.succeeded {
             self.held.extend(&txn.compare);
         }
-        for pair in branch(txn, reply.succeeded).iter().zip(&reply.responses) {
+        for pair in txn.branch(reply.succeeded).iter().zip(&reply.responses) {
             match pair {
                 (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {
                     self.steps.push(Step::Range { range, reply });
@@ -102,15 +102,10 @@ impl<'a> Taken<'a> {
     }
 }
 
-/// The operations that a transaction executes: its success branch or its failure branch.
-pub fn branch(txn: &Txn, succeeded: bool) -> &[TxnOp] {
-    if succeeded { &txn.success } else { &txn.failure }
-}
-
 /// Calls `edit` with each range that a request has executed and its reply, in order.
 pub fn edit_ranges(call: &Call, body: &mut Body, edit: &mut impl FnMut(&Range, &mut RangeReply)) {
     fn walk(txn: &Txn, reply: &mut TxnReply, edit: &mut impl FnMut(&Range, &mut RangeReply)) {
-        for pair in branch(txn, reply.succeeded).iter().zip(&mut reply.responses) {
+        for pair in txn.branch(reply.succeeded).iter().zip(&mut reply.responses) {
             match pair {
                 (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => edit(range, reply),
                 (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => walk(txn, reply, edit),
@@ -153,16 +148,6 @@ pub fn is_whole(range: &Range, reply: &RangeReply) -> bool {
     !has_filters(range) && range.revision == 0 && !range.count_only && !reply.more
 }
 
-/// Whether a transaction's reply shows that it changed a key.
-pub fn has_changes(reply: &TxnReply) -> bool {
-    reply.responses.iter().any(|response| match response {
-        TxnOpReply::Range { .. } => false,
-        TxnOpReply::Put { .. } => true,
-        TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
-        TxnOpReply::Txn(reply) => has_changes(reply),
-    })
-}
-
 /// A comparison or an operation of a request about keys.
 #[derive(Clone, Copy, Debug)]
 #[allow(missing_docs, reason = "the variants are those of etcd's messages")]
@@ -177,7 +162,7 @@ pub enum Part<'a> {
 pub fn parts(call: &Call) -> Vec<Part<'_>> {
     fn of_txn(txn: &Txn) -> Vec<Part<'_>> {
         let mut parts = Vec::from_iter(txn.compare.iter().map(Part::Compare));
-        for op in txn.success.iter().chain(&txn.failure) {
+        for op in txn.operations() {
             match op {
                 TxnOp::Range(range) => parts.push(Part::Range(range)),
                 TxnOp::Put(put) => parts.push(Part::Put(put)),

@@ -50,7 +50,7 @@ impl Seen {
             (Call::Range(range), Body::Range(body)) => self.range(range, body),
             (Call::Put(put), Body::Put { .. }) => self.put(put, reply.header.revision),
             (Call::Txn(txn), Body::Txn(body)) => {
-                self.branch(if body.succeeded { &txn.success } else { &txn.failure }, body);
+                self.branch(txn.branch(body.succeeded), body);
             }
             _ => {}
         }

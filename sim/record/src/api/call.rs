@@ -442,10 +442,32 @@ pub struct WatchMessage {
     pub events: Vec<Event>,
 }
 
+impl TxnReply {
+    /// Whether it shows that the transaction changed a key.
+    pub fn has_changes(&self) -> bool {
+        self.responses.iter().any(|response| match response {
+            TxnOpReply::Range { .. } => false,
+            TxnOpReply::Put { .. } => true,
+            TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
+            TxnOpReply::Txn(nested) => nested.has_changes(),
+        })
+    }
+}
+
 impl Txn {
+    /// The operations of both branches. A nested transaction counts as one operation.
+    pub fn operations(&self) -> impl Iterator<Item = &TxnOp> {
+        self.success.iter().chain(&self.failure)
+    }
+
+    /// The operations that it executes: its success branch or its failure branch.
+    pub fn branch(&self, succeeded: bool) -> &[TxnOp] {
+        if succeeded { &self.success } else { &self.failure }
+    }
+
     /// Whether no branch of the transaction writes, including nested transactions.
     pub fn is_read(&self) -> bool {
-        self.success.iter().chain(&self.failure).all(|op| match op {
+        self.operations().all(|op| match op {
             TxnOp::Range(_) => true,
             TxnOp::Put(_) | TxnOp::DeleteRange(_) => false,
             TxnOp::Txn(nested) => nested.is_read(),

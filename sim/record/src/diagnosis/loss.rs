@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::{Body, Finding, History, Operation, Rule, Time, TxnOpReply, TxnReply, UNRECORDED};
+use crate::{Body, Finding, History, Operation, Rule, Time, UNRECORDED};
 
 /// The first and the last operation of a finding's evidence.
 pub fn first_and_last<'a>(history: &'a History, finding: &Finding) -> [Option<&'a Operation>; 2] {
@@ -89,18 +89,10 @@ fn related_clusters(history: &History, answered: &Operation) -> BTreeSet<Option<
 
 /// Whether an operation was acknowledged as having changed keys.
 pub fn is_change(operation: &Operation) -> bool {
-    fn changes(txn: &TxnReply) -> bool {
-        txn.responses.iter().any(|response| match response {
-            TxnOpReply::Range { .. } => false,
-            TxnOpReply::Put { .. } => true,
-            TxnOpReply::DeleteRange { deleted, .. } => *deleted > 0,
-            TxnOpReply::Txn(nested) => changes(nested),
-        })
-    }
     operation.body().is_some_and(|body| match body {
         Body::Put { .. } => true,
         Body::DeleteRange { deleted, .. } => *deleted > 0,
-        Body::Txn(txn) => changes(txn),
+        Body::Txn(txn) => txn.has_changes(),
         _ => false,
     })
 }

@@ -67,7 +67,7 @@ pub fn branches(operation: &Operation) -> Vec<Vec<TxnOp>> {
 /// The requests that a transaction has executed, including those of nested transactions. A nested
 /// transaction without a response is assumed to have succeeded.
 fn taken(txn: &Txn, reply: &TxnReply) -> Vec<TxnOp> {
-    let branch = if reply.succeeded { &txn.success } else { &txn.failure };
+    let branch = txn.branch(reply.succeeded);
     let executed = branch.iter().enumerate().flat_map(|(index, request)| {
         match (request, reply.responses.get(index)) {
             (TxnOp::Txn(nested), Some(TxnOpReply::Txn(reply))) => taken(nested, reply),

@@ -9,7 +9,6 @@ use detsim_record::{
 };
 
 use super::{Model, Refusal, Span};
-use crate::requests::branch;
 
 /// The branch that a transaction takes, and the branches of the transactions nested in that branch.
 struct Path {
@@ -20,7 +19,7 @@ struct Path {
 impl Model {
     /// Appends every reason to refuse the transaction on the path that it would take, in order.
     pub(super) fn add_txn_refusals(&self, txn: &Txn, refusals: &mut Vec<Refusal>) {
-        for op in branch(txn, self.succeeds(txn, self.revision)) {
+        for op in txn.branch(self.succeeds(txn, self.revision)) {
             match op {
                 // In a transaction, etcd takes a negative revision literally.
                 TxnOp::Range(range) => refusals.extend(self.revision_refusal(range.revision)),
@@ -40,7 +39,7 @@ impl Model {
     /// The reply to a transaction that is not refused, and whose operations are all ranges.
     pub(super) fn read_txn(&self, txn: &Txn, revision: i64) -> TxnReply {
         let succeeded = self.succeeds(txn, revision);
-        let taken = branch(txn, succeeded);
+        let taken = txn.branch(succeeded);
         let answer = |op: &TxnOp| match op {
             TxnOp::Range(range) => {
                 Some(TxnOpReply::Range { revision, reply: self.range_as_of(range, revision) })
@@ -57,7 +56,7 @@ impl Model {
             TxnOp::Txn(nested) => Some(self.decide(nested)),
             _ => None,
         };
-        Path { succeeded, nested: branch(txn, succeeded).iter().filter_map(nested).collect() }
+        Path { succeeded, nested: txn.branch(succeeded).iter().filter_map(nested).collect() }
     }
 
     /// Whether all of the transaction's own comparisons hold at `revision`.
@@ -78,7 +77,7 @@ impl Model {
     fn execute(&mut self, txn: &Txn, path: &Path) -> TxnReply {
         let mut nested = path.nested.iter();
         let mut responses = Vec::new();
-        for op in branch(txn, path.succeeded) {
+        for op in txn.branch(path.succeeded) {
             responses.push(match op {
                 TxnOp::Range(range) => TxnOpReply::Range {
                     revision: self.pending_revision(),

@@ -47,7 +47,7 @@ fn check_txn(txn: &Txn, limit: usize) -> Result<(), Refusal> {
     for compare in &txn.compare {
         require_key(&compare.key)?;
     }
-    for op in txn.success.iter().chain(&txn.failure) {
+    for op in txn.operations() {
         match op {
             TxnOp::Range(range) => require_key(&range.key)?,
             TxnOp::Put(put) => check_put(put)?,

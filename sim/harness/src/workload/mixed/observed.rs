@@ -94,7 +94,7 @@ impl Observed {
 
     /// Learns from the reads in the branch that was taken. Its writes are not remembered.
     fn learn_txn(&mut self, txn: &Txn, reply: &TxnReply) {
-        let taken = if reply.succeeded { &txn.success } else { &txn.failure };
+        let taken = txn.branch(reply.succeeded);
         for (op, response) in taken.iter().zip(&reply.responses) {
             match (op, response) {
                 (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {

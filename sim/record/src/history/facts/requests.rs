@@ -138,17 +138,16 @@ impl Txn {
     /// does not look into nested transactions to decide that, so any nested one goes through the
     /// log.
     pub fn has_only_ranges(&self) -> bool {
-        self.success.iter().chain(&self.failure).all(|op| matches!(op, TxnOp::Range(_)))
+        self.operations().all(|op| matches!(op, TxnOp::Range(_)))
     }
 
     /// Whether it has only serializable ranges.
     pub fn is_serializable(&self) -> bool {
-        let mut ops = self.success.iter().chain(&self.failure);
-        ops.all(|op| matches!(op, TxnOp::Range(range) if range.serializable))
+        self.operations().all(|op| matches!(op, TxnOp::Range(range) if range.serializable))
     }
 
     fn may_put(&self) -> bool {
-        self.success.iter().chain(&self.failure).any(|op| match op {
+        self.operations().any(|op| match op {
             TxnOp::Put(_) => true,
             TxnOp::Txn(nested) => nested.may_put(),
             TxnOp::Range(_) | TxnOp::DeleteRange(_) => false,

@@ -7,7 +7,7 @@ use detsim_spec::answers::{Disagreement, is_consistent_with};
 use detsim_spec::describe;
 use detsim_spec::model::{Model, Span};
 use detsim_spec::outcomes::Completion;
-use detsim_spec::requests::{Step, branch, implied_mod_revision, is_whole, leases_of, taken};
+use detsim_spec::requests::{Step, implied_mod_revision, is_whole, leases_of, taken};
 
 use super::order::{Claim, shown, written};
 use super::{Server, Wrong, masked};
@@ -133,7 +133,7 @@ impl<'a> View<'a> {
     fn of(server: &'a Server<'a>, call: &Operation, reply: &Reply) -> View<'a> {
         // kine leaves out the responses of some puts.
         let has_put = matches!((&call.call, &reply.body), (Call::Txn(txn), Body::Txn(reply))
-            if branch(txn, reply.succeeded).iter().any(|op| matches!(op, TxnOp::Put(_))));
+            if txn.branch(reply.succeeded).iter().any(|op| matches!(op, TxnOp::Put(_))));
         let has_written = has_put || taken(&call.call, reply).steps.iter().any(Step::is_change);
         // A cache may answer with an old header, as long as the keys have not changed since.
         let floor = if call.call.is_linearizable() { server.floor(call) } else { 0 };

@@ -9,7 +9,7 @@ use detsim_record::{Body, Call, History, Moment, Operation, Reply, Time, UNRECOR
 use detsim_spec::deadlines::ENDLESS_TTL_S;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion, resolved};
-use detsim_spec::requests::{has_changes, puts, ranges};
+use detsim_spec::requests::{puts, ranges};
 
 use crate::check::report::Violation;
 
@@ -207,7 +207,7 @@ pub(super) fn revisions_before(reply: &Reply) -> Revisions {
         _ if after == UNRECORDED => return ANY_REVISION,
         Body::Put { .. } => after - 1,
         Body::DeleteRange { deleted, .. } => after - i64::from(*deleted > 0),
-        Body::Txn(reply) => after - i64::from(has_changes(reply)),
+        Body::Txn(reply) => after - i64::from(reply.has_changes()),
         // A revocation makes a revision only if the lease had keys.
         Body::LeaseRevoke => return Revisions { low: after - 1, high: after },
         // A compaction reply carries the revision at the time it is sent.

@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::observed;
 use crate::story::cited;
 use detsim_record::{
-    Blob, Body, Call, Command, DeleteRange, KeyValue, OpId, Operation, Put, RunRecord, Txn, TxnOp,
-    TxnOpReply, TxnReply,
+    Blob, Body, Call, Command, DeleteRange, KeyValue, OpId, Operation, Part, Put, RunRecord, Txn,
+    TxnOp, TxnOpReply, TxnReply,
 };
 
 /// Once a write has this many readers, only those that a finding cites are added. A key can be read
@@ -265,15 +265,13 @@ fn unknown_puts(run: &RunRecord) -> UnknownPuts {
         if !operation.is_indefinite() {
             continue;
         }
-        let mut puts = Vec::new();
-        match &operation.call {
-            Call::Put(put) => puts.push(put),
-            Call::Txn(txn) => observed::collect_puts(txn, &mut puts),
-            _ => {}
-        }
-        for put in puts.into_iter().filter(|put| !put.ignore_value) {
-            let at = (put.key.clone(), put.value.clone());
-            unknown.entry(at).or_default().push(operation.id);
+        for part in operation.call.parts() {
+            if let Part::Put(put) = part
+                && !put.ignore_value
+            {
+                let at = (put.key.clone(), put.value.clone());
+                unknown.entry(at).or_default().push(operation.id);
+            }
         }
     }
     unknown

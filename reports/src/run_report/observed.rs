@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Blob, Body, Call, History, KeyValue, MemberIndex, OpId, Operation, Put, Time, Txn, TxnOp,
+    Blob, Body, Call, History, KeyValue, MemberIndex, OpId, Operation, Part, Time, Txn, TxnOp,
     TxnOpReply, TxnReply,
 };
 
@@ -96,45 +96,26 @@ fn collect_txn_kvs<'a>(txn: &Txn, reply: &'a TxnReply, found: &mut Vec<&'a KeyVa
     }
 }
 
-/// Appends the puts of both branches of a transaction to `found`, including nested transactions.
-pub fn collect_puts<'a>(txn: &'a Txn, found: &mut Vec<&'a Put>) {
-    for op in txn.operations() {
-        match op {
-            TxnOp::Put(put) => found.push(put),
-            TxnOp::Txn(txn) => collect_puts(txn, found),
-            _ => {}
-        }
-    }
-}
-
 /// Up to `max` keys that an operation names or observed.
 pub fn touched(operation: &Operation, max: usize) -> Vec<&Blob> {
     let mut keys = Vec::new();
-    match &operation.call {
-        Call::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
-        Call::Put(put) => keys.push(&put.key),
-        Call::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
-        Call::Watch(watch) if watch.range_end.is_empty() => keys.push(&watch.key),
-        Call::Txn(txn) => collect_named_keys(txn, &mut keys),
-        _ => {}
+    for part in operation.call.parts() {
+        match part {
+            Part::Compare(compare) => keys.push(&compare.key),
+            Part::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
+            Part::Put(put) => keys.push(&put.key),
+            Part::Delete(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
+            _ => {}
+        }
+    }
+    if let Call::Watch(watch) = &operation.call
+        && watch.range_end.is_empty()
+    {
+        keys.push(&watch.key);
     }
     keys.extend(response_kvs(operation).into_iter().map(|kv| &kv.key));
     keys.sort();
     keys.dedup();
     keys.truncate(max);
     keys
-}
-
-/// Appends the keys that a transaction compares, and the single keys that its operations name.
-fn collect_named_keys<'a>(txn: &'a Txn, keys: &mut Vec<&'a Blob>) {
-    keys.extend(txn.compare.iter().map(|compare| &compare.key));
-    for op in txn.operations() {
-        match op {
-            TxnOp::Range(range) if range.range_end.is_empty() => keys.push(&range.key),
-            TxnOp::Put(put) => keys.push(&put.key),
-            TxnOp::DeleteRange(delete) if delete.range_end.is_empty() => keys.push(&delete.key),
-            TxnOp::Txn(txn) => collect_named_keys(txn, keys),
-            _ => {}
-        }
-    }
 }

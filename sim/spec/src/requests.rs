@@ -5,8 +5,8 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Body, Call, Compare, DeleteRange, KeyValue, Operation, Operator, Put, Range, RangeReply, Reply,
-    Target, Txn, TxnOp, TxnOpReply, TxnReply,
+    Body, Call, Compare, DeleteRange, KeyValue, Operation, Operator, Part, Put, Range, RangeReply,
+    Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
 
 use crate::span::Span;
@@ -148,49 +148,16 @@ pub fn is_whole(range: &Range, reply: &RangeReply) -> bool {
     !has_filters(range) && range.revision == 0 && !range.count_only && !reply.more
 }
 
-/// A comparison or an operation of a request about keys.
-#[derive(Clone, Copy, Debug)]
-#[allow(missing_docs, reason = "the variants are those of etcd's messages")]
-pub enum Part<'a> {
-    Compare(&'a Compare),
-    Range(&'a Range),
-    Put(&'a Put),
-    Delete(&'a DeleteRange),
-}
-
-/// The parts of a request, in all branches of all its transactions.
-pub fn parts(call: &Call) -> Vec<Part<'_>> {
-    fn of_txn(txn: &Txn) -> Vec<Part<'_>> {
-        let mut parts = Vec::from_iter(txn.compare.iter().map(Part::Compare));
-        for op in txn.operations() {
-            match op {
-                TxnOp::Range(range) => parts.push(Part::Range(range)),
-                TxnOp::Put(put) => parts.push(Part::Put(put)),
-                TxnOp::DeleteRange(delete) => parts.push(Part::Delete(delete)),
-                TxnOp::Txn(nested) => parts.extend(of_txn(nested)),
-            }
-        }
-        parts
-    }
-    match call {
-        Call::Range(range) => vec![Part::Range(range)],
-        Call::Put(put) => vec![Part::Put(put)],
-        Call::DeleteRange(delete) => vec![Part::Delete(delete)],
-        Call::Txn(txn) => of_txn(txn),
-        _ => Vec::new(),
-    }
-}
-
 /// The ranges of a request, in all branches.
 pub fn ranges(call: &Call) -> impl Iterator<Item = &Range> {
-    parts(call)
+    call.parts()
         .into_iter()
         .filter_map(|it| if let Part::Range(range) = it { Some(range) } else { None })
 }
 
 /// The puts of a request, in all branches.
 pub fn puts(call: &Call) -> impl Iterator<Item = &Put> {
-    parts(call).into_iter().filter_map(|it| if let Part::Put(put) = it { Some(put) } else { None })
+    call.parts().into_iter().filter_map(|it| if let Part::Put(put) = it { Some(put) } else { None })
 }
 
 /// The bytes of a put's key and value.
@@ -200,7 +167,7 @@ pub fn put_bytes(put: &Put) -> usize {
 
 /// The spans of keys that a request may delete, in all branches.
 pub fn deletions(call: &Call) -> impl Iterator<Item = Span<'_>> {
-    parts(call).into_iter().filter_map(|part| match part {
+    call.parts().into_iter().filter_map(|part| match part {
         Part::Delete(delete) => Some(Span::new(&delete.key, &delete.range_end)),
         _ => None,
     })
@@ -231,7 +198,7 @@ pub fn payloads(call: &Call) -> Vec<usize> {
         | Part::Range(Range { key, range_end, .. })
         | Part::Delete(DeleteRange { key, range_end, .. }) => key.0.len() + range_end.0.len(),
     };
-    parts(call).into_iter().map(bytes).collect()
+    call.parts().into_iter().map(bytes).collect()
 }
 
 #[cfg(test)]

@@ -9,9 +9,11 @@ mod concurrency;
 mod constructors;
 mod maintenance;
 mod metrics;
+mod parts;
 
 pub use self::auth::*;
 pub use self::call::*;
 pub use self::concurrency::*;
 pub use self::maintenance::*;
 pub use self::metrics::*;
+pub use self::parts::Part;

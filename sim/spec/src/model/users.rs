@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{AuthCall, Blob, Body, Call, Compare, DeleteRange, Permission, Range, Right};
-
-use crate::requests::{Part, parts};
+use detsim_record::{
+    AuthCall, Blob, Body, Call, Compare, DeleteRange, Part, Permission, Range, Right,
+};
 
 /// The name of the role that may do everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
@@ -239,7 +239,7 @@ fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
 /// The permissions that a request of the `KV` service needs for the keys that it names.
 pub fn key_needs(call: &Call) -> Vec<Need<'_>> {
     let mut needs = Vec::new();
-    for part in parts(call) {
+    for part in call.parts() {
         match part {
             Part::Compare(Compare { key, range_end, .. })
             | Part::Range(Range { key, range_end, .. }) => {

@@ -85,11 +85,7 @@ impl BandsBuilder<'_> {
 
     /// Like `band`, for the members that a fault affects directly or through their links.
     fn fault_band(&self, position: usize, fault: &Fault) -> Band {
-        let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-        let mut members: Vec<MemberIndex> = fault.members.iter().copied().chain(ends).collect();
-        members.sort_unstable();
-        members.dedup();
-        self.band(position, fault.kind.group(), members)
+        self.band(position, fault.kind.group(), Vec::from_iter(fault.affected()))
     }
 
     /// Begins, narrows or ends the bands that one change of a fault concerns.

@@ -231,10 +231,8 @@ fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
         // A crash point or a stop is described by the event in which the process ends.
         FaultKind::CrashPoint | FaultKind::Stop | FaultKind::Operation => return None,
     };
-    let ends = fault.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
-    let members = fault.members.iter().copied().chain(ends).collect();
     let links = if fault.kind == FaultKind::Partition { &fault.links[..] } else { &[] };
-    Some(FaultPhrase { phrase, members, links })
+    Some(FaultPhrase { phrase, members: fault.affected(), links })
 }
 
 impl FaultPhrase<'_> {

@@ -2,7 +2,7 @@
 //! for display. `Facts` reads its `fault_events` to learn which faults were active when. Each fault
 //! has an ID, unique in its run, that links its end to its start.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -124,6 +124,14 @@ pub struct Fault {
     /// For clock drift: how much faster the monotonic clocks run, in parts per million.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rate_ppm: Option<i32>,
+}
+
+impl Fault {
+    /// The members that it affects, directly or through their links.
+    pub fn affected(&self) -> BTreeSet<MemberIndex> {
+        let ends = self.links.iter().flat_map(|(from, to)| [*from, *to]).flatten();
+        self.members.iter().copied().chain(ends).collect()
+    }
 }
 
 /// A member index, or `None` for all clients.

@@ -68,7 +68,7 @@ pub struct MemberTimelines(pub Vec<Vec<Segment>>);
 impl MemberTimelines {
     /// Builds the timelines of a run.
     pub fn of(run: &RunRecord) -> MemberTimelines {
-        let indices = identities(run);
+        let indices = run.identities();
         let mut members = vec![TimelineBuilder::default(); run.history.members.len()];
         let mut raft = run.raft_states().iter().peekable();
         for (at, host, state) in starts_and_ends(&run.history) {
@@ -103,13 +103,6 @@ impl MemberTimelines {
         let is_up = |segment: &&Segment| segment.to > at && segment.state != MemberState::Down;
         Some(self.0.at(member)?.iter().find(is_up)?.from.max(at))
     }
-}
-
-/// Member indices by member ID. The ID 0 stands for no member, as in a state without a leader.
-fn identities(run: &RunRecord) -> BTreeMap<u64, MemberIndex> {
-    let known = run.internals.identities.indexed().map(|(member, identity)| (*identity, member));
-    let seen = run.raft_states().iter().map(|state| (state.identity, state.member));
-    known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
 }
 
 /// The timeline of one member while it is being built.

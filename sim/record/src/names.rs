@@ -18,11 +18,7 @@ pub struct Names(BTreeMap<u64, (MemberIndex, String)>);
 impl Names {
     /// Collects the names from a run's white-box observations and member lists.
     pub fn of(run: &RunRecord) -> Names {
-        let mut indices: BTreeMap<u64, MemberIndex> = BTreeMap::new();
-        let observed =
-            run.internals.identities.indexed().map(|(index, identity)| (*identity, index));
-        let raft = run.raft_states().iter().map(|state| (state.identity, state.member));
-        indices.extend(observed.chain(raft));
+        let mut indices = run.identities();
         for (identity, name) in listed(run) {
             if let Some(index) = run.history.members.index_where(|member| member.0 == name) {
                 indices.entry(identity).or_insert(index);

@@ -11,7 +11,7 @@ pub use self::execution::*;
 pub use self::label::Label;
 use super::{
     Build, Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals,
-    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
+    MemberIndex, Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// A user's own checker. It gets a run's history, and the members' internals if the world records
@@ -254,6 +254,14 @@ impl RunRecord {
     /// servers logged them.
     pub fn raft_states(&self) -> &[RaftState] {
         if self.internals.raft.is_empty() { &self.evidence.roles } else { &self.internals.raft }
+    }
+
+    /// Member indices by member ID, as far as they were observed inside the members. It lacks the
+    /// ID 0, which stands for no member, as in a state without a leader.
+    pub fn identities(&self) -> BTreeMap<u64, MemberIndex> {
+        let known = self.internals.identities.indexed().map(|(index, identity)| (*identity, index));
+        let seen = self.raft_states().iter().map(|state| (state.identity, state.member));
+        known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
     }
 
     /// An empty record with a passing verdict.

@@ -65,9 +65,8 @@ fn catch_up_time(run: &RunRecord, fault: &Fault) -> Option<u64> {
     let uptimes = &run.history.facts().processes.uptimes;
     let restart =
         uptimes.iter().find(|up| fault.at < up.from && fault.members.contains(&up.host))?;
-    let requests = run.history.operations.iter();
-    let at_restarted =
-        requests.filter(|request| request.member == restart.host && request.call.is_linearizable());
+    let requests = run.history.sent_to(restart.host);
+    let at_restarted = requests.filter(|request| request.call.is_linearizable());
     Some(first_success(at_restarted, restart.from)?.0 - restart.from.0)
 }
 

@@ -10,7 +10,7 @@ use super::sections::{link, operation_table};
 use crate::render::html::grouped;
 use detsim_record::names::Names;
 use detsim_record::words;
-use detsim_record::{Body, ClientId, LongestOrder, OpId, Operation, Outcome, RunRecord, Time};
+use detsim_record::{Body, ClientId, LongestOrder, OpId, Operation, RunRecord, Time};
 
 /// The maximum numbers of operations drawn from the order, and of operations pending at its end.
 const DRAWN_MAX: usize = 12;
@@ -240,10 +240,7 @@ fn top(row: usize) -> usize {
 /// The latest time at which an operation can take effect. There is no such limit if its outcome is
 /// unknown.
 fn returned(operation: &Operation) -> Time {
-    match operation.outcome {
-        Some(Outcome::Ok(_) | Outcome::Fail(_)) => operation.completed.max(operation.invoked),
-        Some(Outcome::Unknown(_)) | None => Time::NEVER,
-    }
+    if operation.is_indefinite() { Time::NEVER } else { operation.completed.max(operation.invoked) }
 }
 
 /// Up to [`PENDING_MAX`] successful operations that are concurrent with the blocked one, and are

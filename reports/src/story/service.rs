@@ -23,10 +23,8 @@ pub struct Service {
 /// Availability by member index. In the gaps between intervals the member is down or not queried.
 pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service>> {
     let of_member = |member| {
-        let operations = run.history.operations.iter();
-        let mut requests = Vec::from_iter(
-            operations.filter(|request| request.member == member && request.call.is_linearizable()),
-        );
+        let sent = run.history.sent_to(member);
+        let mut requests = Vec::from_iter(sent.filter(|request| request.call.is_linearizable()));
         requests.sort_by_key(|request| request.invoked);
         let ready = run.internals.ready.iter().filter(|ready| ready.member == member);
         let ready_times: Vec<u64> = ready.map(|ready| ready.at.0).collect();

@@ -66,8 +66,7 @@ pub fn serve(
 /// Makes a scenario wait at its end, and adds `check all` unless it has a `check` line.
 fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
-    let has_check =
-        script.statements().any(|(_, statement)| matches!(statement, Statement::Check { .. }));
+    let has_check = script.has(|statement| matches!(statement, Statement::Check { .. }));
     if !has_check {
         script.lines.push(Statement::Check { checkers: vec!["all".to_owned()] }.into());
     }

@@ -92,6 +92,11 @@ impl Script {
         self.steps().into_iter().map(|step| (step.number, step.statement))
     }
 
+    /// Whether any statement satisfies `test`.
+    pub fn has(&self, test: impl Fn(&Statement) -> bool) -> bool {
+        self.statements().any(|(_, statement)| test(statement))
+    }
+
     /// The seed with which a run of `seed` begins. All runs of a script that has `reseed` are the
     /// same up to that statement, so sandboxed programs need to do that part of their work once.
     pub fn initial_seed(&self, seed: u64) -> u64 {

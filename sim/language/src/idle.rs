@@ -46,7 +46,7 @@ struct Waiting<'a> {
 
 /// Returns the line number and error message of each statement that can never take effect.
 fn find_problems(script: &Script, vocabulary: Vocabulary) -> BTreeSet<(u32, String)> {
-    let is_plan = script.statements().any(|(_, statement)| matches!(statement, Statement::Seed(_)));
+    let is_plan = script.has(|statement| matches!(statement, Statement::Seed(_)));
     let mut waiting = Waiting { vocabulary, is_plan, ..Waiting::default() };
     for (line, statement) in script.statements() {
         match statement {

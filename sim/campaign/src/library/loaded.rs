@@ -159,9 +159,7 @@ impl Loaded {
     /// Whether the scenario has an `expect finding` line, and so passes only if a checker finds a
     /// violation.
     pub fn expects_finding(&self) -> bool {
-        self.script
-            .statements()
-            .any(|(_, statement)| matches!(statement, Statement::Expect(Expect::Finding(_))))
+        self.script.has(|statement| matches!(statement, Statement::Expect(Expect::Finding(_))))
     }
 }
 

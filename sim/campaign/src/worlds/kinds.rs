@@ -122,10 +122,8 @@ pub(super) static EXTERNAL: WorldKind = WorldKind {
             return Err(WorldError::Harness(why));
         }
         // Only the checkers need the watch of the run's keys.
-        let is_checked = scenario
-            .script
-            .statements()
-            .any(|(_, statement)| matches!(statement, Statement::Check { .. }));
+        let is_checked =
+            scenario.script.has(|statement| matches!(statement, Statement::Check { .. }));
         let cluster = choice.external.as_ref().expect("it was chosen with a cluster");
         let mut world = ExternalWorld::connect(cluster)?;
         if !is_checked {

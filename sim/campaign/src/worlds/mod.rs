@@ -461,7 +461,7 @@ fn has_header(scenario: &Loaded) -> bool {
 /// Whether all seeds of a scenario begin alike, so that checkpoints save work. They do up to a
 /// `reseed` line, and in the scenarios that are generated from a profile with Kubernetes.
 fn has_shared_start(scenario: &Loaded) -> bool {
-    scenario.script.statements().any(|(_, statement)| match statement {
+    scenario.script.has(|statement| match statement {
         Statement::App { settings, .. } => scenario.is_profile() && settings.has("kubernetes"),
         other => *other == Statement::Reseed,
     })

@@ -247,8 +247,7 @@ fn label(earlier: &[Step<'_>], step: &Step<'_>) -> String {
 /// The first statement, other than a wait, that a run skips by ending early. A branch (`from`)
 /// skips none, because it only explores a few seconds of a run that was already executed in full.
 fn first_skipped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement> {
-    let is_branch =
-        script.statements().any(|(_, statement)| matches!(statement, Statement::From(_)));
+    let is_branch = script.has(|statement| matches!(statement, Statement::From(_)));
     if is_branch {
         return None;
     }

@@ -45,13 +45,11 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
         }
     }
     for (checker, kind) in FORMER_CHECKERS {
-        let is_its_workload = |(_, statement): (_, &Statement)| match statement {
+        let is_its_workload = |statement: &Statement| match statement {
             Statement::Workload(workload) => workload.kind == kind,
             _ => false,
         };
-        if policy.checkers.iter().any(|name| name == checker)
-            && !script.statements().any(is_its_workload)
-        {
+        if policy.checkers.iter().any(|name| name == checker) && !script.has(is_its_workload) {
             policy.without_workload.push(checker.to_owned());
         }
     }

@@ -73,16 +73,12 @@ pub(super) fn disk(script: &Script) -> DiskModel {
 /// Whether the clients of a script wait for each response before they send the next request.
 pub(super) fn is_closed_loop(script: &Script) -> bool {
     let is_closed = |workload: &Named| workload.kind == KV && workload.settings.has("clients");
-    has(script, |it| matches!(it, Statement::Workload(workload) if is_closed(workload)))
-}
-
-/// Whether any statement of the script is a wanted one.
-fn has(script: &Script, is_wanted: impl Fn(&Statement) -> bool) -> bool {
-    script.statements().any(|(_, statement)| is_wanted(statement))
+    script
+        .has(|statement| matches!(statement, Statement::Workload(workload) if is_closed(workload)))
 }
 
 fn has_option(script: &Script, name: &str) -> bool {
-    has(script, |it| matches!(it, Statement::Option(options) if options.has(name)))
+    script.has(|statement| matches!(statement, Statement::Option(options) if options.has(name)))
 }
 
 /// Returns sentences on how far to trust the figures of a subject. `script` must be the script as
@@ -124,7 +120,7 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
 /// The inputs of a simulation. Whether one matters is estimated from the parts of the median write
 /// and from how busy the hardware was, because further runs would multiply the cost.
 fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
-    let has_links = has(script, |it| matches!(it, Statement::Do(Action::Link(..))));
+    let has_links = script.has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
     // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
@@ -145,7 +141,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         },
         Input {
             name: "the size of the database",
-            is_given: has(script, |it| matches!(it, Statement::Preload(_))),
+            is_given: script.has(|statement| matches!(statement, Statement::Preload(_))),
             default: "an empty database".to_owned(),
             ..Input::default()
         },
@@ -156,7 +152,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     if choice.kind().has(Capability::Cores) {
         inputs.push(Input {
             name: "the cores",
-            is_given: has(script, |it| matches!(it, Statement::Do(Action::Cores(..)))),
+            is_given: script.has(|statement| matches!(statement, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
             matters: is_cpu_busy,

@@ -75,12 +75,11 @@ pub(super) fn find(
 
 /// The sources of randomness that a script uses. A plan's faults are explicit, not random.
 fn random_sources(script: &Script) -> Vec<RandomSource> {
-    let has = |predicate: fn(&Statement) -> bool| {
-        script.statements().any(|(_, statement)| predicate(statement))
-    };
     let is_drawn = |kind: &RandomSource| match kind {
-        RandomSource::Faults => has(|statement| matches!(statement, Statement::Nemesis(_))),
-        RandomSource::Workload => has(|statement| matches!(statement, Statement::Workload(_))),
+        RandomSource::Faults => script.has(|statement| matches!(statement, Statement::Nemesis(_))),
+        RandomSource::Workload => {
+            script.has(|statement| matches!(statement, Statement::Workload(_)))
+        }
         RandomSource::Network | RandomSource::Disk | RandomSource::Clocks => true,
     };
     RandomSource::ALL.map(|(_, kind)| kind).into_iter().filter(is_drawn).collect()

@@ -102,18 +102,15 @@ fn given_and_implied(script: &Script) -> Settings {
     }
     // The script's last setting of an option wins.
     given.0.reverse();
-    let has_statement = |is_wanted: fn(&Statement) -> bool| {
-        script.statements().any(|(_, statement)| is_wanted(statement))
-    };
-    if has_statement(is_measuring) {
+    if script.has(is_measuring) {
         let costs = CALIBRATION.map(|(name, ns)| (name, Value::Duration(Duration::from_nanos(ns))));
         let implied = costs.into_iter().chain([("measure", Value::Switch)]);
         given.0.extend(implied.map(|(name, value)| (name.to_owned(), value)));
     }
-    if has_statement(changes_flags) {
+    if script.has(changes_flags) {
         given.0.push(("translate-flags".to_owned(), Value::Switch));
     }
-    if given.has("benchmark") || has_statement(needs_bytes) {
+    if given.has("benchmark") || script.has(needs_bytes) {
         // This comes first, so that it overrides the script's own `wire`.
         given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
     }

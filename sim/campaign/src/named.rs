@@ -1,11 +1,10 @@
 //! Finds the runs that a user names, with their worlds, and writes the commands that name them.
 
-use detsim::run::planned_seed;
 use detsim_record::RunRecord;
 use detsim_results::tally::GENERATED;
 
 use crate::job::{Job, draw};
-use crate::library::{Form, Loaded};
+use crate::library::Loaded;
 use crate::worlds::Choice;
 use crate::{Context, Usage};
 
@@ -35,7 +34,7 @@ impl Named {
             return Ok(Named { loaded: Loaded::generated(script, context.registry), seed, choice });
         }
         let loaded = context.library().one(named)?;
-        let seed = seed.or(planned_seed(&loaded.script));
+        let seed = seed.or(loaded.planned_seed());
         let choice = context.choose(&loaded)?;
         let loaded = match seed {
             Some(seed) => draw(&choice, &loaded, seed)?.into_owned(),
@@ -118,8 +117,7 @@ impl Context {
         seed: u64,
         options: &[String],
     ) -> String {
-        // A generated scenario contains its seed, but `--seed` is needed to generate it again.
-        if matches!(scenario.form, Form::Drawn) || planned_seed(&scenario.script) != Some(seed) {
+        if scenario.own_seed() != Some(seed) {
             return self.command(&[name, &scenario.name, "--seed", &seed.to_string()], options);
         }
         self.command(&[name, &scenario.name], options)

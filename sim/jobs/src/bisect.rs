@@ -193,7 +193,7 @@ impl<'a> Tester<'a> {
         let Some(choice) = &build.choice else { return false };
         let workers = self.context.workers();
         // A plan's own seed is the likeliest to fail.
-        let planned = detsim::run::planned_seed(&self.scenario.script);
+        let planned = self.scenario.planned_seed();
         let given = self.options.seeds;
         let all = planned.into_iter().chain(given.iter().filter(|seed| Some(*seed) != planned));
         let all = all.take(given.count().map_or(usize::MAX, |count| count as usize));

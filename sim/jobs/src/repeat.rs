@@ -6,7 +6,6 @@ use std::process::Command;
 use std::{fs, io};
 
 use detsim_campaign::job::run_one;
-use detsim_campaign::library::Form;
 use detsim_campaign::{Choice, Context, Job, Keep, interrupt};
 use detsim_process::Scratch;
 use detsim_results::json_line;
@@ -40,7 +39,7 @@ fn in_fresh_process(
     let mut command = Command::new(program);
     // In its own process group, the child does not get Ctrl-C, which would look like a failed run.
     command.process_group(0).arg("run");
-    if matches!(job.scenario.form, Form::Drawn) {
+    if job.scenario.is_drawn() {
         let file = scratch.join("again.scenario");
         fs::write(&file, job.scenario.text())?;
         command.arg(file);

@@ -121,6 +121,22 @@ impl Loaded {
         matches!(self.form, Form::Profile(_) | Form::Cluster(_))
     }
 
+    /// Whether one seed has generated this script.
+    pub fn is_drawn(&self) -> bool {
+        matches!(self.form, Form::Drawn)
+    }
+
+    /// The seed of the script's `seed` line, if it has one.
+    pub fn planned_seed(&self) -> Option<u64> {
+        detsim::run::planned_seed(&self.script)
+    }
+
+    /// The seed that the scenario's file names. A generated script contains its seed too, but
+    /// `--seed` is needed to generate it again.
+    pub fn own_seed(&self) -> Option<u64> {
+        self.planned_seed().filter(|_| !self.is_drawn())
+    }
+
     /// The scenario's text in the standard format, including its random choices.
     pub fn text(&self) -> String {
         self.template().map_or_else(|| self.script.to_string(), Template::to_string)

@@ -3,8 +3,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use detsim::run::planned_seed;
-use detsim_campaign::library::Form;
 use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
@@ -53,7 +51,7 @@ pub fn retry(
         let Some(last) = scripts.last() else { continue };
 
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
-        let other_seeds = if has_one_seed(last) {
+        let other_seeds = if last.own_seed().is_some() {
             0
         } else if is_deterministic {
             SEEDS
@@ -62,7 +60,7 @@ pub fn retry(
         };
         let original_runs = scripts
             .iter()
-            .map(|script| (script, planned_seed(&script.script).unwrap_or(known.failure.seed)));
+            .map(|script| (script, script.planned_seed().unwrap_or(known.failure.seed)));
         let other_runs = (1..=other_seeds).map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));
         let failed = run_until_recurrence(context, suite, &runs, &known);
@@ -81,23 +79,18 @@ pub fn retry(
         // A script with one seed repeats exactly, unless it runs in real time. For a saved plan,
         // shrinking has measured the failure rate. For a user's file, earlier nightly runs have.
         let has_saved_plan = last.name == sweep::NAME || scripts.len() > 1;
-        let would_have_recurred = if has_one_seed(&scripts[0]) {
+        let would_have_recurred = if scripts[0].own_seed().is_some() {
             is_deterministic
         } else if has_saved_plan {
             known.failure.failing_seeds >= RELIABLE
         } else {
-            !matches!(last.form, Form::Drawn)
+            !last.is_drawn()
                 && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= other_seeds)
         };
         if would_have_recurred && !has_recurred && !interrupt::is_requested() {
             night.refuted.insert(known.name.to_owned());
         }
     }
-}
-
-/// Whether this is a user's scenario with a `seed` line, which always runs with that seed.
-fn has_one_seed(scenario: &Loaded) -> bool {
-    !matches!(scenario.form, Form::Drawn) && planned_seed(&scenario.script).is_some()
 }
 
 /// The scripts with which a failure is retried. The last one is also run with further seeds. A

@@ -3,7 +3,6 @@
 use std::path::Path;
 
 use detsim::language::Script;
-use detsim::run::planned_seed;
 use detsim::trace::first_difference;
 use detsim_campaign::job::run_one;
 use detsim_campaign::{Context, Job, Keep, Named, Usage};
@@ -112,7 +111,7 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
     }
     let (found, _) = find(context, source)?;
     // A seed in the file takes precedence over `--seed`.
-    let seed = planned_seed(&found.loaded.script).unwrap_or(found.job()?.seed);
+    let seed = found.loaded.planned_seed().unwrap_or(found.job()?.seed);
     let Named { loaded, choice, .. } = found;
     choice.require_deterministic("--diff")?;
     let mut script = loaded.script.clone();

@@ -9,7 +9,6 @@ mod original;
 
 use std::path::{Path, PathBuf};
 
-use detsim::run::planned_seed;
 use detsim_campaign::job::run_one;
 use detsim_campaign::paths::is_bundle;
 use detsim_campaign::worlds::LOOP;
@@ -158,7 +157,7 @@ fn adopt_archived_run(
 fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<&Original>) {
     let (recorder, seed) = match original {
         Some(original) => (original.recorded_by.clone(), Some(original.run.seed)),
-        None => (named.loaded.recorded_by.clone(), planned_seed(&named.loaded.script)),
+        None => (named.loaded.recorded_by.clone(), named.loaded.planned_seed()),
     };
     if seed == named.seed
         && named.choice.is_deterministic()

@@ -87,7 +87,7 @@ impl Selection {
             // A plan reproduces its run only with its own seed. Override that only if the user
             // named both the plan and the seeds.
             let is_explicit = options.seeds.is_some() && named.contains(&scenario.name);
-            let seeds = match detsim::run::planned_seed(&scenario.script) {
+            let seeds = match scenario.planned_seed() {
                 Some(planned) if !is_explicit => Seeds::one(planned),
                 _ => seeds,
             };

@@ -10,7 +10,6 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use detsim::disk::digest;
-use detsim::run::planned_seed;
 use detsim_campaign::library::cluster::CAVEAT;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::{LOOP, test_name};
@@ -91,7 +90,7 @@ impl Head {
                 self.accept = self.accept.or(own.criteria.accepted_words());
             }
             let text = digest(scenario.text().as_bytes());
-            self.scenarios.insert(scenario.name.clone(), (text, planned_seed(&scenario.script)));
+            self.scenarios.insert(scenario.name.clone(), (text, scenario.planned_seed()));
             if scenario.is_generator() {
                 // Each caveat begins with the scenario's name, exactly once.
                 let prefix = format!("{}: ", scenario.name);

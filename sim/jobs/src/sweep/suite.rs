@@ -3,7 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use detsim::run::planned_seed;
 use detsim::swarm::{Drawn, Swarm};
 use detsim_campaign::job::{baseline, draw_with};
 use detsim_campaign::library::{Form, cluster};
@@ -134,8 +133,7 @@ impl Suite {
     /// The runs of the scenarios that have a `seed` line.
     pub fn fixed_jobs(&self) -> impl Iterator<Item = Job<'_>> + Send {
         let scenarios = self.scenarios.iter();
-        scenarios
-            .filter_map(|scenario| Some(Job { scenario, seed: planned_seed(&scenario.script)? }))
+        scenarios.filter_map(|scenario| Some(Job { scenario, seed: scenario.planned_seed()? }))
     }
 
     /// The runs with this seed of all scenarios that have no `seed` line. A scenario that is always
@@ -143,9 +141,8 @@ impl Suite {
     pub fn jobs_with_seed(&self, seed: u64) -> Vec<Job<'_>> {
         let skips = lock(&self.skips);
         let may_run = |name: &str| !matches!(skips.get(name), Some(Skips::All(SKIPS_MAX..)));
-        let takes_seeds = |scenario: &&Loaded| {
-            planned_seed(&scenario.script).is_none() && may_run(&scenario.name)
-        };
+        let takes_seeds =
+            |scenario: &&Loaded| scenario.planned_seed().is_none() && may_run(&scenario.name);
         self.scenarios.iter().filter(takes_seeds).map(|scenario| Job { scenario, seed }).collect()
     }
 

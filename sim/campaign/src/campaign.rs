@@ -78,11 +78,7 @@ impl Campaign {
     ///
     /// As [`OutputDirectory::open`].
     pub fn open(context: &Context, job: &str, gate: Gate) -> Result<Campaign, Usage> {
-        Ok(Campaign::new(
-            context.workers(),
-            OutputDirectory::open(context.out.as_deref(), job)?,
-            gate,
-        ))
+        Ok(Campaign::new(context.workers(), context.open_directory(job)?, gate))
     }
 
     /// Passes a finished run to the monitor, after applying `--fail-on` to its verdict.

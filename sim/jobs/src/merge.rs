@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use detsim_campaign::files::copy_tree;
-use detsim_campaign::{About, Campaign, Context, Demands, Gate, OutputDirectory, Usage, shown};
+use detsim_campaign::{About, Campaign, Context, Demands, Gate, Usage, shown};
 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};
@@ -35,7 +35,7 @@ pub fn merge(
             shown(other)
         )));
     }
-    let directory = OutputDirectory::open(context.out.as_deref(), "sweep")?;
+    let directory = context.open_directory("sweep")?;
     let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
     let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
     let own = Demands::new(&context.criteria, scenarios)?;

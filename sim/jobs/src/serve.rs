@@ -7,7 +7,7 @@ use detsim::language::value::Value;
 use detsim_campaign::evidence::keep_run;
 use detsim_campaign::job::draw;
 use detsim_campaign::worlds::Audience;
-use detsim_campaign::{Context, Gate, Loaded, OutputDirectory, Usage, interrupt, run_in};
+use detsim_campaign::{Context, Gate, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 
@@ -42,7 +42,7 @@ pub fn serve(
     let choice = context.choose(&scenario)?;
     let scenario = endless(draw(&choice, &scenario, seed)?.into_owned());
     let gate = Gate::of(&context.criteria, Some(&scenario))?;
-    let directory = OutputDirectory::open(context.out.as_deref(), "serve")?;
+    let directory = context.open_directory("serve")?;
     interrupt::defer();
     let name = &scenario.name;
     context

@@ -8,9 +8,7 @@ use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
 use detsim_campaign::files::write;
 use detsim_campaign::shrink::{scenario_text, shrink_run};
-use detsim_campaign::{
-    Campaign, Choice, Context, Loaded, Named, OutputDirectory, Usage, interrupt, run_in,
-};
+use detsim_campaign::{Campaign, Choice, Context, Loaded, Named, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_results::command;
@@ -146,7 +144,7 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
             file.clone()
         }
         None => {
-            let directory = OutputDirectory::open(context.out.as_deref(), "shrink")?;
+            let directory = context.open_directory("shrink")?;
             let name = directory.reserve_for(&RunRecord::of(&loaded.name, seed));
             directory.put(&format!("{name}.scenario"), &text)?
         }

@@ -5,7 +5,7 @@ use std::path::Path;
 use detsim::Json;
 use detsim_campaign::bundle::Bundle;
 use detsim_campaign::paths::is_bundle;
-use detsim_campaign::{About, Context, Named, OutputDirectory, Usage, shown};
+use detsim_campaign::{About, Context, Named, OutputDirectory, Usage};
 use detsim_record::RunRecord;
 
 /// Names one run.
@@ -29,7 +29,7 @@ pub(crate) fn find(
         let bundle = Bundle::read(path, context.registry)?;
         confirm(context, source, &bundle.programs())?;
         let directory = OutputDirectory::open(None, "replay")?;
-        let plan = shown(&directory.path().join(Bundle::PLAN));
+        let plan = directory.shown_file(Bundle::PLAN);
         context.monitor.note(&format!("the bundle's plan is {plan}"));
         let named = bundle.unpack(&directory, context)?;
         context.warn(&named.choice);

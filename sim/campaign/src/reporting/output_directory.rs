@@ -21,7 +21,7 @@ use super::evidence;
 use super::files::write;
 use crate::paths::{DEFAULT_OUTPUT, shown};
 use crate::workers::lock;
-use crate::{About, Usage};
+use crate::{About, Context, Usage};
 
 /// The number of runs per failure whose records and reports are kept regardless of length.
 const SIMILAR_RUNS_MAX: usize = 10;
@@ -165,6 +165,11 @@ impl OutputDirectory {
         &self.directory
     }
 
+    /// The path of a file in the directory, as messages and commands show it.
+    pub fn shown_file(&self, name: &str) -> String {
+        shown(&self.directory.join(name))
+    }
+
     /// Writes a file and returns its path.
     ///
     /// # Errors
@@ -261,6 +266,17 @@ impl Drop for OutputDirectory {
             // This succeeds only if the directory is empty.
             let _ = fs::remove_dir(&self.directory);
         }
+    }
+}
+
+impl Context {
+    /// Opens the directory that `--out` names, or else a new one for `job`.
+    ///
+    /// # Errors
+    ///
+    /// As [`OutputDirectory::open`].
+    pub fn open_directory(&self, job: &str) -> Result<OutputDirectory, Usage> {
+        OutputDirectory::open(self.out.as_deref(), job)
     }
 }
 

@@ -223,7 +223,7 @@ fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), 
     for host in &hosts {
         host.save(&directory)?;
         println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
-        print_host(host, &shown(&directory.path().join(&host.stem)), stacks_max);
+        print_host(host, &directory.shown_file(&host.stem), stacks_max);
     }
     if !choice.servers().is_empty()
         && let Some(host) = hosts.first()

@@ -169,7 +169,7 @@ impl Results<'_> {
         let command = repeat_command(self.context, self.options, file);
         let directory = match &mut self.directory {
             Some(directory) => directory,
-            none => none.insert(OutputDirectory::open(self.context.out.as_deref(), "check")?),
+            none => none.insert(self.context.open_directory("check")?),
         };
         let name = format!("{}.html", directory.reserve(report_name(record)));
         directory.put(&name, run_report::html(record, &command, None))

@@ -22,7 +22,7 @@ use detsim::language::value::{Settings, show_duration};
 use detsim_campaign::job::{draw, inspect};
 use detsim_campaign::{
     Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
-    run_in, shown,
+    run_in,
 };
 use detsim_record::{FaultKind, LastingFault, MemberIndex, RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
@@ -278,8 +278,8 @@ fn save(
 ) {
     let name = directory.reserve_for(record);
     if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
-        let plan = directory.path().join(format!("{name}.plan"));
-        summary.command = context.command(&["replay", &shown(&plan)], &[]);
+        let plan = directory.shown_file(&format!("{name}.plan"));
+        summary.command = context.command(&["replay", &plan], &[]);
     }
     directory.defer_error(directory.keep(&name, record, summary));
 }

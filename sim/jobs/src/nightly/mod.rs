@@ -370,7 +370,7 @@ impl FinalPhase<'_> {
             if environment.is_some_and(Environment::has_custom_build)
                 && let Some(bundle) = &failure.bundle
             {
-                let bundle = shown(&recorder.directory.path().join(bundle));
+                let bundle = recorder.directory.shown_file(bundle);
                 failure.command = self.context.command(&["replay", &bundle], &[]);
             }
         }

@@ -8,7 +8,7 @@ use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
 use detsim_campaign::workers::Workers;
-use detsim_campaign::{Choice, Context, Goal, Loaded, binary, interrupt, run_in, shown};
+use detsim_campaign::{Choice, Context, Goal, Loaded, binary, interrupt, run_in};
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::Report;
@@ -145,7 +145,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
                 regression(&test, &samples, &Sample { night, measured: &now }, &worse);
             let file = format!("baseline-{}.json", night.failures.len() + 1);
             recorder.directory.put_or_defer(&file, baseline_json(samples[0].measured, &now));
-            let path = shown(&recorder.directory.path().join(file));
+            let path = recorder.directory.shown_file(&file);
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);
         }

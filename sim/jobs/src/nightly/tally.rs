@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use detsim_campaign::{Context, Loaded, shown};
+use detsim_campaign::{Context, Loaded};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};
@@ -122,7 +122,7 @@ pub fn save_failed_run(
 ) -> BTreeMap<String, Failure> {
     let directory = &recorder.directory;
     let name = directory.reserve_for(record);
-    let plan = shown(&directory.path().join(format!("{name}.plan")));
+    let plan = directory.shown_file(&format!("{name}.plan"));
     let mut summary = sweep::summary(scenario, record);
     summary.command = context.command(&["replay", &plan], &record.world_arguments());
     directory.defer_error(directory.keep(&name, record, &mut summary));

@@ -480,7 +480,7 @@ fn enumeration_hint(
         .iter()
         .map(|step| &step.row)
         .find(|row| row.name == Step::Runbook.name() && row.outcome <= Outcome::Warning)?;
-    let scenario = shown(&campaign.directory.path().join(&row.run.as_ref()?.scenario));
+    let scenario = campaign.directory.shown_file(&row.run.as_ref()?.scenario);
     let backup = if subject.runbook.backup_script.is_some() { "second-backup," } else { "" };
     let apps = format!("{backup}{RESTORE_APP}{}", subject.deployment.names()[0]);
     let line =

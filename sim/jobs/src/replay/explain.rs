@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use detsim_campaign::{Context, OutputDirectory, Usage, evidence, inside};
+use detsim_campaign::{Context, Usage, evidence, inside};
 use detsim_record::RunRecord;
 
 use super::{Source, certainty, find, is_record, read_record};
@@ -46,7 +46,7 @@ pub fn explain(
             file.to_owned()
         }
         None => {
-            let directory = OutputDirectory::open(context.out.as_deref(), "explain")?;
+            let directory = context.open_directory("explain")?;
             directory.put_run(
                 &format!("{}.html", directory.reserve_for(&record)),
                 &record,

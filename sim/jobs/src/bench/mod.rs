@@ -20,7 +20,7 @@ use detsim::capability::Capability;
 use detsim::measure::benchmark::Subject;
 use detsim_campaign::job::remarks_on_setup;
 use detsim_campaign::{Campaign, Choice, Conclusion, Context, Gate, Loaded, Usage, interrupt};
-use detsim_record::{Call, History, Outcome, RunRecord, Verdict};
+use detsim_record::{Call, History, Outcome, RunRecord, ServerBinary, Verdict};
 use detsim_results::run_summary::RunSummary;
 
 pub use self::cluster::{ClusterOptions, Distance, Preload};
@@ -110,14 +110,7 @@ fn open<'a>(
 /// runs yet, but has notes on the limits of its world.
 fn subject(scenario: &str, variant: &str, choice: &Choice) -> Subject {
     let servers = choice.environment().map_or(&[][..], |environment| &environment.servers);
-    let name = |server: &detsim_record::ServerBinary| {
-        if server.version.starts_with(&server.name) {
-            server.version.clone()
-        } else {
-            format!("{} {}", server.name, server.version)
-        }
-    };
-    let names: Vec<String> = servers.iter().map(name).collect();
+    let names: Vec<String> = servers.iter().map(ServerBinary::release).collect();
     let server = if names.is_empty() { "detcd".to_owned() } else { names.join(" and ") };
     let mut notes = Vec::new();
     if servers.is_empty() || servers.iter().any(|binary| binary.name == "detcd") {

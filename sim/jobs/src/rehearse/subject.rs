@@ -258,7 +258,7 @@ impl<'a> Subject<'a> {
         is_used.then_some(backup)
     }
 
-    fn data_size(&self, step: Step) -> u64 {
+    pub fn data_size(&self, step: Step) -> u64 {
         self.backup_for(step).map_or(0, |backup| backup.content.size_bytes)
     }
 

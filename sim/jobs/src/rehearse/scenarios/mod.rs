@@ -92,9 +92,7 @@ impl<'a> Writer<'a> {
     fn new(subject: &'a Subject<'a>, step: Step, deployment: &'a Deployment) -> Writer<'a> {
         let election = deployment.election().max(Duration::from_secs(1));
         let patience = deployment.patience().max(subject.deployment.patience());
-        let copying_s = subject
-            .backup_for(step)
-            .map_or(0, |backup| backup.content.size_bytes / subject.conditions.bandwidth());
+        let copying_s = subject.data_size(step) / subject.conditions.bandwidth();
         // The factor is a margin, because a member reads and writes its database more than once.
         let patience = patience + Duration::from_secs(3 * copying_s);
         Writer {

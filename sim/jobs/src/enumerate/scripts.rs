@@ -34,7 +34,7 @@ impl<'a> ScriptOperations<'a> {
     pub fn of(run: &'a RunRecord) -> ScriptOperations<'a> {
         let mut all = BTreeMap::new();
         for app in &run.history.apps {
-            let Some(name) = app.host.map(|host| &*run.history.members[host.0].0) else { continue };
+            let Some(name) = app.host.map(|host| &*run.history.members[host].0) else { continue };
             for command in &app.commands {
                 let mut counts = BTreeMap::new();
                 for &(number, kind) in command.operations.iter().rev() {

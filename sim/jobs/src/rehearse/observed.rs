@@ -166,7 +166,7 @@ fn failed_members(run: &RunRecord) -> String {
         !serves && history.app_on(*member).is_none()
     };
     let failed = MemberIndex::below(history.members.len()).filter(has_failed);
-    let names = Vec::from_iter(failed.map(|member| history.members[member.0].0.clone()));
+    let names = Vec::from_iter(failed.map(|member| history.members[member].0.clone()));
     if names.is_empty() { "A member".to_owned() } else { and(names) }
 }
 
@@ -185,7 +185,7 @@ fn describe_first_exit(run: &RunRecord) -> Option<String> {
     let lines = run.evidence.logs.get(exit.member.0).into_iter().flat_map(|log| &log.lines);
     let refusals = lines.filter(|line| line.message == "server error" && line.at <= exit.at);
     let reason = cut(logged_errors(refusals).last().unwrap_or(&exit.reason), QUOTED_MAX);
-    let name = &run.history.members[exit.member.0].0;
+    let name = &run.history.members[exit.member].0;
     Some(format!("{name} exited with code {}: \"{reason}\".", exit.code))
 }
 

@@ -203,7 +203,7 @@ fn logs(report: &Report<'_>) -> String {
         let mut lines: Vec<LogEvent> =
             earlier.take(LOG_LINES).chain(warnings.take(LOG_LINES)).cloned().collect();
         lines.reverse();
-        text += &format!("# {}\n", record.history.members[member.0].0);
+        text += &format!("# {}\n", record.history.members[member].0);
         let shown = MemberLog { lines, ..MemberLog::default() }.to_json_lines();
         text.extend(shown.lines().map(|line| words::cut(line, LINE_MAX) + "\n"));
     }

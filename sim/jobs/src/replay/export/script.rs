@@ -145,7 +145,7 @@ fn is_possible(step: &Step) -> bool {
 
 /// A member's name in a form that can be part of a shell variable's name.
 fn name(record: &RunRecord, member: MemberIndex) -> String {
-    record.history.members[member.0].0.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
+    record.history.members[member].0.replace(|letter: char| !letter.is_ascii_alphanumeric(), "_")
 }
 
 /// The starts, signals, restores and elections of the members.

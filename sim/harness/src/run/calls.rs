@@ -4,8 +4,8 @@
 use detsim_language::ast::{self, Extent, Request, Revision, Target, WatchEnd};
 use detsim_language::value::{Settings, value_for};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, MemberEntry, Outcome,
-    Put, Range, Reply, SortOrder, Txn, TxnOp, Watch,
+    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, Outcome, Put, Range,
+    Reply, SortOrder, Txn, TxnOp, Watch,
 };
 
 use super::runner::Runner;
@@ -14,23 +14,6 @@ use crate::stop::Stop;
 /// The ID that is sent for a member whose ID is unknown. Real IDs are hashes, so none is this
 /// small.
 const UNKNOWN_ID: u64 = 1;
-
-/// The result of a lookup. The default is for a request that needs none.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct LookupResult<'a> {
-    members: &'a [MemberEntry],
-    revision: i64,
-}
-
-impl<'a> From<&'a Reply> for LookupResult<'a> {
-    fn from(reply: &'a Reply) -> LookupResult<'a> {
-        let members = match &reply.body {
-            Body::Members { members, .. } => members.as_slice(),
-            _ => &[],
-        };
-        LookupResult { members, revision: reply.header.revision }
-    }
-}
 
 /// The lookup that must precede a request, if any.
 pub fn lookup(request: &Request) -> Option<Call> {
@@ -49,20 +32,21 @@ pub fn lookup(request: &Request) -> Option<Call> {
     }
 }
 
-/// Builds a request's call from the result of its lookup. The target of a `move-leader` must be
+/// Builds a request's call from the reply to its lookup. The target of a `move-leader` must be
 /// resolved to a name already. Fails if the request names an unknown member, reuses the name of an
 /// open watch, or needs an election that was not won. Panics on `watch-cancel` and `watch-events`,
 /// which are not calls.
 pub fn call_with_lookup(
     runner: &mut Runner<'_>,
     request: &Request,
-    looked_up: &LookupResult,
+    looked_up: Option<&Reply>,
 ) -> Result<Call, Stop> {
     Ok(match request {
         Request::Compact { revision, physical } => {
-            let revision = revision
-                .as_ref()
-                .map_or(looked_up.revision, |given| resolve_revision(runner, given));
+            let revision = match revision {
+                Some(given) => resolve_revision(runner, given),
+                None => looked_up.map_or(0, |reply| reply.header.revision),
+            };
             Call::Compact { revision, physical: *physical }
         }
         Request::MemberAdd { member, learner, urls } => {
@@ -152,7 +136,7 @@ fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, St
 fn alarm_entry(
     runner: &mut Runner<'_>,
     alarm: &ast::AlarmOf,
-    looked_up: &LookupResult,
+    looked_up: Option<&Reply>,
 ) -> Result<AlarmEntry, Stop> {
     let member = match &alarm.member {
         Some(name) => resolve_id(runner, name, looked_up)?,
@@ -162,12 +146,11 @@ fn alarm_entry(
 }
 
 /// Resolves a member's name to its ID. The ID is cached, because the member's URLs may change.
-fn resolve_id(runner: &mut Runner<'_>, name: &str, looked_up: &LookupResult) -> Result<u64, Stop> {
+fn resolve_id(runner: &mut Runner<'_>, name: &str, looked_up: Option<&Reply>) -> Result<u64, Stop> {
     let member = runner.cluster.index_of(name)?;
-    if let Some(entry) = looked_up
-        .members
-        .iter()
-        .find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
+    if let Some(Reply { body: Body::Members { members, .. }, .. }) = looked_up
+        && let Some(entry) =
+            members.iter().find(|entry| runner.cluster.is_entry_of(runner.world, entry, member))
     {
         runner.cluster[member].membership.identity = Some(entry.id);
     }

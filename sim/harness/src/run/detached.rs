@@ -6,7 +6,7 @@ use detsim_language::ast::{AlarmOf, Answer, Operation, Request, Target};
 use detsim_record::{AlarmEntry, Body, Call, MemberIndex, OpId, Outcome, Reply, Rule};
 
 use super::answers::{detail, member_id, require};
-use super::calls::{LookupResult, call_with_lookup, lookup};
+use super::calls::{call_with_lookup, lookup};
 use super::runner::{Ended, Runner};
 use super::watches;
 use crate::cluster::member::Restart;
@@ -50,7 +50,7 @@ pub fn request_detached(
     let is_lookup = lookup.is_some() || matches!(operation.request, Request::AlarmDisarm(None));
     let call = match lookup {
         Some(lookup) => lookup,
-        None => call_with_lookup(runner, &operation.request, &LookupResult::default())?,
+        None => call_with_lookup(runner, &operation.request, None)?,
     };
     let pending = PendingRequest { operation: operation.clone(), via, is_lookup };
     send(runner, pending, call);
@@ -131,7 +131,7 @@ pub fn answered(
             }
         }
         Outcome::Ok(reply) => {
-            let call = call_with_lookup(runner, &operation.request, &LookupResult::from(reply))?;
+            let call = call_with_lookup(runner, &operation.request, Some(reply))?;
             send(runner, follow_up(), call);
         }
         // The request cannot be sent, so it ends with the failure of its lookup.

@@ -10,7 +10,7 @@ use detsim_record::{AlarmEntry, Body, Call, MemberIndex, Outcome, Reply, Time};
 use detsim_world::Detail;
 
 use crate::run::answers::{detail, require};
-use crate::run::calls::{LookupResult, call_with_lookup, lookup};
+use crate::run::calls::{call_with_lookup, lookup};
 use crate::run::runner::{Ended, Runner};
 use crate::run::watches;
 use crate::stop::Stop;
@@ -212,11 +212,11 @@ fn resolve_call(
     timeout: Duration,
 ) -> Result<Result<Call, Ended>, Stop> {
     let Some(lookup) = lookup(request) else {
-        return call_with_lookup(runner, request, &LookupResult::default()).map(Ok);
+        return call_with_lookup(runner, request, None).map(Ok);
     };
     let ended = runner.ask(via, lookup, timeout)?;
     match &ended.outcome {
-        Outcome::Ok(reply) => call_with_lookup(runner, request, &LookupResult::from(reply)).map(Ok),
+        Outcome::Ok(reply) => call_with_lookup(runner, request, Some(reply)).map(Ok),
         _ => Ok(Err(ended)),
     }
 }

@@ -4,7 +4,7 @@
 use detsim_language::ast::{self, Extent, Request, Revision, Target, WatchEnd};
 use detsim_language::value::{Settings, value_for};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, Outcome, Put, Range,
+    AlarmEntry, Blob, Body, Call, ConcurrencyCall, Contender, DeleteRange, Operation, Put, Range,
     Reply, SortOrder, Txn, TxnOp, Watch,
 };
 
@@ -112,20 +112,17 @@ pub fn call_with_lookup(
 /// is 1, the revision of an empty store.
 fn resolve_revision(runner: &Runner<'_>, Revision { after, offset }: &Revision) -> i64 {
     let Some(name) = after else { return *offset };
-    let named = runner.named.get(name).and_then(|op| runner.history.operation(*op).reply());
-    let replies = runner.history.operations.iter().filter_map(|operation| operation.reply());
-    let reply = named.or_else(|| replies.max_by_key(|reply| reply.header.revision));
-    reply.map_or(1, |reply| reply.header.revision).saturating_add(*offset)
+    let named = runner.named.get(name).and_then(|op| runner.history.operation(*op).revision());
+    let revisions = runner.history.operations.iter().filter_map(Operation::revision);
+    named.or_else(|| revisions.max()).unwrap_or(1).saturating_add(*offset)
 }
 
 /// The create revision of the key with which a contender last won its election.
 fn leader_revision(runner: &Runner<'_>, contender: &Contender) -> Result<i64, Stop> {
     let its_key = contender.key();
     let won =
-        runner.history.operations.iter().rev().find_map(|operation| match &operation.outcome {
-            Some(Outcome::Ok(Reply { body: Body::Acquired { key, create_revision }, .. })) => {
-                create_revision.filter(|_| *key == its_key)
-            }
+        runner.history.operations.iter().rev().find_map(|operation| match operation.body()? {
+            Body::Acquired { key, create_revision } => create_revision.filter(|_| *key == its_key),
             _ => None,
         });
     let lease = contender.lease;

@@ -40,8 +40,7 @@ pub fn has_lagging_watch(history: &History, survivors: &[MemberIndex], since: Ti
     let newest = newest_changes(history);
     // The newest revision in a response up to `since`. An empty store is at revision 1.
     let early = history.operations.iter().filter(|operation| operation.completed <= since);
-    let acknowledged =
-        early.filter_map(Operation::reply).map(|reply| reply.header.revision).fold(1, i64::max);
+    let acknowledged = early.filter_map(Operation::revision).fold(1, i64::max);
     let received = responses(history);
     let mut open = history
         .own_operations()

@@ -4,10 +4,9 @@
 use std::collections::BTreeMap;
 
 use detsim_kernel::seed::{Draw, Stream};
-use detsim_record::{
-    Blob, Body, Call, KeyValue, Outcome, Range, RangeReply, Txn, TxnOp, TxnOpReply, TxnReply,
-};
+use detsim_record::{Blob, Call, KeyValue, Outcome, Range, RangeReply};
 use detsim_spec::model::Refusal;
+use detsim_spec::requests::{Step, taken};
 
 use super::avoid::ANCHOR;
 
@@ -64,16 +63,18 @@ impl Observed {
         }
     }
 
-    /// Processes an operation's outcome.
+    /// Processes an operation's outcome. Only its reads are remembered, not its writes.
     pub fn learn(&mut self, call: &Call, outcome: &Outcome) {
         match outcome {
             Outcome::Ok(reply) => {
                 self.newest = self.newest.max(reply.header.revision);
-                match (call, &reply.body) {
-                    (Call::Range(range), Body::Range(body)) => self.learn_range(range, body),
-                    (Call::Txn(txn), Body::Txn(body)) => self.learn_txn(txn, body),
-                    (Call::Compact { revision, .. }, _) => self.compacted_to(*revision),
-                    _ => {}
+                if let Call::Compact { revision, .. } = call {
+                    self.compacted_to(*revision);
+                }
+                for step in taken(call, reply).steps {
+                    if let Step::Range { range, reply } = step {
+                        self.learn_range(range, reply);
+                    }
                 }
             }
             Outcome::Fail(text) if Refusal::from_text(text) == Some(Refusal::Compacted) => {
@@ -90,20 +91,6 @@ impl Observed {
 
     fn compacted_to(&mut self, revision: i64) {
         self.compacted = self.compacted.max(revision);
-    }
-
-    /// Learns from the reads in the branch that was taken. Its writes are not remembered.
-    fn learn_txn(&mut self, txn: &Txn, reply: &TxnReply) {
-        let taken = txn.branch(reply.succeeded);
-        for (op, response) in taken.iter().zip(&reply.responses) {
-            match (op, response) {
-                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {
-                    self.learn_range(range, reply)
-                }
-                (TxnOp::Txn(txn), TxnOpReply::Txn(reply)) => self.learn_txn(txn, reply),
-                _ => {}
-            }
-        }
     }
 
     /// Caches the result even if it is stale: that only makes a later comparison fail.

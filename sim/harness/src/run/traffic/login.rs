@@ -6,10 +6,8 @@ use detsim_world::LoginScope;
 use super::{ClientContext, Owner, Traffic};
 use crate::workload::LOGGED_OUT;
 
-/// The credentials that clients use after a `login` statement, unless they log in by themselves.
+/// The login that clients use after a `login` statement, unless they log in by themselves.
 pub(super) struct Login {
-    user: String,
-    password: String,
     /// Whether a new login is in flight, because the token was rejected.
     is_renewing: bool,
     /// The operation that logged in. A late response to an earlier login is ignored.
@@ -24,18 +22,13 @@ impl Traffic {
         outcome: &Outcome,
         context: &mut ClientContext<'_>,
     ) {
-        if let Call::Authenticate { user, password } = &ended.call {
+        if let Call::Authenticate { .. } = ended.call {
             let is_newest = self.login.as_ref().is_none_or(|login| login.by < ended.id);
             if let Outcome::Ok(Reply { body: Body::Authenticated { token }, .. }) = outcome
                 && is_newest
             {
                 context.world.log_in(token, LoginScope::All);
-                self.login = Some(Login {
-                    user: user.clone(),
-                    password: password.clone(),
-                    is_renewing: false,
-                    by: ended.id,
-                });
+                self.login = Some(Login { is_renewing: false, by: ended.id });
             } else if let Some(login) = &mut self.login {
                 // The login has failed or is outdated, so the next rejection may trigger another.
                 login.is_renewing = false;
@@ -53,8 +46,7 @@ impl Traffic {
             && !self.client_table.pending.iter().any(is_scripted_login)
         {
             login.is_renewing = true;
-            let call =
-                Call::Authenticate { user: login.user.clone(), password: login.password.clone() };
+            let call = context.history.operation(login.by).call.clone();
             self.invoke_detached(ended.member, call, None, context);
         }
     }

@@ -29,7 +29,9 @@ use std::time::Duration;
 
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_language::value::{Entry, Parameter, Settings, ValueType};
-use detsim_record::{Call, MemberIndex, Operation, Outcome, Time, WatchMessage};
+use detsim_record::{
+    Blob, Call, Compare, MemberIndex, Operation, Outcome, Range, Target, Time, TxnOp, WatchMessage,
+};
 use detsim_spec::model::Refusal;
 
 use self::transactions::{Transactions, Written};
@@ -174,6 +176,12 @@ fn send(slot: usize, call: Call, clients: &mut dyn Clients) {
 fn should_retry(call: &Call, outcome: &Outcome) -> bool {
     let is_repeatable = call.is_read() || matches!(call, Call::LeaseKeepAlive { .. });
     is_repeatable && !outcome.is_ok() && refusal(outcome).is_none()
+}
+
+/// A transaction that executes `write` if the key is as `expected`, and otherwise reads the key.
+fn write_or_read(key: &Blob, expected: Target, write: TxnOp) -> Call {
+    let read = TxnOp::Range(Range::get(key.clone()));
+    Call::txn(vec![Compare::equal(key.clone(), expected)], vec![write], vec![read])
 }
 
 /// The reason for which etcd's state machine has refused a request, if it has.

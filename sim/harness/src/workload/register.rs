@@ -6,13 +6,11 @@ use std::time::Duration;
 
 use detsim_kernel::seed::Draw;
 use detsim_language::value::{Entry, Settings, ValueType};
-use detsim_record::{
-    Blob, Body, Call, Compare, DeleteRange, Operation, Outcome, Put, Range, Target, TxnOp,
-};
+use detsim_record::{Blob, Body, Call, DeleteRange, Operation, Outcome, Put, Range, Target, TxnOp};
 
 use super::generator::{SIZE, ValueGenerator};
 use super::pool::{Pool, ZIPF};
-use super::{Clients, Pace, Workload, parameter, send};
+use super::{Clients, Pace, Workload, parameter, send, write_or_read};
 
 /// The workload's name and parameters.
 pub const ENTRY: Entry = Entry {
@@ -105,8 +103,7 @@ impl Register {
             None => Target::Version(0),
         };
         let put = TxnOp::Put(Put::new(key.clone(), self.value(slot)));
-        let read = TxnOp::Range(Range::get(key.clone()));
-        Call::txn(vec![Compare::equal(key, target)], vec![put], vec![read])
+        write_or_read(&key, target, put)
     }
 }
 

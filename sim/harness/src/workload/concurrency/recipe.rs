@@ -6,6 +6,8 @@ use detsim_record::{
     Blob, Call, Compare, DeleteRange, Put, Range, SortOrder, SortTarget, Target, TxnOp, Watch,
 };
 
+use crate::workload::write_or_read;
+
 /// One of the two algorithms in etcd's `concurrency` package.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Recipe {
@@ -63,8 +65,7 @@ pub fn enter(recipe: Recipe, name: &str, lease: i64, value: Blob) -> Call {
 
 /// A write that takes effect only while the token is valid.
 pub fn fenced(token: &Token, put: Put) -> Call {
-    let failure = vec![TxnOp::Range(Range::get(token.key.clone()))];
-    Call::txn(fence(token), vec![TxnOp::Put(put)], failure)
+    write_or_read(&token.key, Target::Create(token.create_revision), TxnOp::Put(put))
 }
 
 /// Deletes the contender's key; in an election, only if the token is still valid.
@@ -72,16 +73,14 @@ pub fn leave(recipe: Recipe, token: &Token) -> Call {
     let delete = DeleteRange::key(token.key.clone());
     match recipe {
         Recipe::Lock => Call::DeleteRange(delete),
-        Recipe::Election => Call::txn(fence(token), vec![TxnOp::DeleteRange(delete)], Vec::new()),
+        Recipe::Election => {
+            let fence = Compare::equal(token.key.clone(), Target::Create(token.create_revision));
+            Call::txn(vec![fence], vec![TxnOp::DeleteRange(delete)], Vec::new())
+        }
     }
 }
 
 /// A watch for the next change of a key after a revision.
 pub fn await_change(key: &Blob, after: i64) -> Call {
     Call::Watch(Watch { key: key.clone(), start_revision: after + 1, ..Watch::default() })
-}
-
-/// The condition that the contender's key still has the create revision of its token.
-fn fence(token: &Token) -> Vec<Compare> {
-    vec![Compare::equal(token.key.clone(), Target::Create(token.create_revision))]
 }

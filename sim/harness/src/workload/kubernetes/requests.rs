@@ -6,6 +6,8 @@ use detsim_record::{
     TxnOpReply,
 };
 
+use crate::workload::write_or_read;
+
 /// The position of a list between two of its pages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cursor {
@@ -44,12 +46,6 @@ pub fn delete(key: &Blob, revision: i64) -> Call {
 pub fn record_compaction(key: &Blob, version: i64, revision: i64) -> Call {
     let value = Blob::text(&revision.to_string());
     write_or_read(key, Target::Version(version), TxnOp::Put(Put::new(key.clone(), value)))
-}
-
-/// A transaction that executes `write` if the key is as `expected`, and otherwise reads the key.
-fn write_or_read(key: &Blob, expected: Target, write: TxnOp) -> Call {
-    let read = TxnOp::Range(Range::get(key.clone()));
-    Call::txn(vec![Compare::equal(key.clone(), expected)], vec![write], vec![read])
 }
 
 /// How a conditional write ended.

@@ -7,10 +7,9 @@
 
 use std::time::Duration;
 
-use detsim_language::fault::{DiskModel, LinkQuality};
 use detsim_record::{
-    Alarm, Awaited, Body, Call, Checker, MemberIndex, Observed, Operation, Outcome, PerMember,
-    Policy, QuietPeriod, Reply, Time, Wait,
+    Alarm, Awaited, Body, Call, Checker, Hardware, MemberIndex, Observed, Operation, Outcome,
+    PerMember, Policy, QuietPeriod, Reply, Time, Wait,
 };
 use detsim_spec::deadlines;
 use detsim_spec::errors::CORRUPT;
@@ -142,8 +141,13 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
     if runner.cluster.was_disturbed && runner.history.healed.is_none() {
         return Err("a fault was not healed".to_owned());
     }
-    runner.cluster.usual_links.values().try_for_each(|link| check_link(runner, link))?;
-    runner.cluster.members.iter().try_for_each(|member| check_disk(runner, &member.disk.usual))?;
+    for link in runner.cluster.usual_links.values() {
+        check_speed(runner, hardware::of_link(link), "a link is too slow to transfer the data")?;
+    }
+    for member in &runner.cluster.members {
+        let disk = hardware::of_disk(&member.disk.usual);
+        check_speed(runner, disk, "a disk is too slow to write the data")?;
+    }
     let quorum = |cluster: &Vec<MemberIndex>| {
         let survivors = survivors_of(runner, cluster)?;
         match survivors.iter().find(|survivor| may_be_misconfigured(runner, **survivor)) {
@@ -162,27 +166,14 @@ fn required_quorums(runner: &Runner<'_>) -> Result<Vec<Vec<MemberIndex>>, String
     quorums.into_iter().collect()
 }
 
-/// Fails with the reason if a link is too slow for the recovery deadline even without faults.
-fn check_link(runner: &Runner<'_>, link: &LinkQuality) -> Result<(), &'static str> {
-    hardware::of_link(link).fits(runner.election())?;
-    if link.bandwidth > 0
-        && deadlines::transfer(&runner.history, link.bandwidth) > recovery_bound(runner)
+/// Fails with the reason if a link or a disk is too slow for the recovery deadline even without
+/// faults. `too_slow` says what its bandwidth does not allow.
+fn check_speed(runner: &Runner<'_>, hardware: Hardware, too_slow: &str) -> Result<(), String> {
+    hardware.fits(runner.election())?;
+    if let Some(bandwidth) = hardware.bandwidth
+        && deadlines::transfer(&runner.history, bandwidth) > recovery_bound(runner)
     {
-        return Err("even without faults, a link is too slow to transfer the data within `option \
-             recovery=`");
-    }
-    Ok(())
-}
-
-/// Fails with the reason if a disk is too slow for the recovery deadline even without faults.
-fn check_disk(runner: &Runner<'_>, disk: &DiskModel) -> Result<(), &'static str> {
-    hardware::of_disk(disk).fits(runner.election())?;
-    if disk.bandwidth.is_some_and(|bandwidth| {
-        deadlines::transfer(&runner.history, bandwidth) > recovery_bound(runner)
-    }) {
-        return Err(
-            "even without faults, a disk is too slow to write the data within `option recovery=`",
-        );
+        return Err(format!("even without faults, {too_slow} within `option recovery=`"));
     }
     Ok(())
 }

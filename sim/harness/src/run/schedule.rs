@@ -354,13 +354,11 @@ fn view(runner: &mut Runner<'_>, caller: Option<MemberIndex>) -> View {
 
 /// The settings with `for=` limited to `longest`.
 fn lasting_at_most(settings: &Settings, longest: Duration) -> Settings {
-    let limit = |(name, value): &(String, Value)| match value {
-        Value::Span(low, high) if name == "for" => {
-            (name.clone(), Value::Span(longest.min(*low), longest.min(*high)))
-        }
-        other => (name.clone(), other.clone()),
-    };
-    Settings(settings.0.iter().map(limit).collect())
+    let mut limited = settings.clone();
+    if let Some((low, high)) = settings.span("for") {
+        limited.set("for", Value::Span(low.min(longest), high.min(longest)));
+    }
+    limited
 }
 
 /// The flags that a member was started with.

@@ -30,8 +30,9 @@ pub fn feasible(
     for (name, value) in nemesis.settings.with_defaults(entry.parameters).0 {
         let Value::Words(mut words) = value else { continue };
         let with = |words: Vec<String>| {
-            let others = nemesis.settings.0.iter().filter(|(other, _)| *other != name).cloned();
-            Settings(others.chain([(name.clone(), Value::Words(words))]).collect())
+            let mut settings = nemesis.settings.clone();
+            settings.set(&name, Value::Words(words));
+            settings
         };
         let count = words.len();
         words.retain(|word| strikes(&with(vec![word.clone()]).with_defaults(entry.parameters)));

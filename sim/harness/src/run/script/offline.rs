@@ -89,11 +89,11 @@ pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
     import(runner, PRELOADED, origin)?;
     let founders =
         runner.cluster.named(&Vec::from_iter(MemberIndex::below(runner.cluster.founders)));
+    let mut settings = Settings::default();
+    settings.set("from", Value::Text(PRELOADED.to_owned()));
     // The file may be a copy of a member's database, which lacks the hash that a snapshot ends
     // with.
-    let settings =
-        [("from", Value::Text(PRELOADED.to_owned())), ("skip-hash-check", Value::Switch)];
-    let settings = Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec());
+    settings.set("skip-hash-check", Value::Switch);
     // The restore only prepares the run, and does not count as a check.
     let had_expectations = runner.execution.has_expectations;
     restore(runner, &mut Restore { targets: founders, wipe: false, settings, expect: Vec::new() })?;

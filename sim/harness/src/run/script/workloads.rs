@@ -99,7 +99,7 @@ impl Workloads {
             _ => None,
         }));
         if !settings.has(AVOID) && !avoidable.is_empty() {
-            settings.0.push((AVOID.to_owned(), Value::Words(avoidable)));
+            settings.set(AVOID, Value::Words(avoidable));
         }
         self.avoided.extend(settings.words(AVOID).iter().cloned());
         settings

@@ -55,19 +55,12 @@ fn healthy(members: usize, spares: usize, flags: &[Flag]) -> View {
         names: (1..=hosts).map(|number| format!("n{number}")).collect(),
         configured: (0..members).map(MemberIndex).collect(),
         healthy: (0..members).map(MemberIndex).collect(),
-        apps: Vec::new(),
-        callers: Vec::new(),
         leader: Some(MemberIndex(0)),
-        has_peer_link_faults: false,
-        has_client_link_faults: false,
         voters: members,
-        lost: Vec::new(),
-        joining: 0,
         spare: (members..hosts).map(MemberIndex).collect(),
-        is_config_uncertain: false,
-        is_changing: false,
         sees_messages: true,
         flags: vec![flags; hosts],
+        ..View::default()
     }
 }
 

@@ -9,6 +9,7 @@ use detsim_record::MemberIndex;
 use crate::faults::application::Caller;
 
 /// The cluster state visible to a nemesis.
+#[derive(Default)]
 pub struct View {
     /// Member names by index.
     pub names: Vec<String>,

@@ -41,6 +41,13 @@ impl Runner<'_> {
         self.resolve(targets, Source::Statement)
     }
 
+    /// Resolves targets to members, and replaces them with the members' names for the plan.
+    pub fn name_targets(&mut self, targets: &mut Vec<Target>) -> Result<Vec<MemberIndex>, Stop> {
+        let members = self.indices_of(targets)?;
+        *targets = self.cluster.named(&members);
+        Ok(members)
+    }
+
     /// Like `indices_of`, but the target of a scheduled fault may select no member.
     pub fn resolve(
         &mut self,

@@ -45,7 +45,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
     let written = expect.to_string();
     match expect {
         Expect::Exits { targets, code, log, within } => {
-            for member in name_targets(runner, targets)? {
+            for member in runner.name_targets(targets)? {
                 let within = within.unwrap_or(WITHIN);
                 let result = expect_exit(runner, member, *code, log.as_deref(), within);
                 if let Err(Stop::Failed) = result {
@@ -56,7 +56,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
             }
         }
         Expect::Running { targets, lasts } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             require_for(
                 runner,
                 *lasts,
@@ -67,54 +67,54 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
             )?;
         }
         Expect::Resumes { targets, activity, prefix, except } => {
-            let hosts = name_targets(runner, targets)?;
+            let hosts = runner.name_targets(targets)?;
             expect_resumption(runner, &hosts, *activity, prefix.as_deref(), except.unwrap_or(0))?;
         }
         Expect::Objects(objects) => expect_objects(runner, objects)?,
         Expect::Ready { targets, within } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             await_condition(runner, *within, Rule::ExpectReady, &written, |runner| {
                 members.iter().all(|member| runner.world.status(*member).ready)
             })?;
         }
         Expect::Log { targets, text, within } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             let text = runner.expand(text);
             expect_log(runner, &members, &text, *within, &written)?;
         }
         Expect::NoLog { targets, text, lasts } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             let text = runner.expand(text);
             require_for(runner, *lasts, Rule::ExpectNoLog, &written, &members, |runner, host| {
                 !runner.world.log_contains(host, &text)
             })?;
         }
         Expect::Leader { among, within } => {
-            let members = name_targets(runner, among)?;
+            let members = runner.name_targets(among)?;
             await_condition(runner, *within, Rule::ExpectLeader, &written, |runner| {
                 runner.control().agreed_leader(&members).is_some()
             })?;
         }
         Expect::NoLeader { among, within } => {
-            let members = name_targets(runner, among)?;
+            let members = runner.name_targets(among)?;
             await_condition(runner, *within, Rule::ExpectNoLeader, &written, |runner| {
                 members.iter().all(|member| runner.world.status(*member).leader.is_none())
             })?;
         }
         Expect::SameData { targets, within } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             expect_same_data(runner, &members, within.unwrap_or(WITHIN), &written)?;
         }
         Expect::DifferentData { targets } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             expect_different_data(runner, &members, &written)?;
         }
         Expect::SameCluster { targets, within } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             expect_clusters(runner, &members, within.unwrap_or(WITHIN), Clusters::Same, &written)?;
         }
         Expect::DifferentCluster { targets } => {
-            let members = name_targets(runner, targets)?;
+            let members = runner.name_targets(targets)?;
             expect_clusters(runner, &members, WITHIN, Clusters::Different, &written)?;
         }
         Expect::Members { names, via, within } => {
@@ -170,16 +170,6 @@ fn why_vacuous(runner: &mut Runner<'_>, expect: &Expect) -> Result<Option<&'stat
         }
         _ => None,
     })
-}
-
-/// Resolves targets to members, and replaces them with the members' names.
-fn name_targets(
-    runner: &mut Runner<'_>,
-    targets: &mut Vec<Target>,
-) -> Result<Vec<MemberIndex>, Stop> {
-    let members = runner.indices_of(targets)?;
-    *targets = runner.cluster.named(&members);
-    Ok(members)
 }
 
 /// Adds to the deviation that was just recorded the applications among `hosts` for which the

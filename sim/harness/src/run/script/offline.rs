@@ -4,7 +4,7 @@
 //! A killed tool leaves partial output behind. Like an operator, the harness retries once, and the
 //! leftovers must not block the retry.
 
-use detsim_language::ast::{Answer, Origin, Restore, Statement, Target, Targets};
+use detsim_language::ast::{Answer, Origin, Restore, Statement, Targets};
 use detsim_language::value::{Settings, Value};
 use detsim_record::{Body, Call, Imported, MemberIndex, Outcome, Rule};
 use detsim_world::{Exit, IMPORTED_INDEX};
@@ -40,7 +40,6 @@ pub fn defragment_offline(
 ) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
     let members = idle_hosts(runner, targets)?;
-    *targets = runner.cluster.named(&members);
     let given = Statement::DefragmentOffline { targets: targets.clone(), expect: expect.to_vec() };
     for &member in &members {
         runner.control().begin_member_fault(ActiveFault::OPERATION, member);
@@ -133,8 +132,11 @@ pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Resu
 
 /// Resolves a tool's target hosts, and waits for members that are stopping there. Fails if a member
 /// still runs.
-pub fn idle_hosts(runner: &mut Runner<'_>, targets: &[Target]) -> Result<Vec<MemberIndex>, Stop> {
-    let members = runner.indices_of(targets)?;
+pub fn idle_hosts(
+    runner: &mut Runner<'_>,
+    targets: &mut Targets,
+) -> Result<Vec<MemberIndex>, Stop> {
+    let members = runner.name_targets(targets)?;
     await_stopped(runner, &members)?;
     match members.iter().find(|member| runner.cluster[**member].is_up()) {
         Some(up) => {

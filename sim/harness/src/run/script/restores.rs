@@ -32,8 +32,7 @@ const SHARED_FLAGS: [&str; 7] = [
 /// if a member still runs, or if the snapshot was never saved.
 pub fn restore(runner: &mut Runner<'_>, restore: &mut ast::Restore) -> Result<(), Stop> {
     runner.execution.has_expectations = true;
-    let members = idle_hosts(runner, &restore.targets)?;
-    restore.targets = runner.cluster.named(&members);
+    let members = idle_hosts(runner, &mut restore.targets)?;
     let from = restore.settings.text("from").expect("the parser requires `from=`");
     let saved = load_snapshot(runner, from)?;
     for &member in &members {
@@ -70,8 +69,7 @@ pub fn copy(
     from: &mut CopySource,
     to: &mut Targets,
 ) -> Result<(), Stop> {
-    let hosts = runner.indices_of(to)?;
-    *to = runner.cluster.named(&hosts);
+    let hosts = runner.name_targets(to)?;
     for host in hosts {
         let durable = match from {
             CopySource::Host(target) => {

@@ -34,6 +34,7 @@ use detsim_record::{
 };
 use detsim_spec::model::Refusal;
 
+use self::concurrency::{ConcurrencyWorkload, Recipe};
 use self::transactions::{Transactions, Written};
 
 pub use detsim_world::options::KV;
@@ -57,11 +58,11 @@ pub type Build = fn(&Settings) -> Box<dyn Workload>;
 pub const BUILT_IN: &[(Entry, Build)] = &[
     (transactions::APPEND, |given| Box::new(Transactions::new(Written::Lists, given))),
     (auth::ENTRY, |given| Box::new(auth::AuthWorkload::new(given))),
-    (concurrency::ELECTION, |given| Box::new(concurrency::ConcurrencyWorkload::elections(given))),
+    (concurrency::ELECTION, |given| Box::new(ConcurrencyWorkload::new(Recipe::Election, given))),
     (kubernetes::ENTRY, |given| Box::new(kubernetes::Kubernetes::new(given))),
     (kv::ENTRY, |given| Box::new(kv::Kv::new(given))),
     (lease::ENTRY, |given| Box::new(lease::LeaseWorkload::new(given))),
-    (concurrency::LOCK, |given| Box::new(concurrency::ConcurrencyWorkload::locks(given))),
+    (concurrency::LOCK, |given| Box::new(ConcurrencyWorkload::new(Recipe::Lock, given))),
     (mixed::ENTRY, |given| Box::new(mixed::Mixed::new(given))),
     (monitor::ENTRY, |given| Box::new(monitor::Monitor::new(given))),
     (register::ENTRY, |given| Box::new(register::Register::new(given))),

@@ -20,7 +20,7 @@ use detsim_record::{Call, Operation, Outcome, WatchMessage};
 
 use self::contender::{Contender, ContenderConfig};
 use self::observer::Observer;
-use self::recipe::Recipe;
+pub use self::recipe::Recipe;
 use super::lease::is_renewal_too_late;
 use super::{Clients, Workload, parameter, send, wake_within};
 
@@ -111,31 +111,19 @@ enum Role {
 }
 
 impl ConcurrencyWorkload {
-    /// Creates `lock`. `settings` must include the defaults.
-    pub fn locks(settings: &Settings) -> ConcurrencyWorkload {
-        ConcurrencyWorkload::new(settings, Recipe::Lock, "locks", 0)
-    }
-
-    /// Creates `election`. `settings` must include the defaults.
-    pub fn elections(settings: &Settings) -> ConcurrencyWorkload {
-        let observers = settings.number("observers").expect("every parameter is set");
-        ConcurrencyWorkload::new(settings, Recipe::Election, "elections", observers as usize)
-    }
-
-    /// `contests_parameter` names the parameter that gives the number of locks or elections.
-    fn new(
-        settings: &Settings,
-        recipe: Recipe,
-        contests_parameter: &str,
-        observers: usize,
-    ) -> ConcurrencyWorkload {
+    /// Creates `lock` or `election`. `settings` must include the defaults.
+    pub fn new(recipe: Recipe, settings: &Settings) -> ConcurrencyWorkload {
         let number = |name| settings.number(name).expect("every parameter is set");
         let span = |name| settings.span(name).expect("every parameter is set");
+        let (contests, observers) = match recipe {
+            Recipe::Lock => (number("locks"), 0),
+            Recipe::Election => (number("elections"), number("observers")),
+        };
         let config = ContenderConfig {
             recipe,
             prefix: settings.text("prefix").expect("every parameter is set").to_owned(),
             first_author: settings.number(super::ROUND).unwrap_or(0) as usize * AUTHORS_PER_ROUND,
-            contests: number(contests_parameter),
+            contests,
             ttl_s: super::ttl_s(settings),
             pause: span("pause"),
             wait_timeout: span("patience"),

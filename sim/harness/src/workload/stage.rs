@@ -15,6 +15,7 @@ use detsim_record::{
     Time, Watch, WatchMessage, Watched,
 };
 use detsim_spec::model::{Model, Span};
+use detsim_spec::watches::concerns;
 
 use super::{BUILT_IN, Clients, Workload};
 
@@ -64,11 +65,9 @@ impl Open {
     fn catch_up(&mut self, model: &Model) -> Vec<WatchMessage> {
         let Open { watch, next } = self;
         let revision = model.revision();
-        let span = Span::new(&watch.key, &watch.range_end);
         let mut events = Vec::new();
         for change in model.changes_between(*next, revision) {
-            let is_filtered = if change.is_delete { watch.no_delete } else { watch.no_put };
-            if !is_filtered && span.holds(&change.kv.key) {
+            if concerns(watch, change) {
                 let kv = change.kv.clone();
                 events.push(Event { is_delete: change.is_delete, kv, prev_kv: None });
             }
@@ -238,7 +237,7 @@ impl Stage {
     /// Serves a request or lets it fail, and schedules the response. A failing watch is opened, and
     /// breaks later.
     fn arrive(&mut self, op: OpId) {
-        let call = self.history.operations[op.0 as usize].call.clone();
+        let call = self.history.operation(op).call.clone();
         let fails = self.network.chance_per_10k(self.trouble_per_10k);
         let trouble =
             *self.network.pick(&[Trouble::ResponseLost, Trouble::RequestLost, Trouble::Refused]);
@@ -384,7 +383,7 @@ impl Clients for Stage {
             self.owners.values().all(|busy| *busy != slot),
             "a slot does one operation at a time"
         );
-        let id = OpId(self.history.operations.len() as u32);
+        let id = self.history.next_op();
         self.owners.insert(id, slot);
         self.history.operations.push(Operation {
             id,

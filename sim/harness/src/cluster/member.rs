@@ -204,6 +204,11 @@ impl Member {
         self.app.is_some()
     }
 
+    /// Whether the host runs an application whose `app` statement has this switch.
+    pub fn is_app_with(&self, switch: &str) -> bool {
+        self.app.as_ref().is_some_and(|settings| settings.has(switch))
+    }
+
     /// The host's name and its aliases.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(&self.aliases)
@@ -212,7 +217,7 @@ impl Member {
     /// Whether the host runs the Kubernetes API server, which detsim restarts when it exits and
     /// does not check.
     pub fn is_api_server(&self) -> bool {
-        self.app.as_ref().is_some_and(|settings| settings.has("kubernetes"))
+        self.is_app_with("kubernetes")
     }
 
     /// The delay before an application is restarted after an exit. `None` if it is not restarted.

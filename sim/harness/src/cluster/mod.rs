@@ -108,6 +108,11 @@ impl Cluster {
         self.select(|host| !host.is_app())
     }
 
+    /// Whether any member or application has been started.
+    pub fn has_started(&self) -> bool {
+        self.members.iter().any(|host| host.launch.is_some())
+    }
+
     /// Resolves a member name or a name bound by `let`.
     pub fn index_of(&self, name: &str) -> Result<MemberIndex, Stop> {
         self.members.index_where(|member| member.names().any(|known| known == name)).ok_or_else(
@@ -121,8 +126,7 @@ impl Cluster {
 
     /// The application that serves etcd's API to the scenario's clients, if there is one.
     pub fn store(&self) -> Option<MemberIndex> {
-        self.members
-            .index_where(|host| host.app.as_ref().is_some_and(|settings| settings.has("store")))
+        self.members.index_where(|host| host.is_app_with("store"))
     }
 
     /// The address of a host.

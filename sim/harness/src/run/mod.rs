@@ -290,11 +290,7 @@ fn shut_down(
             }
         }
         // A run has not begun as long as no process was started.
-        Some(Stop::Unsupported(why))
-            if runner.cluster.members.iter().all(|host| host.launch.is_none()) =>
-        {
-            Ending::NotBegun(why)
-        }
+        Some(Stop::Unsupported(why)) if !runner.cluster.has_started() => Ending::NotBegun(why),
         Some(Stop::Unsupported(why) | Stop::CutShort(why)) => Ending::CutShort(why),
         Some(Stop::Harness(what) | Stop::Impossible(what) | Stop::App(what)) => {
             Ending::HarnessError(what)

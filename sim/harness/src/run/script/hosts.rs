@@ -39,7 +39,7 @@ pub fn configure(
         }
     }
     // A change before the first start is only setup, and needs no event in the history.
-    if runner.cluster.members.iter().any(|host| host.launch.is_some()) {
+    if runner.cluster.has_started() {
         let description = match what {
             Configuration::File(path, _) | Configuration::DiskFile(path, _) => {
                 format!("{path} is written")

@@ -82,7 +82,7 @@ pub fn import(runner: &mut Runner<'_>, backup: &str, origin: &Origin) -> Result<
 
 /// Restores an external snapshot on the initial members, none of which may have run.
 pub fn preload(runner: &mut Runner<'_>, origin: &Origin) -> Result<(), Stop> {
-    if runner.cluster.members.iter().any(|host| host.launch.is_some()) {
+    if runner.cluster.has_started() {
         return Err(Stop::Harness("`preload` must come before the first `start`".to_owned()));
     }
     import(runner, PRELOADED, origin)?;
@@ -130,8 +130,8 @@ pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Resu
     Ok(())
 }
 
-/// Resolves a tool's target hosts, and waits for members that are stopping there. Fails if a member
-/// still runs.
+/// Resolves and names a tool's target hosts, and waits for members that are stopping there. Fails
+/// if a member still runs.
 pub fn idle_hosts(
     runner: &mut Runner<'_>,
     targets: &mut Targets,

@@ -93,7 +93,7 @@ impl Detcd {
             sockets: Sockets::default(),
             typed: TypedClients::new(config.compat),
             workers: Workers::new(index),
-            probe: Probe::new(index, &config),
+            probe: Probe::new(index, config.clone()),
             node: Node::new(config),
             is_ready: false,
             is_stopping: false,

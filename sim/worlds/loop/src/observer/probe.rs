@@ -44,11 +44,11 @@ pub struct WorkerCounts {
     pub abandoned_transfers: u64,
 }
 
-/// The settings of a process that the checkers need. The caller fills in the start time, `at`.
-fn process_flags(member: MemberIndex, config: &Config) -> ProcessFlags {
+/// The settings of a process that the checkers need.
+fn process_flags(at: Time, member: MemberIndex, config: &Config) -> ProcessFlags {
     let ms = |time: Duration| time.as_millis() as u64;
     ProcessFlags {
-        at: Time::ZERO,
+        at,
         member,
         retention: match config.auto_compaction {
             AutoCompaction::Off => Retention::All,
@@ -77,23 +77,15 @@ pub struct Probe {
     last_view: Option<RaftView>,
     /// The applied index before which its state is not sampled again.
     next_sample: u64,
-    /// The number of log entries kept for slow followers.
-    catchup_entries: u64,
-    /// The log is compacted as entries are applied, not only when a snapshot is saved.
-    compacts_early: bool,
-    /// How many snapshots, and how many segments of the log, are kept; 0 for all.
-    files_max: (u64, u64),
-    request_timeout: Duration,
-    /// The quota, taken from the flag and not from the member, so that the checkers notice a member
-    /// that misreads the flag.
-    quota_bytes: Option<u64>,
-    flags: ProcessFlags,
+    /// The settings that the process was given. Limits are taken from here and not from the member,
+    /// so that the checkers notice a member that misreads a flag.
+    config: Config,
     /// The number of `MsgAppResp` messages that were sent by HTTP POST because no stream was open.
     pub posted_acknowledgements: u64,
 }
 
 impl Probe {
-    pub fn new(index: MemberIndex, config: &Config) -> Probe {
+    pub fn new(index: MemberIndex, config: Config) -> Probe {
         Probe {
             index,
             identity: None,
@@ -101,16 +93,7 @@ impl Probe {
             measured_at: None,
             last_view: None,
             next_sample: 0,
-            catchup_entries: config.snapshot_catchup_entries,
-            compacts_early: config.compat >= CompatVersion::V3_6,
-            files_max: (config.max_snapshots as u64, config.max_wals as u64),
-            request_timeout: config.request_timeout(),
-            quota_bytes: match config.quota_backend_bytes {
-                // As in etcd, 0 selects the default, and a negative value disables the quota.
-                0 => Some(DEFAULT_QUOTA_BYTES),
-                bytes => bytes.try_into().ok(),
-            },
-            flags: process_flags(index, config),
+            config,
             posted_acknowledgements: 0,
         }
     }
@@ -141,8 +124,8 @@ impl Probe {
             host.identity = Some(identity);
             host.runs_member = true;
             world.observer.identified(self.index, id);
-            let at = world.now();
-            world.observer.internals.flags.push(ProcessFlags { at, ..self.flags });
+            let flags = process_flags(world.now(), self.index, &self.config);
+            world.observer.internals.flags.push(flags);
         }
     }
 
@@ -239,6 +222,7 @@ impl Probe {
     fn measure(&self, world: &mut Shared, seen: Seen, node: &Context<'_>, workers: WorkerCounts) {
         let now = node.now.monotonic;
         let Some(stats) = node.member.stats(now) else { return };
+        let config = &self.config;
         let counted = self.meter.reading();
         let files = workers.files;
         let queued = node.queues.disk.transfers();
@@ -263,8 +247,8 @@ impl Probe {
                 snapshot: stats.snapshot,
                 holds: stats.pins,
                 is_held: stats.is_log_held,
-                catchup_entries: self.catchup_entries,
-                is_cut_early: self.compacts_early,
+                catchup_entries: config.snapshot_catchup_entries,
+                is_cut_early: config.compat >= CompatVersion::V3_6,
             },
             streams: (stats.all_streams, counted.streams),
             watchers: (stats.watchers, counted.watchers),
@@ -276,13 +260,17 @@ impl Probe {
             leases: (stats.leases, stats.lease_timer_count),
             clock_ms: now.as_nanos() / 1_000_000,
             files,
-            files_max: self.files_max,
+            files_max: (config.max_snapshots as u64, config.max_wals as u64),
             sent: counted.sent,
             syncs,
             longest_wait_ms: stats.longest_wait.as_millis() as u64,
-            wait_limit_ms: self.request_timeout.as_millis() as u64,
+            wait_limit_ms: config.request_timeout().as_millis() as u64,
             database_bytes: stats.database_bytes,
-            quota_bytes: self.quota_bytes,
+            quota_bytes: match config.quota_backend_bytes {
+                // As in etcd, 0 selects the default, and a negative value disables the quota.
+                0 => Some(DEFAULT_QUOTA_BYTES),
+                bytes => bytes.try_into().ok(),
+            },
             held,
             paths: RarePaths {
                 lingered: stats.lingered,

@@ -22,7 +22,7 @@ use detsim_hosts::{Event, Frame, Kernel, Task, host_of};
 use detsim_kernel::HostId;
 use detsim_kernel::effects::FaultEffect;
 use detsim_kernel::seed::Draw;
-use detsim_record::MemberIndex;
+use detsim_record::{MemberIndex, Ready};
 use detsim_world::Exit;
 
 use self::sockets::Sockets;
@@ -259,7 +259,7 @@ impl Detcd {
             NodeAction::LogLine(line) => world.log(self.index, line),
             NodeAction::Ready => {
                 self.is_ready = true;
-                world.observer.became_ready(world.now(), self.index);
+                world.observer.internals.ready.push(Ready { at: world.now(), member: self.index });
                 self.sockets.serve_backlog(world, &mut self.node, &mut self.typed, now);
             }
             NodeAction::Trace(_) => {}

@@ -133,7 +133,7 @@ impl Transport for Tap<'_> {
                 let task = Task::Deliver(Box::new(status));
                 return self.world.testbed.kernel.schedule(host_of(index), SNAPSHOT_TIMEOUT, task);
             }
-            self.world.observer.record_transfer(SnapshotTransfer {
+            self.world.observer.internals.transfers.push(SnapshotTransfer {
                 at: self.world.now(),
                 sender: index,
                 begins: true,
@@ -169,7 +169,7 @@ impl Transport for Tap<'_> {
     #[inline]
     fn on_input(&mut self, input: &Input, now: Now) {
         if let Input::SnapshotStatus { peer, .. } = input {
-            self.world.observer.record_transfer(SnapshotTransfer {
+            self.world.observer.internals.transfers.push(SnapshotTransfer {
                 at: self.world.now(),
                 sender: self.probe.index,
                 begins: false,

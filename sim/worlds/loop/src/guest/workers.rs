@@ -14,7 +14,7 @@ use detcd::storage::wal::REPAIRED;
 use detcd::time::Now;
 use detcd_wire::node::Node;
 use detsim_hosts::{host_of, path};
-use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Time};
+use detsim_record::{DiskTransition, FileStats, Held, MemberIndex, Repair, Time};
 
 use super::super::Shared;
 use super::super::observer::{Transitions, WorkerCounts};
@@ -170,7 +170,8 @@ impl Workers {
             open::open(&files, config, &OpenSettings { engine, wal, locate: path }, &mut lines);
         for line in lines {
             if line.message == REPAIRED {
-                world.observer.repaired(world.now(), self.index);
+                let repair = Repair { at: world.now(), member: self.index };
+                world.observer.internals.repairs.push(repair);
             }
             world.log(self.index, line);
         }
@@ -273,8 +274,8 @@ impl Workers {
         }
         let transition = self.transitions.note(lane, name);
         if let Some(name) = transition {
-            let at = world.now();
-            world.observer.record_transition(DiskTransition { at, member: self.index, name });
+            let transition = DiskTransition { at: world.now(), member: self.index, name };
+            world.observer.internals.transitions.push(transition);
         }
     }
 

@@ -24,9 +24,8 @@ use detcd::proto::raftpb::MessageType;
 use detcd::storage::log::{EntryKind, LogEntry};
 use detsim_client::convert::{self, decode_conf_change, decode_normal};
 use detsim_record::{
-    Applied, Call, Command, Committed, DiskTransition, Imported, Internals, MemberEntry,
-    MemberIndex, MembershipChange, OpId, PerMember, RaftEvent, RaftRole, RaftState, Ready, Repair,
-    Sample, SnapshotTransfer, Time, VoteSent,
+    Applied, Call, Command, Committed, Imported, Internals, MemberEntry, MemberIndex,
+    MembershipChange, OpId, PerMember, RaftEvent, RaftRole, RaftState, Sample, Time, VoteSent,
 };
 
 use self::ledger::Ledger;
@@ -64,7 +63,8 @@ impl Seen {
 /// Records members' internals.
 #[derive(Debug, Default)]
 pub struct Observer {
-    internals: Internals,
+    /// The record so far. Events that need no interpretation are added to it directly.
+    pub internals: Internals,
     /// The operation behind each proposal, by log and request ID, until the entry is committed.
     proposed: BTreeMap<(LogId, u64), OpId>,
     /// The last index recorded as committed, by log.
@@ -336,31 +336,6 @@ impl Observer {
     pub fn flush_deferred(&mut self, member: MemberIndex, now: Time) {
         let deferred = self.deferred.at_mut(member).and_then(Option::take);
         self.internals.raft.extend(deferred.map(|state| RaftState { at: now, ..state }));
-    }
-
-    /// Records that a member repaired the torn tail of its log.
-    pub fn repaired(&mut self, at: Time, member: MemberIndex) {
-        self.internals.repairs.push(Repair { at, member });
-    }
-
-    /// Records a transition between kinds of disk jobs.
-    pub fn record_transition(&mut self, transition: DiskTransition) {
-        self.internals.transitions.push(transition);
-    }
-
-    /// Records that a leader begins to send a snapshot, or has ended.
-    pub fn record_transfer(&mut self, transfer: SnapshotTransfer) {
-        self.internals.transfers.push(transfer);
-    }
-
-    /// Records that a member became ready to serve clients.
-    pub fn became_ready(&mut self, at: Time, member: MemberIndex) {
-        self.internals.ready.push(Ready { at, member });
-    }
-
-    /// Records a member's identity, once it is known.
-    pub fn identified(&mut self, member: MemberIndex, identity: MemberId) {
-        *member.entry_in(&mut self.internals.identities) = identity.0;
     }
 
     /// Records a member's state in full. Returns its number of keys. A member that has no store

@@ -123,7 +123,7 @@ impl Probe {
             let host = &mut world.hosts[self.index];
             host.identity = Some(identity);
             host.runs_member = true;
-            world.observer.identified(self.index, id);
+            *self.index.entry_in(&mut world.observer.internals.identities) = id.0;
             let flags = process_flags(world.now(), self.index, &self.config);
             world.observer.internals.flags.push(flags);
         }

@@ -20,7 +20,6 @@ mod tests;
 mod world;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use detcd::config::{Archiving, STEP_KEYS_MAX};
 use detcd::id::{ClusterId, MemberId};
@@ -31,10 +30,10 @@ use detcd::storage::bolt::BoltOptions;
 use detcd::storage::wal::WalSettings;
 use detsim_client::Dialect;
 use detsim_hosts::clients::{Connections, Encoding};
-use detsim_hosts::disk::{DiskTimes, Maps, PageCache, VirtualDisk};
+use detsim_hosts::disk::{Maps, PageCache, VirtualDisk};
 use detsim_hosts::{CLIENTS, Testbed, host_of, with_kernel_capabilities};
-use detsim_kernel::HostId;
 use detsim_kernel::seed::{Draw, Stream};
+use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{LinkQuality, MessageClass};
@@ -78,10 +77,6 @@ pub struct Options {
     /// Each client connection encodes its requests in a way chosen at random, to imitate different
     /// client libraries. This needs `Wire::Bytes`.
     pub dialects: bool,
-    /// The shortest and the longest duration of background work, such as a large range.
-    pub work: (Duration, Duration),
-    /// How long disk operations take.
-    pub disk: DiskTimes,
     /// How logs are laid out.
     pub wal: WalSettings,
     /// How databases are laid out and transferred.
@@ -111,8 +106,6 @@ impl Options {
             wire: Wire::Messages,
             gateway: false,
             dialects: false,
-            work: (Duration::from_micros(10), Duration::from_micros(200)),
-            disk: DiskTimes::SSD,
             // Segments are smaller than etcd's 64 MB. In `build`, a script's options set the size.
             wal: WalSettings { segment_bytes: 4_000_000, ..WalSettings::ETCD },
             engine: BoltEngine::new(BoltOptions::ETCD).in_chunks_of(CHUNK_BYTES),
@@ -288,11 +281,9 @@ impl LoopWorld {
             Wire::Messages => Encoding::Typed,
             Wire::Bytes => Encoding::Bytes,
         };
-        let seed = options.seed;
-        let disk = options.disk;
         let link = options.links.clone();
         let settings =
-            detsim_kernel::Settings { seed, disk, window_bytes: options.tcp_window_bytes };
+            Settings { window_bytes: options.tcp_window_bytes, ..Settings::new(options.seed) };
         let connections = Connections::new(CLIENTS, encoding, options.client_window_bytes);
         let mut testbed = Testbed::new("loop", capabilities(), settings, link, connections);
         let Testbed { kernel, clients, .. } = &mut testbed;

@@ -39,6 +39,10 @@ pub const TERMINATED: i32 = 143;
 /// How long a name server takes to answer.
 const LOOKUP_TIME: Duration = Duration::from_millis(1);
 
+/// The shortest and the longest duration of background work, such as a large range.
+const WORK_TIME_MIN: Duration = Duration::from_micros(10);
+const WORK_TIME_MAX: Duration = Duration::from_micros(200);
+
 /// How often the node is stepped before the kernel has its turn again, as in the shell.
 const STEPS_PER_TURN_MAX: usize = 8;
 
@@ -233,8 +237,7 @@ impl Detcd {
             NodeAction::CloseLog => self.workers.run(world, Job::CloseLog, &mut self.node),
             NodeAction::Work(work) => {
                 // The work runs at once. Only its result waits for the simulated time to pass.
-                let (shortest, longest) = world.options.work;
-                let work_time = world.work.duration(shortest, longest);
+                let work_time = world.work.duration(WORK_TIME_MIN, WORK_TIME_MAX);
                 let disk = world.testbed.kernel.disk(host);
                 let (done, disk_time) = disk.meter(|| Input::WorkDone(Box::new(work.run())));
                 let task = Task::Deliver(Box::new(done));

@@ -177,10 +177,6 @@ impl<S: Simulator> World for HostedWorld<S> {
         self.inner.conclude(history);
     }
 
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        self.inner.backups()
-    }
-
     fn simulation(&self) -> Option<&dyn Simulation> {
         self.inner.simulation()
     }
@@ -200,6 +196,10 @@ impl<S: Simulator> Hosts for HostedWorld<S> {
         self.add_host(&name.0, host_address(member), Some(member));
         self.cluster.declare(&name.0);
         Ok(member)
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.inner.backups()
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

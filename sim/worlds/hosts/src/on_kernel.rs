@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use detsim_kernel::HostId;
-use detsim_language::fault::{Fault, Stall};
+use detsim_language::fault::Fault;
 use detsim_record::{Internals, MemberIndex};
-use detsim_world::{Backups, Exit, GuestProcess, World, WorldError, WorldEvent};
+use detsim_world::{Exit, GuestProcess, World, WorldError, WorldEvent};
 
 use crate::{CpuUsage, Event, Testbed};
 
@@ -42,8 +42,6 @@ pub trait OnKernel: World {
     fn killed(&mut self, member: MemberIndex, exit: Exit);
     /// Gives a host's process, if it has one, new entropy from the run's current branch.
     fn reseed(&mut self, member: MemberIndex);
-    /// See `World::backups`.
-    fn offline_tools(&mut self) -> Option<&mut dyn Backups>;
     /// See `Simulation::enter`.
     fn enter_generation(&mut self, member: MemberIndex, generation: usize);
     /// See `Simulation::internals`.
@@ -59,10 +57,6 @@ pub trait OnKernel: World {
     /// See `Simulation::quit`.
     fn quit_guest(&mut self, _host: MemberIndex) -> Option<String> {
         None
-    }
-    /// See `Faults::check_stall`.
-    fn check_stall_sites(&self, _stall: &Stall) -> Result<(), WorldError> {
-        Ok(())
     }
     /// The use of a host's processor; `None` unless it runs a process whose computing is modelled.
     fn cpu_usage(&self, _host: MemberIndex) -> Option<CpuUsage> {

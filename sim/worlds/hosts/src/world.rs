@@ -20,7 +20,6 @@ macro_rules! implement_world {
                 history.tcp_timeouts = self.testbed().tcp_timeouts();
             }
             fn now(&self) -> Time { self.testbed().now() }
-            fn backups(&mut self) -> Option<&mut dyn Backups> { self.offline_tools() }
             fn simulation(&self) -> Option<&dyn Simulation> { Some(self) }
             fn simulation_mut(&mut self) -> Option<&mut dyn Simulation> { Some(self) }
             fn advance(&mut self, until: Time) -> WorldEvent {
@@ -39,9 +38,6 @@ macro_rules! implement_world {
         impl$(<$inner: $crate::OnKernel>)? Faults for $world$(<$inner>)? {
             fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
                 $crate::faults::inject(self, fault)
-            }
-            fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
-                self.check_stall_sites(stall)
             }
             fn link_quality(&self) -> LinkQuality { self.testbed().link.clone() }
             fn effect_counts(&self, target: FaultTarget) -> EffectCounts {

@@ -332,10 +332,6 @@ pub trait World: Hosts + Faults + Clients {
     fn now(&self) -> Time;
     /// Advances time to the next event, but not past `until`.
     fn advance(&mut self, until: Time) -> WorldEvent;
-    /// Its offline tools, if it has [`Capability::Backups`].
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        None
-    }
     /// The world as a simulation, if it has [`Capability::VirtualTime`].
     fn simulation(&self) -> Option<&dyn Simulation> {
         None
@@ -388,6 +384,14 @@ pub trait Hosts {
     fn check_flags(&self, _launch: &Launch) -> Result<(), WorldError> {
         Ok(())
     }
+    /// Checks, before anything starts, that some server can be stalled like this.
+    ///
+    /// # Errors
+    ///
+    /// If no server has the function that the stall names.
+    fn check_stall(&self, _stall: &Stall) -> Result<(), WorldError> {
+        Ok(())
+    }
     /// Adds a host with an empty disk for a member. Returns the member's index.
     ///
     /// # Errors
@@ -401,6 +405,10 @@ pub trait Hosts {
     /// As `add_member`, and without [`Capability::Apps`].
     fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         Err(WorldError::Harness(format!("this world has no host for the application {}", name.0)))
+    }
+    /// Its offline tools, if it has [`Capability::Backups`].
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        None
     }
     /// The world's support for applications on members' hosts, if it has [`Capability::Sidecars`].
     fn sidecars(&mut self) -> Option<&mut dyn Sidecars> {
@@ -438,14 +446,6 @@ pub trait Faults {
     ///
     /// If the world lacks the capability, or the fault does not fit the state of its host.
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError>;
-    /// Checks, before anything starts, that some server can be stalled like this.
-    ///
-    /// # Errors
-    ///
-    /// If no server has the function that the stall names.
-    fn check_stall(&self, _stall: &Stall) -> Result<(), WorldError> {
-        Ok(())
-    }
     /// The quality of a healthy link between members.
     fn link_quality(&self) -> LinkQuality;
     /// The fault effects on a member or link so far; zero for effects that are not counted.

@@ -55,10 +55,6 @@ impl OnKernel for LoopWorld {
         }
     }
 
-    fn offline_tools(&mut self) -> Option<&mut dyn Backups> {
-        Some(self)
-    }
-
     fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
         self.shared.observer.enter_generation(member, generation);
     }
@@ -86,6 +82,10 @@ impl Hosts for LoopWorld {
         hosts.push(Host::default());
         self.processes.push(None);
         Ok(member)
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        Some(self)
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

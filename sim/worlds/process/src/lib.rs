@@ -445,10 +445,6 @@ impl World for ProcessWorld {
         }
         announce(event.at, &event.what);
     }
-
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        self.capabilities.has(Capability::Backups).then_some(self)
-    }
 }
 
 impl Hosts for ProcessWorld {
@@ -483,6 +479,10 @@ impl Hosts for ProcessWorld {
 
     fn add_app(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         self.add_host(name, Some(App::default()))
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.capabilities.has(Capability::Backups).then_some(self)
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

@@ -186,10 +186,6 @@ impl World for FakeWorld {
         event
     }
 
-    fn backups(&mut self) -> Option<&mut dyn Backups> {
-        None
-    }
-
     fn simulation(&self) -> Option<&dyn Simulation> {
         Some(self)
     }
@@ -212,6 +208,10 @@ impl Hosts for FakeWorld {
         self.names.push(name.clone());
         self.puppets.push(Puppet::default());
         Ok(MemberIndex(self.puppets.len() - 1))
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        None
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

@@ -89,10 +89,6 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
         }
     }
 
-    fn offline_tools(&mut self) -> Option<&mut dyn Backups> {
-        self.inner.offline_tools()
-    }
-
     fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
         self.inner.enter_generation(member, generation);
     }
@@ -109,10 +105,6 @@ impl<W: OnKernel> OnKernel for WithApps<W> {
     fn quit_guest(&mut self, host: MemberIndex) -> Option<String> {
         let Some(app) = self.apps.get_mut(&host) else { return self.inner.quit_guest(host) };
         Some(app.process.take()?.quit(&self.inner.testbed().kernel))
-    }
-
-    fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {
-        self.inner.check_stall_sites(stall)
     }
 
     fn cpu_usage(&self, host: MemberIndex) -> Option<CpuUsage> {
@@ -149,6 +141,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         }
     }
 
+    fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
+        self.inner.check_stall(stall)
+    }
+
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         self.inner.add_member(name)
     }
@@ -164,6 +160,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
 
     fn sidecars(&mut self) -> Option<&mut dyn Sidecars> {
         self.testbed().capabilities.has(Capability::Sidecars).then_some(self)
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.inner.backups()
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

@@ -9,18 +9,19 @@ use detsim_guest::protocol::{self, Processor, STDOUT};
 use detsim_hosts::clients::{FIRST_TOKEN, socket_of};
 use detsim_hosts::{Event, Task, host_of, resolve};
 use detsim_kernel::seed::Draw;
+use detsim_language::capability::Capability;
 use detsim_language::fault::{LinkQuality, Stall};
 use detsim_record::{
     Evidence, MemberIndex, MemberName, PerMember, RaftState, Release, SnapshotTransfer,
     StatusSample, Time,
 };
 use detsim_servers::{Flags, Place, Server, add_defaults, goroutines, log, tls, tool};
-use detsim_world::{Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
+use detsim_world::{Backups, Hosts, Launch, MemberStatus, World, WorldError, WorldEvent};
 use litemap::LiteMap;
 
 use super::log::HostLog;
 use super::monitor::{Monitor, Seen};
-use super::{LOOPBACK, SandboxWorld, failed};
+use super::{LOOPBACK, SandboxWorld, failed, stalls};
 use crate::process::{CERTIFICATES, CLIENT_PORT, Command, Ending, Process, Report};
 use crate::{cannot, symbols};
 
@@ -104,6 +105,10 @@ impl Hosts for SandboxWorld {
         detsim_servers::check_flags(&self.servers, launch).map_err(failed)
     }
 
+    fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {
+        stalls::check(stall, &self.servers)
+    }
+
     fn add_member(&mut self, name: &MemberName) -> Result<MemberIndex, WorldError> {
         let own = host_of(MemberIndex(self.members.len()));
         let remote = self.testbed.link.latency;
@@ -117,6 +122,10 @@ impl Hosts for SandboxWorld {
         self.testbed.kernel.disk(host_of(member)).enable_journal();
         self.members.push(Member::default());
         Ok(member)
+    }
+
+    fn backups(&mut self) -> Option<&mut dyn Backups> {
+        self.testbed.capabilities.has(Capability::Backups).then_some(self)
     }
 
     fn start(&mut self, member: MemberIndex, launch: &Launch) -> Result<(), WorldError> {

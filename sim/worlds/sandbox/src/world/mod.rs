@@ -20,13 +20,13 @@ use detsim_hosts::{
 use detsim_kernel::{HostId, Settings};
 use detsim_language::Script;
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality, Stall};
+use detsim_language::fault::{DiskFault, Fault, FaultEffect, LinkQuality};
 use detsim_record::{Evidence, Internals, MemberIndex, PerMember};
 use detsim_servers::tls::{self, NO_HTTP, Tls};
 use detsim_servers::{Server, ServerError};
 use detsim_spec::defects::Workaround;
 use detsim_world::options::{CpuCosts, Options};
-use detsim_world::{Backups, Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
+use detsim_world::{Exit, GuestProcess, Hosts, World, WorldError, WorldEvent};
 
 use self::members::Member;
 use self::observer::Observer;
@@ -237,10 +237,6 @@ impl OnKernel for SandboxWorld {
         }
     }
 
-    fn offline_tools(&mut self) -> Option<&mut dyn Backups> {
-        self.testbed.capabilities.has(Capability::Backups).then_some(self)
-    }
-
     fn enter_generation(&mut self, member: MemberIndex, generation: usize) {
         self.observer.enter(member, generation);
     }
@@ -280,10 +276,6 @@ impl OnKernel for SandboxWorld {
 
     fn quit_guest(&mut self, member: MemberIndex) -> Option<String> {
         Some(self.members[member].running.take()?.process.quit(&self.testbed.kernel))
-    }
-
-    fn check_stall_sites(&self, stall: &Stall) -> Result<(), WorldError> {
-        stalls::check(stall, &self.servers)
     }
 
     fn cpu_usage(&self, host: MemberIndex) -> Option<CpuUsage> {

@@ -99,7 +99,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
         match state {
             HostState::Any => {}
             HostState::Idle => testbed.need_unmounted(member)?,
-            HostState::Running if testbed.kernel.has_process(host_of(member)) => {}
+            HostState::Running if testbed.has_process(member) => {}
             // An application may have exited without the runner knowing yet.
             HostState::Running if testbed.hosts[member].is_app => return Ok(()),
             HostState::Running => {

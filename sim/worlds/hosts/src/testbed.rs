@@ -7,7 +7,7 @@ use std::hash::Hash;
 use std::time::Duration;
 
 use detsim_client::{Clients, Unreadable};
-use detsim_kernel::disk::{DiskUsage, OperationKind};
+use detsim_kernel::disk::{Disk, DiskUsage, OperationKind};
 use detsim_kernel::seed::Stream;
 use detsim_kernel::{HostId, Monotonic, Settings, net};
 use detsim_language::ast::Origin;
@@ -100,7 +100,7 @@ impl Testbed {
     /// See `Simulation::commit_in_wal`.
     pub fn commit_in_wal(&self, member: MemberIndex) -> Option<u64> {
         let mut wal = crate::wal::WalReader::default();
-        wal.read(self.kernel.disk(host_of(member)), &self.hosts[member].wal_dir);
+        wal.read(self.disk(member), &self.hosts[member].wal_dir);
         // The reader's commit index stays 0 if the WAL is missing or has no hard state.
         (wal.commit > 0).then_some(wal.commit)
     }
@@ -163,10 +163,41 @@ impl Testbed {
         HostUsage { cores, cpu_ns, sync_ns, iops_ns, bandwidth_ns, bytes, syncs, links }
     }
 
+    /// The disk of a host.
+    pub fn disk(&self, member: MemberIndex) -> &Disk {
+        self.kernel.disk(host_of(member))
+    }
+
+    /// Whether a process runs on a host.
+    pub fn has_process(&self, member: MemberIndex) -> bool {
+        self.kernel.has_process(host_of(member))
+    }
+
+    /// The incarnation of a host's latest process as records number it, from 0. The kernel counts
+    /// the processes that were started, and the host must have had one.
+    #[inline]
+    pub fn restart_count(&self, member: MemberIndex) -> u32 {
+        self.kernel.incarnation(host_of(member)) - 1
+    }
+
     /// The random stream of the process with this number on a host.
     pub fn entropy(&self, member: MemberIndex, incarnation: u32) -> Stream {
         let kind = if self.hosts[member].is_app { "app" } else { "member" };
         self.kernel.streams().stream(&format!("{kind}/{}/{incarnation}", self.names[member].0))
+    }
+
+    /// Ends a host's process in the kernel.
+    pub fn kill(&mut self, member: MemberIndex) {
+        self.kernel.kill(host_of(member));
+    }
+
+    /// Ends a host's process in the way that its crash point asks for.
+    pub fn crash(&mut self, member: MemberIndex) {
+        if self.hosts[member].crash_point.is_some_and(|point| point.power) {
+            self.kernel.power_off(host_of(member));
+        } else {
+            self.kill(member);
+        }
     }
 
     /// Reports that a process has ended at its crash point, and disarms that point. Returns the
@@ -192,7 +223,7 @@ impl Testbed {
     /// Fails if a process runs on a host, and so has its disk open.
     pub fn need_idle(&self, member: MemberIndex) -> Result<(), WorldError> {
         self.need_member(member)?;
-        let is_running = self.kernel.has_process(host_of(member));
+        let is_running = self.has_process(member);
         if is_running { Err(self.error(member, "is running: stop it first")) } else { Ok(()) }
     }
 
@@ -217,7 +248,7 @@ impl Testbed {
 
     /// The state of a member's disk.
     pub fn disk_state(&self, member: MemberIndex) -> DiskState {
-        let disk = self.kernel.disk(host_of(member));
+        let disk = self.disk(member);
         let errors = [
             (OperationKind::Read, DiskFault::ReadError),
             (OperationKind::Write, DiskFault::WriteError),
@@ -233,7 +264,7 @@ impl Testbed {
         if self.kernel.machine(host_of(host)) != host_of(host) {
             return Vec::new();
         }
-        let disk = self.kernel.disk(host_of(host));
+        let disk = self.disk(host);
         let mut files = Vec::new();
         let mut paths = disk.names("");
         while let Some(path) = paths.pop() {
@@ -269,7 +300,7 @@ impl Testbed {
 
     fn trace_disk(&self, member: MemberIndex) {
         if let Some(lines) = self.kernel.trace.lines() {
-            self.kernel.disk(host_of(member)).trace_to(member.0, lines.clone());
+            self.disk(member).trace_to(member.0, lines.clone());
         }
     }
 

@@ -105,9 +105,7 @@ impl LoopWorld {
                 observer.ledger.damaged(member)
             }
             // The jobs that still wait when the disk recovers are those that the hang has held up.
-            Fault::Disk(member, DiskFault::Recover)
-                if testbed.kernel.disk(host_of(member)).is_hung() =>
-            {
+            Fault::Disk(member, DiskFault::Recover) if testbed.disk(member).is_hung() => {
                 if let Some(Process::Detcd(detcd)) = &self.processes[member] {
                     detcd.count_hung_jobs(&mut testbed.kernel);
                 }

@@ -161,7 +161,7 @@ impl Shared {
 
     /// A handle to a member's disk for its current process.
     fn disk(&self, index: MemberIndex) -> VirtualDisk {
-        VirtualDisk::over(self.testbed.kernel.disk(host_of(index)).mount(), self.options.page_cache)
+        VirtualDisk::over(self.testbed.disk(index).mount(), self.options.page_cache)
     }
 
     /// The random seed of a member's current process.

@@ -133,7 +133,7 @@ impl LoopWorld {
             (_, Event::Crashed) => return self.crashed(index),
             (Process::Tool(result), Event::DiskDone(_)) => {
                 let result = std::mem::replace(result, Ok(()));
-                self.shared.testbed.kernel.kill(host_of(index));
+                self.shared.testbed.kill(index);
                 self.processes[index] = None;
                 let restored = WorldEvent::Restored { member: index, result };
                 return self.shared.testbed.happened.push_back(restored);
@@ -158,12 +158,7 @@ impl LoopWorld {
             End::Exit(exit) => self.exit(index, exit),
             End::Panic(reason) => self.panicked(index, reason),
             End::Crash => {
-                let testbed = &mut self.shared.testbed;
-                if testbed.hosts[index].crash_point.is_some_and(|point| point.power) {
-                    testbed.kernel.power_off(host_of(index));
-                } else {
-                    testbed.kernel.kill(host_of(index));
-                }
+                self.shared.testbed.crash(index);
                 self.crashed(index);
             }
         }
@@ -177,7 +172,7 @@ impl LoopWorld {
 
     /// Ends a process that has exited by itself, and reports the exit to the runner.
     fn exit(&mut self, index: MemberIndex, exit: Exit) {
-        self.shared.testbed.kernel.kill(host_of(index));
+        self.shared.testbed.kill(index);
         self.shared.testbed.fact(("exit", index, exit.code, &exit.reason));
         self.forget(index, exit.clone());
         self.shared.testbed.happened.push_back(WorldEvent::Exited { member: index, exit });

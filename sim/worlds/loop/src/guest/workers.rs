@@ -207,7 +207,7 @@ impl Workers {
 
     fn run_log_job(&mut self, world: &mut Shared, job: LogJob) -> Result<WorkerState, Failure> {
         let name = job.name();
-        let changes_before = self.disk_changes(world);
+        let changes_before = world.testbed.disk(self.index).changes();
         let log = self.log.as_mut().expect("a process opens its log before it writes");
         let done = log.perform(job)?;
         let lines = log.take_lines();
@@ -224,7 +224,7 @@ impl Workers {
         job: DatabaseJob,
     ) -> Result<WorkerState, Failure> {
         let name = job.name();
-        let changes_before = self.disk_changes(world);
+        let changes_before = world.testbed.disk(self.index).changes();
         self.abandoned_transfers += u64::from(matches!(job, DatabaseJob::Abandon(_)));
         let worker = self.database.as_mut().expect("a process opens its database before it writes");
         let done = worker.perform(job)?;
@@ -246,12 +246,7 @@ impl Workers {
         world.disk(self.index).names(&world.testbed.hosts[self.index].snap_dir)
     }
 
-    /// The number of writes, syncs and metadata operations on the member's disk so far.
-    fn disk_changes(&self, world: &Shared) -> u64 {
-        world.testbed.kernel.disk(host_of(self.index)).changes()
-    }
-
-    /// Records a job that has run. `changes_before` is the value of `disk_changes` before the job.
+    /// Records a job that has run. `changes_before` is the disk's count of changes before it.
     fn observe_job(
         &mut self,
         world: &mut Shared,
@@ -269,7 +264,7 @@ impl Workers {
             world.testbed.fact((name, self.index));
         }
         // A crash cannot leave a job half done that has not changed the disk.
-        if self.disk_changes(world) == changes_before {
+        if world.testbed.disk(self.index).changes() == changes_before {
             return;
         }
         let transition = self.transitions.note(lane, name);

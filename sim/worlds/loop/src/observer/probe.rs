@@ -7,7 +7,6 @@ use detcd::driver::node::Context;
 use detcd::id::{ClusterId, MemberId};
 use detcd::member::io::{Input, Note, Output, STEP_BUDGET};
 use detcd::member::{Member, RaftView};
-use detsim_hosts::host_of;
 use detsim_record::{
     FileStats, Held, LogStats, MemberIndex, OpId, ProcessFlags, RarePaths, ResourceSample,
     Retention, Time,
@@ -107,8 +106,7 @@ impl Probe {
             cluster,
             at: world.now(),
             member: self.index,
-            // The kernel's count includes the current process, but `Seen` counts from 0.
-            incarnation: world.testbed.kernel.incarnation(host_of(self.index)) - 1,
+            incarnation: world.testbed.restart_count(self.index),
             generation: world.observer.generation(self.index),
         })
     }
@@ -233,7 +231,7 @@ impl Probe {
             receipts: workers.held.receipts.max(queued.arriving as u64),
             ..workers.held
         };
-        let syncs = world.testbed.kernel.disk(host_of(self.index)).syncs();
+        let syncs = world.testbed.disk(self.index).syncs();
         world.observer.internals.measured.push(ResourceSample {
             at: seen.at,
             cluster: seen.cluster.0,

@@ -11,7 +11,7 @@ use std::time::Duration;
 use detsim_client::app::{self, Output, Stream};
 use detsim_client::tap::Taps;
 use detsim_guest::protocol::{CLAIMS, STDOUT};
-use detsim_hosts::{Event, OnKernel, host_of, member_on};
+use detsim_hosts::{Event, OnKernel, member_on};
 use detsim_language::capability::Capability;
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
@@ -205,7 +205,7 @@ impl<W: OnKernel> WithApps<W> {
             Report::Synced => return self.find_databases(host),
             Report::Stalled(..) => return,
             Report::Exited(status) => {
-                self.testbed_mut().kernel.kill(host_of(host));
+                self.testbed_mut().kill(host);
                 self.app(host).has_succeeded = status == Ending::Code(0);
                 self.reap(host);
                 let exit = status.into_exit(|| self.app(host).output.last_words());
@@ -215,7 +215,7 @@ impl<W: OnKernel> WithApps<W> {
             Report::Unsupported(what, stack) => {
                 let program = &self.app(host).process.as_ref().expect("it has reported").program;
                 let what = what + &symbols::place(program, &stack);
-                self.testbed_mut().kernel.kill(host_of(host));
+                self.testbed_mut().kill(host);
                 self.reap(host);
                 return self.happened.push_back(WorldEvent::Failed(self.unsupported(&what, host)));
             }

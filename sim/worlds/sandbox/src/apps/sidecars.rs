@@ -141,12 +141,12 @@ impl<W: OnKernel> WithApps<W> {
         let testbed = self.inner.testbed();
         // The directory of a running member's own database is not searched.
         let in_use = match self.apps[&app].on {
-            Some(member) if testbed.kernel.has_process(host_of(member)) => {
+            Some(member) if testbed.has_process(member) => {
                 Some(testbed.hosts[member].snap_dir.clone())
             }
             _ => None,
         };
-        let disk = testbed.kernel.disk(host_of(app)).clone();
+        let disk = testbed.disk(app).clone();
         let found = self.app(app).databases.find_new(&disk, in_use.as_deref());
         let stored = |(path, database)| AppEvent::Stored(format!("/{path}"), Box::new(database));
         self.queue_events(app, found.into_iter().map(stored).collect());
@@ -165,7 +165,7 @@ impl<W: OnKernel> WithApps<W> {
             ended.push(member);
         }
         // Only the processes that the kernel no longer has were ended by the power loss.
-        ended.retain(|host| !self.testbed().kernel.has_process(host_of(*host)));
+        ended.retain(|host| !self.testbed().has_process(*host));
         for host in ended {
             self.killed(host, killed(POWER_LOSS));
         }
@@ -219,7 +219,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
     }
 
     fn data_directory(&self, member: MemberIndex, launch: &Launch) -> Option<DataDirectory> {
-        disks::data_directory(self.testbed().kernel.disk(host_of(member)), launch)
+        disks::data_directory(self.testbed().disk(member), launch)
     }
 
     fn saved_database(&self, snapshot: &str) -> Option<Database> {
@@ -248,7 +248,7 @@ impl<W: OnKernel> Sidecars for WithApps<W> {
     }
 
     fn read_files(&self, at: &str, host: MemberIndex) -> Vec<(String, String)> {
-        let disk = self.testbed().kernel.disk(host_of(host));
+        let disk = self.testbed().disk(host);
         let inside = disk.names(&path(at)).into_iter().map(|name| format!("{at}/{name}"));
         let read = |file: String| {
             let bytes = disk.read_file(&path(&file)).ok()?;

@@ -3,9 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_hosts::{
-    CLIENTS, CpuUsage, Event, OnKernel, POWER_LOSS, Testbed, host_of, killed, member_on,
-};
+use detsim_hosts::{CLIENTS, CpuUsage, Event, OnKernel, POWER_LOSS, Testbed, killed, member_on};
 use detsim_kernel::HostId;
 use detsim_language::capability::Capability;
 use detsim_language::fault::{End, Fault, Stall};
@@ -154,7 +152,7 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.apps.entry(host).or_default();
         self.testbed_mut().hosts[host].is_app = true;
         // Applications rely on the journal of ext4, so they get it beside simulated members too.
-        self.testbed().kernel.disk(host_of(host)).enable_journal();
+        self.testbed().disk(host).enable_journal();
         Ok(host)
     }
 

@@ -4,7 +4,6 @@
 use std::path::Path;
 use std::time::Duration;
 
-use detsim_hosts::host_of;
 use detsim_language::ast::Origin;
 use detsim_language::fault::BackupDamage;
 use detsim_record::{Imported, MemberIndex, MemberName, Time};
@@ -38,7 +37,7 @@ impl Backups for SandboxWorld {
         // saves memory.
         let snapshot = self.testbed.snapshots.get(&restore.from)?;
         if snapshot.is_imported {
-            self.testbed.kernel.disk(host_of(member)).share_pages_with(snapshot.file);
+            self.testbed.disk(member).share_pages_with(snapshot.file);
         }
         Ok(())
     }

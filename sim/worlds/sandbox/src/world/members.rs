@@ -119,7 +119,7 @@ impl Hosts for SandboxWorld {
         let member = self.testbed.add_host(name, links)?;
         // etcd never syncs the directory of its first WAL segment, and relies on the file system's
         // journal instead.
-        self.testbed.kernel.disk(host_of(member)).enable_journal();
+        self.testbed.disk(member).enable_journal();
         self.members.push(Member::default());
         Ok(member)
     }
@@ -136,7 +136,7 @@ impl Hosts for SandboxWorld {
         let flag = |name: &str| effective.flag(name).unwrap_or_default();
         let endpoint = self.endpoint(member, &effective);
         // Record where the WAL and the snapshots are, for the observer and for disk faults.
-        let path = |name: &str| resolve(self.testbed.kernel.disk(host_of(member)), name);
+        let path = |name: &str| resolve(self.testbed.disk(member), name);
         let inside = |dir: &str| path(&format!("{}/member/{dir}", flag("data-dir")));
         let wal_dir = path(flag("wal-dir"));
         let wal = if wal_dir.is_empty() { inside("wal") } else { wal_dir };
@@ -171,7 +171,7 @@ impl Hosts for SandboxWorld {
             ..Command::default()
         };
         self.spawn(member, command, Some(monitor))?;
-        let incarnation = self.restart_count(member);
+        let incarnation = self.testbed.restart_count(member);
         self.observer.started(member, incarnation, &effective.flags);
         self.apply_stall(member)
     }
@@ -261,12 +261,6 @@ impl SandboxWorld {
             add_defaults(flags, defaults.clone());
         }
         effective
-    }
-
-    /// The incarnation of a host's latest process as records number it, from 0. The kernel counts
-    /// the processes that were started, and the host must have had one.
-    fn restart_count(&self, member: MemberIndex) -> u32 {
-        self.testbed.kernel.incarnation(host_of(member)) - 1
     }
 
     fn url(&self, member: MemberIndex, port: u16) -> String {
@@ -395,7 +389,7 @@ impl SandboxWorld {
             (Report::Exited(status), _) => self.exited(member, status),
             (Report::Unsupported(mut what, stack), _) => {
                 what += &symbols::place(&running.process.program, &stack);
-                self.testbed.kernel.kill(host_of(member));
+                self.testbed.kill(member);
                 self.reap(member);
                 let what = format!("{what}, for {}", self.testbed.names[member].0);
                 self.testbed.happened.push_back(WorldEvent::Failed(cannot(what)));
@@ -406,7 +400,7 @@ impl SandboxWorld {
     /// Stores a line of a host's log, and updates the monitor and the observer with what it shows.
     fn record_line(&mut self, member: MemberIndex, line: String) {
         let now = self.now();
-        let incarnation = self.restart_count(member);
+        let incarnation = self.testbed.restart_count(member);
         let host = &mut self.members[member];
         if let Some(Running { monitor: Some(monitor), role, .. }) = &mut host.running {
             if line.contains(READY) {
@@ -442,7 +436,7 @@ impl SandboxWorld {
     /// Ends a process that has exited, and tells the runner. The end of any tool is reported as
     /// `Restored`, whichever command it has run.
     fn exited(&mut self, member: MemberIndex, status: Ending) {
-        self.testbed.kernel.kill(host_of(member));
+        self.testbed.kill(member);
         let is_tool = self.members[member].runs_tool();
         self.reap(member);
         let printed = self.members[member].log.last_output();

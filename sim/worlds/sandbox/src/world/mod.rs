@@ -168,7 +168,7 @@ impl SandboxWorld {
 
     /// Shows the observer what a member's WAL holds now.
     fn read_wal(&mut self, member: MemberIndex) {
-        let disk = self.testbed.kernel.disk(host_of(member));
+        let disk = self.testbed.disk(member);
         let wal_dir = &self.testbed.hosts[member].wal_dir;
         self.observer.read_wal(self.now(), member, disk, wal_dir);
     }

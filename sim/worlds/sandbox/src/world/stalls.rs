@@ -194,12 +194,8 @@ impl SandboxWorld {
     /// Handles `Task::Crash`, which is due at the start or the end of the chosen stall. A crash
     /// point whose count is not 0 has replaced the one that scheduled the task, so nothing happens.
     pub(super) fn crash_at_stall(&mut self, member: MemberIndex) {
-        if let Some(CrashPoint { count: 0, power, .. }) = self.testbed.hosts[member].crash_point {
-            if power {
-                self.testbed.kernel.power_off(host_of(member));
-            } else {
-                self.testbed.kernel.kill(host_of(member));
-            }
+        if let Some(CrashPoint { count: 0, .. }) = self.testbed.hosts[member].crash_point {
+            self.testbed.crash(member);
             self.handle(member, detsim_hosts::Event::Crashed);
         }
     }

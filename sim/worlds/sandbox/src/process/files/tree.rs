@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use detcd::storage::disk::join;
 use detsim_guest::abi::*;
 use detsim_guest::protocol::{Entry, Status};
 use detsim_kernel::disk::{Attributes, Disk, Metadata, digest};
@@ -80,10 +81,6 @@ pub struct Tree {
 /// The directory and the last name of a path.
 pub fn split(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
-}
-
-fn join(directory: &str, name: &str) -> String {
-    if directory.is_empty() { name.to_owned() } else { format!("{directory}/{name}") }
 }
 
 /// Joins a name to a directory and normalizes the result, without following symbolic links.

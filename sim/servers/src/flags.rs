@@ -7,7 +7,7 @@ pub use detsim_settings::Flags;
 use detsim_world::Launch;
 
 use crate::ServerError::Unsupported;
-use crate::{Server, ServerError, ask, choose};
+use crate::{Server, ServerError, ask};
 
 const FEATURE_GATES: &str = "feature-gates";
 /// The prefix of a flag's name until the flag becomes stable.
@@ -65,16 +65,6 @@ pub fn add_defaults(flags: &mut Flags, defaults: impl IntoIterator<Item = (&'sta
 /// Formats flags as command-line arguments: `--name=value`.
 pub fn arguments(flags: &[(String, String)]) -> Vec<String> {
     flags.iter().map(|(name, value)| format!("--{name}={value}")).collect()
-}
-
-/// Checks that the server that a launch selects supports the launch's flags.
-///
-/// # Errors
-///
-/// Fails if there is no such server, or if [`Server::flags`] fails. Flags that are not translated
-/// are not probed, and are left for the server to reject.
-pub fn check_flags(servers: &[Server], launch: &Launch) -> Result<(), ServerError> {
-    choose(servers, launch)?.flags(launch).map(drop)
 }
 
 impl Server {

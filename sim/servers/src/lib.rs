@@ -19,7 +19,7 @@ use detsim_world::WorldError;
 use thiserror::Error;
 
 pub use self::checksum::sha256;
-pub use self::flags::{Flags, Place, add_defaults, arguments, check_flags};
+pub use self::flags::{Flags, Place, add_defaults, arguments};
 pub use self::obtain::{is_release, obtain, obtain_tools};
 pub use self::server::{Server, choose, identify};
 

@@ -102,7 +102,8 @@ impl Hosts for SandboxWorld {
     }
 
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
-        detsim_servers::check_flags(&self.servers, launch).map_err(failed)
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        server.flags(launch).map(drop).map_err(failed)
     }
 
     fn check_stall(&self, stall: &Stall) -> Result<(), WorldError> {

@@ -5,8 +5,8 @@ mod issued;
 mod session;
 mod trust;
 
-pub use issued::{Client, Identity, pem};
-pub use session::{Session, Tls};
+pub use issued::pem;
+pub use session::{Client, Identity, Session, Tls};
 
 /// Why a world with TLS lacks the capability `http`.
 pub const NO_HTTP: &str = "with TLS, its clients negotiate HTTP/2";

@@ -3,6 +3,7 @@
 //! Nothing here is secret or random, so that a handshake has the same bytes in every run. The one
 //! exception is [`Tls::of_client`], which is for clusters that detsim did not start.
 
+use std::error::Error;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::{Arc, LazyLock};
@@ -22,9 +23,12 @@ use rustls::crypto::{
     ActiveKeyExchange, CryptoProvider, GetRandomFailed, SecureRandom, SharedSecret,
     SupportedKxGroup,
 };
-use rustls::pki_types::{PrivateKeyDer, ServerName};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::time_provider::{DefaultTimeProvider, TimeProvider};
 use rustls::{ClientConfig, ClientConnection, NamedGroup, PeerMisbehaved, RootCertStore};
 
+use super::trust::AcceptAnyCertificate;
 use super::{AUTHORITY, CERTIFICATE, KEY};
 
 /// The shared certificate is valid for the addresses of this many simulated hosts.
@@ -39,12 +43,40 @@ pub struct Tls {
     config: Arc<ClientConfig>,
 }
 
+/// A certificate with its private key.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    /// The certificate as PEM.
+    pub certificate: String,
+    /// The private key as PEM.
+    pub key: String,
+}
+
+/// The TLS credentials that a scenario has given its clients, as PEM.
+#[derive(Clone, Debug, Default)]
+pub struct Client {
+    /// The certificate that clients present, and its key.
+    pub identity: Option<Identity>,
+    /// The authorities that clients trust. If this is empty, they accept every certificate.
+    pub trusted: String,
+}
+
+/// A wall clock that stands still, which is close enough for one handshake.
+#[derive(Debug)]
+struct StoppedClock(Duration);
+
+impl TimeProvider for StoppedClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        Some(UnixTime::since_unix_epoch(self.0))
+    }
+}
+
 /// The client side of a connection.
 #[derive(Debug)]
 pub struct Session(Box<ClientConnection>);
 
 /// Cryptography that uses no random numbers.
-pub(super) fn provider() -> Arc<CryptoProvider> {
+fn provider() -> Arc<CryptoProvider> {
     let usual = rustls::crypto::aws_lc_rs::default_provider();
     CryptoProvider { secure_random: &Fixed, kx_groups: vec![&Fixed], ..usual }.into()
 }
@@ -57,7 +89,7 @@ fn subject(organization: &str) -> CertificateParams {
 }
 
 /// An Ed25519 key, whose signatures need no random numbers (RFC 8032).
-pub(super) fn key(seed: &[u8; 32]) -> Result<KeyPair, Box<dyn std::error::Error>> {
+pub(super) fn key(seed: &[u8; 32]) -> Result<KeyPair, Box<dyn Error>> {
     Ok(Ed25519KeyPair::from_seed_unchecked(seed)?.to_pkcs8v1()?.as_ref().try_into()?)
 }
 
@@ -117,7 +149,7 @@ impl Tls {
         &TLS
     }
 
-    fn generate() -> Result<Tls, Box<dyn std::error::Error>> {
+    fn generate() -> Result<Tls, Box<dyn Error>> {
         let mut authority = subject("detsim CA");
         let mut leaf = subject("detsim");
         authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -133,16 +165,9 @@ impl Tls {
         let files =
             [(AUTHORITY, root.pem()), (CERTIFICATE, leaf.pem()), (KEY, leaf_key.serialize_pem())];
 
-        let mut roots = RootCertStore::empty();
-        roots.add(root.der().clone())?;
-        let private_key = PrivateKeyDer::Pkcs8(leaf_key.serialize_der().into());
-        let mut config = ClientConfig::builder_with_provider(provider())
-            .with_safe_default_protocol_versions()?
-            .with_root_certificates(roots)
-            .with_client_auth_cert(vec![leaf.der().clone()], private_key)?;
-        config.alpn_protocols = vec![b"h2".to_vec()];
-        // Runs share the configuration, so session tickets would leak from one run into the next.
-        config.resumption = Resumption::disabled();
+        let identity = Identity { certificate: leaf.pem(), key: leaf_key.serialize_pem() };
+        let client = Client { identity: Some(identity), trusted: root.pem() };
+        let config = client.config(Arc::new(DefaultTimeProvider), "h2")?;
         Ok(Tls { files: files.into(), config: Arc::new(config) })
     }
 
@@ -177,6 +202,45 @@ impl Connector for Tls {
     /// clock, and offers only HTTP/2: see [`NO_HTTP`](super::NO_HTTP).
     fn connect(&self, _host: &str, _now: Duration, _protocol: &str) -> Box<dyn Encryption> {
         Box::new(self.session())
+    }
+}
+
+impl Connector for Client {
+    /// Panics if a field was not made by [`pem`](super::pem).
+    fn connect(&self, host: &str, now: Duration, protocol: &str) -> Box<dyn Encryption> {
+        let clock = Arc::new(StoppedClock(now));
+        let config = self.config(clock, protocol).expect("these are our own certificates");
+        Box::new(Session::new(Arc::new(config), host))
+    }
+}
+
+impl Client {
+    fn config(
+        &self,
+        clock: Arc<dyn TimeProvider>,
+        protocol: &str,
+    ) -> Result<ClientConfig, Box<dyn Error>> {
+        let mut roots = RootCertStore::empty();
+        for authority in CertificateDer::pem_slice_iter(self.trusted.as_bytes()) {
+            roots.add(authority?)?;
+        }
+        let builder = ClientConfig::builder_with_details(provider(), clock);
+        let builder = builder.with_safe_default_protocol_versions()?.with_root_certificates(roots);
+        let mut config = match &self.identity {
+            Some(Identity { certificate, key }) => builder.with_client_auth_cert(
+                vec![CertificateDer::from_pem_slice(certificate.as_bytes())?],
+                PrivateKeyDer::from_pem_slice(key.as_bytes())?,
+            )?,
+            None => builder.with_no_client_auth(),
+        };
+        if self.trusted.is_empty() {
+            let verifier = AcceptAnyCertificate(provider().signature_verification_algorithms);
+            config.dangerous().set_certificate_verifier(Arc::new(verifier));
+        }
+        config.alpn_protocols = vec![protocol.into()];
+        // Runs may share a configuration, so session tickets would leak from one into the next.
+        config.resumption = Resumption::disabled();
+        Ok(config)
     }
 }
 

@@ -41,6 +41,18 @@ pub struct Evidence {
     pub directory: Option<Directory>,
 }
 
+impl Evidence {
+    /// Adds the log of the next member, and those of its servers that are not listed yet.
+    pub fn add_log(&mut self, log: MemberLog) {
+        for server in &log.servers {
+            if !self.servers.contains(server) {
+                self.servers.push(server.clone());
+            }
+        }
+        self.logs.push(log);
+    }
+}
+
 /// A stall of one thread of a sandboxed server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ThreadStall {

@@ -52,20 +52,10 @@ impl ProcessWorld {
                 }
             }
             let servers = member.servers.clone();
-            for server in &servers {
-                add_once(&mut evidence.servers, server);
-            }
-            evidence.logs.push(MemberLog { servers, dropped, lines: lines.into() });
+            evidence.add_log(MemberLog { servers, dropped, lines: lines.into() });
         }
         evidence.roles.sort_by_key(|state| state.at);
         evidence
-    }
-}
-
-/// Appends a name unless it is there.
-pub fn add_once(names: &mut Vec<String>, name: &str) {
-    if !names.iter().any(|known| known == name) {
-        names.push(name.to_owned());
     }
 }
 

@@ -6,9 +6,7 @@ use detsim_record::MemberIndex;
 use detsim_servers::{Flags, Place, Server, add_defaults, tls};
 use detsim_world::{Hosts, Launch, WorldError};
 
-use super::{
-    CERTIFICATES, ProcessWorld, confine, direct_endpoint, evidence, public_endpoint, server_error,
-};
+use super::{CERTIFICATES, ProcessWorld, confine, direct_endpoint, public_endpoint, server_error};
 
 impl ProcessWorld {
     /// Starts the server of a member that does not run.
@@ -35,7 +33,9 @@ impl ProcessWorld {
         }
         confine::create_log_directories(&flags)?;
         starting.host.start(&program, &arguments, confine::variables(launch)?)?;
-        evidence::add_once(&mut starting.servers, &version);
+        if !starting.servers.contains(&version) {
+            starting.servers.push(version);
+        }
         starting.wal_dir = wal.unwrap_or_else(|| data.join("member/wal"));
         starting.snap_dir = data.join("member/snap");
         starting.identity = None;

@@ -230,12 +230,7 @@ impl Hosts for SandboxWorld {
         self.free_members();
         let mut evidence = std::mem::take(&mut self.evidence);
         for Member { log, servers, .. } in self.members.iter_mut().map(std::mem::take) {
-            for server in &servers {
-                if !evidence.servers.contains(server) {
-                    evidence.servers.push(server.clone());
-                }
-            }
-            evidence.logs.push(log.into_record(servers));
+            evidence.add_log(log.into_record(servers));
         }
         evidence
     }

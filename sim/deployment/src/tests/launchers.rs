@@ -355,3 +355,13 @@ fn an_invented_member_gets_an_unused_name() {
     });
     assert_eq!(names, "e2 e3 e4");
 }
+
+/// A Pod that runs the member `a`. Further keys of its `spec` can be appended.
+const BARE_POD: &str = "kind: Pod\nmetadata: {name: a}\nspec:\n  \
+                        containers: [{image: etcd, command: [etcd, --name=a]}]\n";
+
+#[test]
+fn a_deployment_of_another_program_does_not_hide_a_pod() {
+    let other = "kind: Deployment\nspec: {template: {spec: {containers: [{image: nginx}]}}}\n";
+    assert_has(&read(&format!("{BARE_POD}---\n{other}")), &["cluster a\n"]);
+}

@@ -9,6 +9,8 @@ mod services;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use serde_json::Value;
+
 use self::objects::Object;
 use self::pod::Pod;
 use super::Reader;
@@ -25,22 +27,27 @@ const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationCo
 /// More replicas than this are refused, because no real etcd cluster is that large.
 const REPLICAS_MAX: u64 = 9;
 
+/// The first container of a workload that runs etcd. One that is named `etcd` is preferred.
+fn etcd_container(workload: &Object) -> Option<&Value> {
+    // The list is reversed, because `max_by_key` returns the last of equals.
+    let containers = items(&workload.pod()["spec"]["containers"]).iter().rev();
+    containers
+        .filter(|container| is_etcd(container))
+        .max_by_key(|container| container["name"] == "etcd")
+}
+
 impl Reader<'_> {
     /// Reads the members of all workloads among these objects. Fails if there are objects, but none
     /// runs etcd, or if a workload has no replicas or too many.
     pub(super) fn kubernetes(&mut self, all: &[Object]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
-        let has_controller =
-            all.iter().any(|object| object.is("StatefulSet") || object.is("Deployment"));
+        let has_controller = all.iter().any(|object| {
+            (object.is("StatefulSet") || object.is("Deployment"))
+                && etcd_container(object).is_some()
+        });
         for owner in all.iter().filter(|object| WORKLOADS.iter().any(|kind| object.is(kind))) {
-            // Take the first container that runs etcd, and prefer one that is named `etcd`.
-            // The list is reversed, because `max_by_key` returns the last of equals.
-            let containers = items(&owner.pod()["spec"]["containers"]).iter().rev();
-            let container = containers
-                .filter(|container| is_etcd(container))
-                .max_by_key(|container| container["name"] == "etcd");
-            let Some(container) = container else { continue };
-            // If the files have a controller, a bare Pod is either one of its replicas or a client.
+            let Some(container) = etcd_container(owner) else { continue };
+            // If a controller runs etcd, a bare Pod is either one of its replicas or a client.
             if has_controller && owner.is("Pod") {
                 continue;
             }

@@ -365,3 +365,16 @@ fn a_deployment_of_another_program_does_not_hide_a_pod() {
     let other = "kind: Deployment\nspec: {template: {spec: {containers: [{image: nginx}]}}}\n";
     assert_has(&read(&format!("{BARE_POD}---\n{other}")), &["cluster a\n"]);
 }
+
+#[test]
+fn the_restart_policy_of_a_pod_is_read() {
+    for (policy, restart) in
+        [("Never", "None"), ("OnFailure", "Some(OnFailure)"), ("Always", "Some(Always)")]
+    {
+        let text = format!("{BARE_POD}  restartPolicy: {policy}\n");
+        let found = with_files(1, &[("e", &text)], |request| {
+            format!("{:?}", Deployment::read(request).unwrap().members[0].launcher.restart)
+        });
+        assert_eq!(found, restart);
+    }
+}

@@ -124,8 +124,11 @@ impl Reader<'_> {
             && pod.all.iter().all(|object| object.is("Pod"))
             && pod.has_host_network();
         member.launcher.kind = if is_static { LauncherKind::StaticPod } else { LauncherKind::Pod };
-        member.launcher.restart =
-            (pod.spec()["restartPolicy"] != "Never").then_some(Restart::Always);
+        member.launcher.restart = match pod.spec()["restartPolicy"].as_str() {
+            Some("Never") => None,
+            Some("OnFailure") => Some(Restart::OnFailure),
+            _ => Some(Restart::Always),
+        };
         member.launcher.stop_timeout =
             pod.spec()["terminationGracePeriodSeconds"].as_u64().map(Duration::from_secs);
         member.launcher.probes = ["livenessProbe", "startupProbe"]

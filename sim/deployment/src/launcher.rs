@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use detsim_language::value::{quoted, show_duration};
+use detsim_record::is_linearizable_health_check;
 
 use crate::{Edit, Place, Setting};
 
@@ -113,8 +114,7 @@ impl Probe {
 
     /// Whether the probe fails while the cluster has no quorum.
     pub fn needs_quorum(&self) -> bool {
-        ["/health", "/readyz"].iter().any(|path| self.path.starts_with(path))
-            && !self.path.contains("serializable=true")
+        is_linearizable_health_check(&self.path)
     }
 
     fn statement(&self, host: &str) -> String {

@@ -378,3 +378,25 @@ fn the_restart_policy_of_a_pod_is_read() {
         assert_eq!(found, restart);
     }
 }
+
+#[test]
+fn a_probe_needs_a_quorum_only_if_it_makes_a_linearizable_read() {
+    for (path, expected) in [
+        ("/health?exclude=NOSPACE", "true"),
+        ("/health?serializable=true", "false"),
+        ("/readyz?serializable=true", "true"),
+        ("/readyz?exclude=linearizable_read", "false"),
+        ("/readyz/serializable_read", "false"),
+    ] {
+        let text = format!(
+            "kind: Pod\nspec:\n  containers:\n  - image: etcd\n    \
+             command: [etcd, --name=a, '--listen-metrics-urls=http://0.0.0.0:2381']\n    \
+             livenessProbe: {{httpGet: {{path: '{path}', port: 2381}}}}\n"
+        );
+        let found = with_files(1, &[("e", &text)], |request| {
+            let deployment = Deployment::read(request).unwrap();
+            deployment.members[0].launcher.probes[0].needs_quorum().to_string()
+        });
+        assert_eq!(found, expected, "{path}");
+    }
+}

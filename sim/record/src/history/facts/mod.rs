@@ -26,7 +26,7 @@ pub use self::latency::event_latencies;
 pub use self::leaders::Leadership;
 pub use self::outages::{Outage, OutageSummary, outages};
 pub use self::processes::{DataChange, Downtime, NewData, Processes, Shutdown, Uptime};
-pub use self::requests::RequestClass;
+pub use self::requests::{RequestClass, is_linearizable_health_check};
 use crate::{FaultKind, MemberIndex, NemesisEvent, Time};
 
 /// The nemesis events of a run, in order. It is used like a vector. Its facts are computed when

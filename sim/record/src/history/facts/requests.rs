@@ -2,6 +2,18 @@
 
 use crate::{Call, Txn, TxnOp};
 
+/// Whether the target of an HTTP request, such as `/readyz?verbose`, is a health check that
+/// includes a linearizable read. Such a check passes only while the member has a quorum.
+pub fn is_linearizable_health_check(target: &str) -> bool {
+    let (path, query) = target.split_once('?').unwrap_or((target, ""));
+    let opt_out = match path {
+        "/health" => "serializable=true",
+        "/readyz" | "/readyz/linearizable_read" => "exclude=linearizable_read",
+        _ => return false,
+    };
+    query.split('&').all(|parameter| parameter != opt_out)
+}
+
 /// A class of requests whose performance can be measured.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)]

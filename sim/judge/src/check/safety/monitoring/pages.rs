@@ -1,6 +1,6 @@
 //! Checks the health endpoints of members, and their other HTTP pages except for the metrics.
 
-use detsim_record::{Body, Call, Operation, RaftState, Rule};
+use detsim_record::{Body, Call, Operation, RaftState, Rule, is_linearizable_health_check};
 
 use crate::check::report::Report;
 use crate::check::support::probes::{Probe, split_target};
@@ -46,7 +46,7 @@ pub(super) fn check_health(request: &Operation, states: &[&RaftState], report: &
         let text = format!("{path} returned status 200 with the unexpected body {body:?}");
         report.find_in(Rule::WrongPage, &[request], text);
     }
-    if !needs_leader(path) || states.is_empty() {
+    if !is_linearizable_health_check(path) || states.is_empty() {
         return;
     }
     report.count(&[Rule::HealthyWithoutLeader], 1);
@@ -56,16 +56,6 @@ pub(super) fn check_health(request: &Operation, states: &[&RaftState], report: &
              during the request"
         );
         report.find_in(Rule::HealthyWithoutLeader, &[request], text);
-    }
-}
-
-/// Whether a health check includes a linearizable read.
-fn needs_leader(target: &str) -> bool {
-    let (path, settings) = split_target(target);
-    match path {
-        "/health" => !settings.contains(&"serializable=true"),
-        "/readyz" | "/readyz/linearizable_read" => !settings.contains(&"exclude=linearizable_read"),
-        _ => false,
     }
 }
 

@@ -13,7 +13,10 @@ pub enum Volume {
     /// Storage that survives no end of the member's process: a `tmpfs`, or the files of a container
     /// that is replaced at each start.
     Memory,
-    /// Persistent storage whose contents detsim cannot see, such as a volume claim or a secret.
+    /// A volume claim template that requests this many bytes.
+    Claim(u64),
+    /// Any other persistent storage whose contents detsim cannot see, such as a claim of unknown
+    /// size or a secret.
     Other,
 }
 
@@ -42,8 +45,6 @@ pub struct Container {
     pub is_colocated: bool,
     /// Whether the image starts etcd through its own scripts, as Bitnami's image does.
     pub has_scripts: bool,
-    /// The size in bytes of each volume claim, with the directory at which it is mounted.
-    pub capacities: Vec<(String, u64)>,
     pub published: Vec<Published>,
 }
 
@@ -80,7 +81,7 @@ impl Container {
         }
     }
 
-    /// The volume that holds a path, and the rest of that path.
+    /// The innermost volume that holds a path, and the rest of that path.
     pub fn mount_of(&self, path: &str) -> Option<(&Volume, PathBuf)> {
         let path = self.working_dir.join(path);
         let holding = self.mounts.iter().filter(|(at, _)| path.starts_with(at));
@@ -115,7 +116,7 @@ impl Container {
             Volume::Scratch | Volume::Memory => {
                 Some(Volatile { why, at_restart: true, at_power_loss: *volume == Volume::Memory })
             }
-            Volume::Other => None,
+            Volume::Claim(_) | Volume::Other => None,
         }
     }
 }

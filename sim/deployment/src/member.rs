@@ -12,7 +12,7 @@ use detsim_settings::{Flags, keys_of, value_of};
 use serde_json::{Map, Value};
 
 use crate::access::Access;
-use crate::container::{Container, Volatile};
+use crate::container::{Container, Volatile, Volume};
 use crate::files::Text;
 use crate::stand_ins::{Certificate, Side, Trusted};
 use crate::{Edit, Launcher, Origin, Place, Setting, Source, distinct, for_each_string, url};
@@ -127,8 +127,10 @@ impl Member {
     /// The size in bytes of the volume that holds the data directory, if it is known.
     pub fn capacity(&self) -> Option<u64> {
         let data = self.get("data-dir")?;
-        let claims = &self.container.as_ref()?.capacities;
-        claims.iter().find(|(at, _)| Path::new(&data).starts_with(at)).map(|(_, bytes)| *bytes)
+        match self.container.as_ref()?.mount_of(&data)? {
+            (Volume::Claim(bytes), _) => Some(*bytes),
+            _ => None,
+        }
     }
 
     /// The path on the host of the directory that a flag names, if a container mounts it from

@@ -90,7 +90,6 @@ fn container_of(service: &Value) -> Container {
         working_dir: service["working_dir"].as_str().unwrap_or("/").into(),
         network,
         is_colocated: service["deploy"]["placement"].is_null(),
-        capacities: Vec::new(),
         published: items(&service["ports"]).iter().filter_map(published).collect(),
         has_scripts: plain(&service["image"]).contains("bitnami")
             && service["entrypoint"].is_null(),

@@ -73,7 +73,6 @@ fn a_relative_volume_is_looked_up_on_the_simulated_host() {
         network: Network::Host,
         is_colocated: false,
         has_scripts: false,
-        capacities: Vec::new(),
         published: Vec::new(),
     };
     let place = Place { file: "/simulated/compose.yaml".to_owned(), line: 1 };
@@ -399,4 +398,25 @@ fn a_probe_needs_a_quorum_only_if_it_makes_a_linearizable_read() {
         });
         assert_eq!(found, expected, "{path}");
     }
+}
+
+/// A StatefulSet whose data is in a claim of 8 GiB, which is mounted within the volume `outer`.
+fn set_with_nested_claim(volumes: &str, more_templates: &str) -> String {
+    format!(
+        "kind: StatefulSet\nmetadata: {{name: a}}\nspec:\n  replicas: 2\n  \
+         volumeClaimTemplates:\n  - metadata: {{name: inner}}\n    \
+         spec: {{resources: {{requests: {{storage: 8Gi}}}}}}\n{more_templates}  \
+         template:\n    spec:\n      volumes: [{volumes}]\n      containers:\n      \
+         - image: etcd\n        command: [etcd, --data-dir=/db/data]\n        \
+         volumeMounts: [{{name: outer, mountPath: /db}}, {{name: inner, mountPath: /db/data}}]\n"
+    )
+}
+
+#[test]
+fn the_capacity_is_that_of_the_innermost_claim() {
+    let outer = "  - metadata: {name: outer}\n    spec: {resources: {requests: {storage: 1Gi}}}\n";
+    let found = with_files(1, &[("e", &set_with_nested_claim("", outer))], |request| {
+        format!("{:?}", Deployment::read(request).unwrap().understood[0].capacity())
+    });
+    assert_eq!(found, "Some(8589934592)");
 }

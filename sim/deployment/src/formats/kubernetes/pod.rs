@@ -236,19 +236,15 @@ impl Pod<'_> {
                 (Some(path), _) => Volume::Host(path.into()),
                 (_, Some(empty)) if empty["medium"] == "Memory" => Volume::Memory,
                 (_, Some(_)) => Volume::Scratch,
-                _ => Volume::Other,
+                _ => {
+                    let size = spec["spec"]["resources"]["requests"]["storage"].as_str();
+                    size.and_then(bytes).map_or(Volume::Other, Volume::Claim)
+                }
             };
             (plain(&mount["mountPath"]), volume)
         });
-        let capacity = |(mount, claim): (&Value, &Value)| {
-            Some((
-                plain(&mount["mountPath"]),
-                bytes(claim["spec"]["resources"]["requests"]["storage"].as_str()?)?,
-            ))
-        };
         Container {
             mounts: mounts.collect(),
-            capacities: self.mounts().filter_map(capacity).collect(),
             published: Vec::new(),
             // The kubelet creates a new container for each start.
             root: Volume::Memory,

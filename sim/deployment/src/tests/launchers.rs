@@ -420,3 +420,12 @@ fn the_capacity_is_that_of_the_innermost_claim() {
     });
     assert_eq!(found, "Some(8589934592)");
 }
+
+#[test]
+fn a_shared_claim_does_not_hold_a_volume_that_is_mounted_within_it() {
+    let text = set_with_nested_claim("{name: outer, persistentVolumeClaim: {claimName: c}}", "");
+    let problems = with_files(1, &[("e", &text)], |request| {
+        format!("{:?}", Deployment::read(request).unwrap().problems)
+    });
+    assert!(!problems.contains("in the claim c"), "{problems}");
+}

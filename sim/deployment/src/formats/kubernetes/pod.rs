@@ -180,11 +180,14 @@ impl Pod<'_> {
     /// The name of the volume claim that holds a path, if all replicas share the same directory
     /// there.
     pub fn shared_claim(&self, path: &str) -> Option<&str> {
-        let holds = |(mount, _): &(&Value, &Value)| {
-            Path::new(path).starts_with(plain(&mount["mountPath"]))
-                && mount["subPathExpr"].is_null()
-        };
-        let (_, volume) = self.mounts().find(holds)?;
+        let directory = |mount: &Value| plain(&mount["mountPath"]);
+        let holding =
+            self.mounts().filter(|(mount, _)| Path::new(path).starts_with(directory(mount)));
+        let (mount, volume) = holding.max_by_key(|(mount, _)| directory(mount).len())?;
+        // With `subPathExpr`, each replica can have its own directory within the claim.
+        if !mount["subPathExpr"].is_null() {
+            return None;
+        }
         volume["persistentVolumeClaim"]["claimName"].as_str()
     }
 

@@ -5,6 +5,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 
+use detcd_config::DEFAULT_CLUSTER_TOKEN;
 use detsim_language::flags::is_flag;
 
 use crate::access::ReadOnly;
@@ -376,7 +377,8 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
     let token = "initial-cluster-token";
     let are_founders = !member.joins() && !other.joins();
-    if are_founders && member.get(token) != other.get(token) {
+    let token_of = |member: &Member| member.get(token).unwrap_or(DEFAULT_CLUSTER_TOKEN.into());
+    if are_founders && token_of(member) != token_of(other) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);
         return Some(

@@ -429,3 +429,18 @@ fn a_shared_claim_does_not_hold_a_volume_that_is_mounted_within_it() {
     });
     assert!(!problems.contains("in the claim c"), "{problems}");
 }
+
+#[test]
+fn an_unset_cluster_token_equals_the_default() {
+    let command = |name: &str, flags: &str| {
+        format!(
+            "etcd --name {name} --initial-advertise-peer-urls http://{name}:2380 \
+             --initial-cluster a=http://a:2380,b=http://b:2380 {flags}"
+        )
+    };
+    for (token, differs) in [("etcd-cluster", false), ("other", true)] {
+        let second = command("b", &format!("--initial-cluster-token {token}"));
+        let printed = of_files(2, &[("a.sh", &command("a", "")), ("b.sh", &second)]);
+        assert_eq!(printed.contains("token differs"), differs, "{printed}");
+    }
+}

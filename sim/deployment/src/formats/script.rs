@@ -52,6 +52,21 @@ impl Scope {
         }
     }
 
+    /// Applies the arguments of `set`, of which only `-a` and its long form `-o allexport` matter.
+    fn set_options(&mut self, arguments: &[String]) {
+        // Options can be combined, as in `-ea`, and `+` turns them off. `--` ends them.
+        let mut options = "";
+        for word in arguments.iter().take_while(|word| *word != "--") {
+            let is_options = word.starts_with(['-', '+']);
+            if is_options {
+                options = word;
+            }
+            if (is_options && word.contains('a')) || word == "allexport" {
+                self.exports_all = options.starts_with('-');
+            }
+        }
+    }
+
     /// The variables that a command inherits.
     fn environment(&self) -> Vec<Setting> {
         self.variables
@@ -170,10 +185,7 @@ impl Reader<'_> {
             let words = shell::words(&command.text, &scope.variables);
             match &words[..] {
                 _ if only_assigns(&words) => scope.assign(text, line, &command, &words),
-                // Options can be combined, as in `-ea`, and `+` turns them off.
-                [verb, options, ..] if verb == "set" && options.contains('a') => {
-                    scope.exports_all = options.starts_with('-');
-                }
+                [verb, arguments @ ..] if verb == "set" => scope.set_options(arguments),
                 [verb, named, ..] if verb == "source" || verb == "." => {
                     match self.named_file(text, named)?.filter(|_| depth < DEPTH_MAX) {
                         // Only the variables of a sourced file count, and not its commands.

@@ -287,8 +287,10 @@ fn only_the_body_of_a_here_document_is_skipped() {
 
 #[test]
 fn a_script_can_turn_the_export_of_all_variables_on_and_off() {
-    let printed = read("set -ea\nETCD_NAME=a\nset +a\nETCD_CORS=c\nexec etcd");
-    assert_has(&printed, &["flags a ETCD_NAME=a\n"]);
+    for (on, off) in [("-ea", "+a"), ("-e -a", "-e +a"), ("-o allexport", "+o allexport")] {
+        let printed = read(&format!("set {on}\nETCD_NAME=a\nset {off}\nETCD_CORS=c\nexec etcd"));
+        assert_has(&printed, &["flags a ETCD_NAME=a\n"]);
+    }
 }
 
 #[test]

@@ -167,7 +167,8 @@ impl Deployment {
             ..Deployment::default()
         };
         formats::read_all(&request.files, &mut files, &mut deployment)?;
-        let releases = distinct(deployment.members.iter().filter_map(|it| it.release.clone()));
+        let releases =
+            distinct(deployment.members.iter().filter_map(|member| member.release.clone()));
         if let [release] = &releases[..] {
             deployment.release = Some(release.clone());
         }

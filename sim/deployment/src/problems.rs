@@ -290,7 +290,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
     let (mut right, wrong): (Vec<String>, _) = member
         .list(advertise)
         .into_iter()
-        .partition(|it| !it.starts_with("http") || is_reachable_at(member, members, it));
+        .partition(|url| !url.starts_with("http") || is_reachable_at(member, members, url));
     let wrong = wrong.first()?;
     let what = format!(
         "Clients on other hosts do not reach {} at {wrong}, which it advertises.",

@@ -184,7 +184,7 @@ impl Deployment {
             let line = |line| format!("file {host} {path} line={}", quoted(line));
             lines.extend(member.file_text().lines().map(line));
         }
-        lines.extend(member.certificates.iter().map(|it| self.certificate(host, it)));
+        lines.extend(member.certificates.iter().map(|own| self.certificate(host, own)));
         for trusted in &member.trusted {
             let path = quoted_if_needed(&trusted.path);
             let names = self.authority_names(&trusted.authorities);

@@ -178,7 +178,10 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
     for unit in units(&command, unit_length).take_while(|unit| !["<", ">"].contains(unit)) {
         // A shell does not split the value of an assignment into words.
         let is_assigned = current.is_some()
-            && words.iter().chain(&current).all(|it| assignment(it).is_some() || it == "export");
+            && words
+                .iter()
+                .chain(&current)
+                .all(|word| assignment(word).is_some() || word == "export");
         let is_quoted = unit.starts_with(['"', '\'']);
         // A unit of one byte may be the space that ends the assignment.
         let is_whole = is_quoted || unit.starts_with('\\') || (is_assigned && unit.len() > 1);

@@ -44,9 +44,9 @@ impl Reader<'_> {
             .into_iter()
             .any(serves);
         // A sidecar, an unread configuration file or an image's script may open further ports.
-        let has_read_config = member.file_path().is_some() == member.file.is_some();
+        let has_unread_config = member.file_path().is_some() && member.file.is_none();
         let knows_all_ports = items(&pod.spec()["containers"]).len() == 1
-            && has_read_config
+            && !has_unread_config
             && !pod.to_container().has_scripts;
         if request.is_object() && knows_all_ports && (!is_served || needs_certificate) {
             let why = if is_served {

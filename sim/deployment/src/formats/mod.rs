@@ -261,6 +261,7 @@ impl Reader<'_> {
         {
             self.assume_rancher(member);
         }
+        // The loss of either directory is fatal, and that of the data is reported first.
         member.volatile_flag =
             if volatile(member, "data-dir").is_some() { "data-dir" } else { "wal-dir" };
         member.volatile = volatile(member, member.volatile_flag);

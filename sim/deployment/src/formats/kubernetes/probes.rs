@@ -38,6 +38,7 @@ impl Reader<'_> {
             command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
         let dialed = dialed_url(pod, request);
         let serves = |flag: &str| reaches(request, &dialed, &member.list(flag));
+        // With trusted authorities, etcd requires a certificate of every client that uses TLS.
         let needs_certificate =
             dialed.starts_with("https") && member.get("trusted-ca-file").is_some();
         let is_served = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]

@@ -109,8 +109,7 @@ impl Reader<'_> {
         let tool_variables = std::mem::take(&mut member.launcher.tool_variables);
         member.launcher = Launcher { environment_files, tool_variables, ..launcher(&all, start) };
         // A container engine or a script may fork, so `Type=forking` is only wrong if the unit runs
-        // etcd itself.
-        // If a script starts etcd, the place of the member is in that script.
+        // etcd itself. If a script starts etcd, the place of the member is in that script.
         let is_direct = member.container.is_none() && member.place.file == start.text.at(0).file;
         if is_direct {
             self.found.problems.extend(fatal_directives(&all));
@@ -381,6 +380,7 @@ fn is_condition(key: &str) -> bool {
 /// If a command only tests that a path exists, as `test -d PATH` does, returns that path.
 fn tested_path(command: &str) -> Option<String> {
     let [test, option, path] = &shlex::split(command)?[..] else { return None };
+    // With the prefix `-`, systemd ignores a failure, so such a test does not prevent a start.
     let is_test = program(test) == "test" && !test.starts_with('-');
     (is_test && ["-d", "-e", "-f", "-s"].contains(&&**option)).then(|| path.clone())
 }

@@ -290,6 +290,11 @@ fn foreign_keywords_and_dashed_flags_get_suggestions() {
         );
         refused(given, &reported);
     }
+    refused(
+        "start n1 --pre-vote --snapshot-count=1000",
+        "test:2:10: expected a flag without dashes, found `--pre-vote`; did you mean \
+         `pre-vote=true`?",
+    );
 }
 
 #[test]

@@ -76,9 +76,10 @@ fn parse_flags(parser: &mut Parser) -> Parsed<Vec<Flag>> {
 /// If the next token is a flag with leading dashes, suggests how to write it in a script.
 fn dashed(parser: &Parser) -> Option<Problem> {
     let word = parser.peek_word()?;
-    // The value follows `=` or a space. A Boolean flag may have none.
+    // The value follows `=` or a space. A Boolean flag may have none, and then the next word is
+    // another flag. Only two dashes mark that flag, because a value may be a negative number.
     let (found, value) = word.split_once('=').unwrap_or(match parser.rest().nth(1) {
-        Some(TokenKind::Word(value)) => (word, value),
+        Some(TokenKind::Word(value)) if !value.starts_with("--") => (word, value),
         _ => (word, "true"),
     });
     let name = found.strip_prefix("--").or_else(|| found.strip_prefix('-'))?;

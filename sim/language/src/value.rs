@@ -51,8 +51,8 @@ pub fn value_for<T: Clone>(table: &[(&str, T)], word: &str) -> Option<T> {
     table.iter().find(|(known, _)| *known == word).map(|(_, value)| value.clone())
 }
 
-/// Looks up a value's keyword. A value that the table lacks is written without any word, so the
-/// result is then empty.
+/// Looks up a value's keyword. Returns the empty string if the table lacks the value. A table may
+/// leave out a value that scripts express by writing nothing, such as the mark of a plain line.
 pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
     table.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }

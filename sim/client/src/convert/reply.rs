@@ -103,7 +103,7 @@ pub(super) fn permission(granted: authpb::Permission) -> Permission {
     Permission { key: granted.key.into(), range_end: granted.range_end.into(), right }
 }
 
-/// Converts a list of active alarms.
+/// Converts a list of active alarms. Entries of the type `NONE` are no alarms, and are left out.
 pub fn alarms(active: &[pb::AlarmMember]) -> Vec<AlarmEntry> {
     let known = active.iter().filter_map(|active| {
         Some(AlarmEntry { member: active.member_id, alarm: alarm(active.alarm())? })
@@ -126,8 +126,8 @@ pub fn keep_alive(response: &pb::LeaseKeepAliveResponse) -> Reply {
     Reply { header: header(response.header), body }
 }
 
-/// Converts a message of a watch. A message that has no events, and neither creates nor cancels the
-/// watch, is a progress notification.
+/// Converts a message of a watch. etcd does not mark a progress notification. It is a message that
+/// has no events, reports no creation, cancellation or compaction, and is no fragment.
 pub fn watch_message(response: pb::WatchResponse) -> WatchMessage {
     let is_progress = response.events.is_empty()
         && !response.created
@@ -192,6 +192,8 @@ fn txn_reply(response: pb::TxnResponse) -> TxnReply {
     }
 }
 
+/// Converts the response to one operation of a transaction. Returns `None` if it is empty, so that
+/// the transaction loses it, just as its call loses an empty operation.
 fn op_reply(op: pb::ResponseOp) -> Option<TxnOpReply> {
     use pb::response_op::Response as Wire;
     Some(match op.response? {

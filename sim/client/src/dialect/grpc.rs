@@ -169,6 +169,7 @@ impl Habits {
         }
         if self.dialect.one_in(8) {
             // This is the header of W3C Trace Context: version, trace ID, parent ID and flags.
+            // An ID must not be zero. The lowest flag says whether the trace is sampled.
             let id = self.dialect.stream.within(1..=u64::MAX - 1);
             let parent = format!("00-{id:032x}-{id:016x}-{:02x}", id % 2);
             fields.push(("traceparent", parent.into()));

@@ -269,7 +269,8 @@ impl Habits {
     }
 }
 
-/// Decompresses a response body if it is compressed with gzip.
+/// Decompresses a response body if it is compressed with gzip. The first bytes decide, because the
+/// caller gets only the status and the body of a page, and not its `Content-Encoding`.
 pub fn decompress(body: Bytes) -> Result<Bytes, String> {
     if !body.starts_with(&GZIP_MAGIC) {
         return Ok(body);
@@ -330,6 +331,7 @@ impl Translated {
                 self.is_refused = true;
                 false
             }
+            // `Caller` reports a reset only for a response that has not ended, so it is an error.
             Answer::Reset { code, .. } => {
                 return Err(format!("the server reset an HTTP/2 stream with error code {code}"));
             }

@@ -111,7 +111,8 @@ syntax! {
     SyncTime::Percentiles(points) = [{points: Set("sync-percentiles", PERCENTILES)}];
 }
 
-/// A percentile has up to four decimals, so it is stored in millionths.
+/// The decimals that a percentile may have. With four, the last one counts millionths of the whole,
+/// which is the unit of [`WHOLE`].
 const DECIMALS: u32 = 4;
 
 /// Pairs of a percentile in millionths and a time in nanoseconds. The percentiles must rise, and
@@ -139,7 +140,8 @@ const PERCENTILES: Word<Vec<(u32, u64)>> = Word(
 /// The capabilities that a world needs to provide such a disk.
 pub fn needs_of_model(model: &DiskModel) -> impl Iterator<Item = Capability> + use<> {
     let is_limited = model.bandwidth.is_some() || model.iops.is_some();
-    // Real processes have only `blk-throttle`.
+    // Linux throttles a real process as `blk-throttle` does. Only a simulated disk can be throttled
+    // smoothly, or charge a chosen number of requests for a sync.
     let is_simulated =
         model.throttle == Some(Throttling::Smooth) || model.requests_per_sync.is_some();
     let needs = [

@@ -94,8 +94,7 @@ pub fn revokes_token(call: &Call, login: &Call) -> bool {
 
 /// Whether all replies that carry a cluster id carry the same one.
 pub fn is_one_cluster(history: &History) -> bool {
-    let replies = history.operations.iter().filter_map(Operation::reply);
-    let mut clusters = replies.map(|reply| reply.header.cluster_id).filter(|id| *id != 0);
+    let mut clusters = history.operations.iter().filter_map(Operation::cluster_id);
     clusters.next().is_none_or(|first| clusters.all(|other| other == first))
 }
 

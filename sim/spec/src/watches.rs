@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{App, Call, History, OpId, Operation, Time, Watch, WatchMessage, Watched};
+use detsim_record::{App, History, OpId, Operation, Time, Watch, WatchMessage, Watched};
 
 use crate::model::{Change, Span};
 
@@ -47,20 +47,16 @@ pub fn stream_of<'a>(
     history: &'a History,
     operation: &'a Operation,
 ) -> impl Iterator<Item = &'a Watch> {
-    let own = watch_of(operation);
+    let own = operation.watch();
     // Stream 0 stands for a stream that is not shared.
     let stream = own.map_or(0, |watch| watch.stream);
     let candidates = if stream == 0 { &[] } else { &history.operations[..] };
     let others = candidates
         .iter()
         .filter(|other| other.member == operation.member && other.id != operation.id)
-        .filter_map(watch_of)
+        .filter_map(Operation::watch)
         .filter(move |other| other.stream == stream);
     own.into_iter().chain(others)
-}
-
-fn watch_of(operation: &Operation) -> Option<&Watch> {
-    if let Call::Watch(watch) = &operation.call { Some(watch) } else { None }
 }
 
 /// A watch that an application has requested, and that a member has confirmed.
@@ -115,7 +111,7 @@ impl AppWatch<'_> {
 pub fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
     let mut messages = responses(history);
     let watches = history.calls_of(app).filter_map(|operation| {
-        let request = watch_of(operation)?;
+        let request = operation.watch()?;
         // If the first response is a cancellation, the member has refused the watch.
         let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
         let first = if request.start_revision > 0 {

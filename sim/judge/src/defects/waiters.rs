@@ -9,10 +9,9 @@ use detsim_spec::errors::{bare, error_of, login_of, may_lack_token, waits};
 use detsim_spec::outcomes::INVALID_TOKEN;
 
 use super::evidence::Case;
-use crate::check::support::concurrency::requested;
 
 fn is_waiter(operation: &Operation) -> bool {
-    requested(operation).is_some() && waits(&operation.call)
+    operation.concurrency_call().is_some() && waits(&operation.call)
 }
 
 impl Case<'_> {

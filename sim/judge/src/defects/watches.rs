@@ -10,10 +10,7 @@ use super::evidence::{Case, IN_PROGRESS};
 impl<'a> Case<'a> {
     /// The watch that the finding is about, if its member has the bug.
     pub fn watch(&self) -> Option<(&'a Operation, &'a Watch)> {
-        let watches = self.cited().filter_map(|it| match &it.call {
-            Call::Watch(watch) => Some((it, watch)),
-            _ => None,
-        });
+        let watches = self.cited().filter_map(|it| Some((it, it.watch()?)));
         watches.last().filter(|(it, _)| self.is_affected(it.member, self.finding.at))
     }
 

@@ -23,7 +23,7 @@ pub use self::process::*;
 pub use self::settings::*;
 pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
-use crate::Imported;
+use crate::{ConcurrencyCall, Imported, Watch};
 
 /// A logical client, which sends one request at a time, like a process in Jepsen. After an unknown
 /// outcome the client is retired, and its successor gets a new number.
@@ -146,6 +146,26 @@ impl Operation {
     /// The revision in the header of the reply, if the operation succeeded.
     pub fn revision(&self) -> Option<i64> {
         Some(self.reply()?.header.revision)
+    }
+
+    /// The cluster ID in the reply's header. `None` if there is no reply, or its header is empty.
+    pub fn cluster_id(&self) -> Option<u64> {
+        Some(self.reply()?.header.cluster_id).filter(|id| *id != 0)
+    }
+
+    /// Its error, if it has failed for certain.
+    pub fn failure(&self) -> Option<&str> {
+        if let Some(Outcome::Fail(text)) = &self.outcome { Some(text) } else { None }
+    }
+
+    /// Its request, if it is a watch.
+    pub fn watch(&self) -> Option<&Watch> {
+        if let Call::Watch(watch) = &self.call { Some(watch) } else { None }
+    }
+
+    /// Its request, if that is for the lock service or the election service.
+    pub fn concurrency_call(&self) -> Option<&ConcurrencyCall> {
+        if let Call::Concurrency(call) = &self.call { Some(call) } else { None }
     }
 }
 

@@ -15,7 +15,6 @@ use detsim_spec::watches::stream_of;
 use super::Obligation;
 use crate::check::Health;
 use crate::check::health::{Needs, Scope, Window};
-use crate::check::support::concurrency::requested;
 use crate::check::support::replay::compactions;
 use Exemption::{
     BusyHarness, ClientTimeout, CompactedObserver, FutureRevision, LeaderTransfer,
@@ -169,11 +168,9 @@ fn lost_connection(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
 fn dead_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let watch = obligation.operation;
     let History { operations, watched, .. } = health.history;
-    let stream = |operation: &Operation| match &operation.call {
-        Call::Watch(own) if own.stream > 0 => {
-            Some((operation.member, own.stream, own.require_leader))
-        }
-        _ => None,
+    let stream = |operation: &Operation| {
+        let own = operation.watch().filter(|own| own.stream > 0)?;
+        Some((operation.member, own.stream, own.require_leader))
     };
     let joined = Some(stream(watch)?);
     let earlier = &watched[..watched.partition_point(|it| it.at <= watch.completed)];
@@ -422,7 +419,7 @@ fn watcher_limit(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
 /// which the observer began.
 fn compacted_observer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Obligation { operation, .. } = obligation;
-    let is_observer = matches!(requested(operation), Some(ConcurrencyCall::Observe { .. }));
+    let is_observer = matches!(operation.concurrency_call(), Some(ConcurrencyCall::Observe { .. }));
     if !is_observer || error_of(operation) != Some(STREAM_ENDED) {
         return None;
     }

@@ -14,19 +14,18 @@ mod view;
 
 use std::borrow::Cow;
 
-use detsim_record::{CheckReport, Command, History, Internals, OpId, Outcome, Time};
+use detsim_record::{CheckReport, Command, History, Internals, OpId, Time};
 use detsim_spec::describe;
 use detsim_spec::errors::ELSEWHERE;
 
 pub(in crate::check) use self::forced::Forced;
 pub(in crate::check) use self::limits::may_have_ttl;
 pub(crate) use self::owners::Owners;
-pub(in crate::check) use self::owners::reported_cluster;
 pub(in crate::check) use self::restored::{Origin, initial_revision, origin, saved_revision};
 pub(in crate::check) use self::served::Served;
 pub(in crate::check) use self::undecoded::Undecoded;
 pub(in crate::check) use self::view::View;
-use super::support::concurrency::{self, requested};
+use super::support::concurrency;
 
 /// One store of a run. Operations keep their numbers, and the operations of other stores are
 /// replaced by placeholders.
@@ -66,9 +65,7 @@ impl<'a> Store<'a> {
     /// and the members' own requests.
     pub fn has_served(&self, op: OpId) -> bool {
         let own = self.calls.history.find_operation(op);
-        own.is_some_and(
-            |own| !matches!(&own.outcome, Some(Outcome::Fail(text)) if text == ELSEWHERE),
-        )
+        own.is_some_and(|own| own.failure() != Some(ELSEWHERE))
     }
 
     /// Adapts a report on this store for the whole run: findings cite the clients' operations
@@ -158,7 +155,7 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
             store.is_partial = true;
         }
         limits::unify(store);
-        if store.effects().history.operations.iter().any(|it| requested(it).is_some()) {
+        if store.effects().history.operations.iter().any(|it| it.concurrency_call().is_some()) {
             let View { history, internals } = store.effects_mut();
             store.origins =
                 concurrency::expand(history.to_mut(), internals.as_mut().map(Cow::to_mut));

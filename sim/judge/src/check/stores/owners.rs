@@ -31,7 +31,7 @@ impl<'a> Owners<'a> {
         for operation in &history.operations {
             let (first, last) = owners.stores_at_both_ends(operation);
             if first == last
-                && let Some(cluster) = reported_cluster(operation)
+                && let Some(cluster) = operation.cluster_id()
             {
                 owners.reported.entry(first).or_insert(cluster);
             }
@@ -52,7 +52,7 @@ impl<'a> Owners<'a> {
             return self.store_of_generation(operation.member, *generation);
         }
         let (first, last) = self.stores_at_both_ends(operation);
-        let Some(cluster) = reported_cluster(operation) else { return first };
+        let Some(cluster) = operation.cluster_id() else { return first };
         let is_of_the_first = self.reported.get(&first) == Some(&cluster);
         let is_of_the_last = self.reported.get(&last) == Some(&cluster);
         if is_of_the_first && !is_of_the_last { first } else { last }
@@ -88,11 +88,6 @@ impl<'a> Owners<'a> {
             self.independent.iter().position(|hosts| generation == 0 && hosts.contains(&member));
         group.map_or(generation, |group| self.history.restored.len() + 1 + group)
     }
-}
-
-/// The cluster ID in the reply's header. `None` if there is no reply, or its header is empty.
-pub(in crate::check) fn reported_cluster(operation: &Operation) -> Option<u64> {
-    Some(operation.reply()?.header.cluster_id).filter(|id| *id != 0)
 }
 
 /// The groups of hosts that form independent clusters. A group shares no cluster ID, member list,
@@ -139,8 +134,7 @@ fn independent(history: &History, internals: Option<&Internals>) -> Vec<BTreeSet
 /// For each cluster ID, the hosts that have had it in a response or in a raft state.
 fn linked_by_cluster_id(history: &History, internals: Option<&Internals>) -> Vec<Vec<MemberIndex>> {
     let mut by_cluster: BTreeMap<u64, Vec<MemberIndex>> = BTreeMap::new();
-    let answered =
-        history.operations.iter().filter_map(|it| Some((reported_cluster(it)?, it.member)));
+    let answered = history.operations.iter().filter_map(|it| Some((it.cluster_id()?, it.member)));
     let seen =
         internals.into_iter().flat_map(|it| &it.raft).map(|state| (state.cluster, state.member));
     for (cluster, host) in answered.chain(seen) {

@@ -12,10 +12,8 @@ use detsim_spec::errors::ELSEWHERE;
 use detsim_spec::model::bumped_revision;
 use detsim_spec::outcomes::had_no_effect;
 
-use super::owners::reported_cluster;
 use super::{Owners, Store, View};
 use crate::check::support::attribution::{doubt, uses_authentication};
-use crate::check::support::concurrency::requested;
 use crate::check::support::floors::Floors;
 
 /// Sets the initial state of a restored store. `source` is the store whose snapshot was restored,
@@ -187,7 +185,7 @@ fn add_writes(
 fn add_service_calls(effects: &mut History, source: &History, restored: &Restored) {
     let saved = source.operation(restored.saved);
     let earlier = source.operations.iter().filter(|it| !saved.precedes(it));
-    for operation in earlier.filter(|it| requested(it).is_some()) {
+    for operation in earlier.filter(|it| it.concurrency_call().is_some()) {
         let outcome = Some(Outcome::Unknown(ELSEWHERE.to_owned()));
         effects.operations[operation.id.0 as usize] = Operation { outcome, ..operation.clone() };
     }
@@ -213,7 +211,8 @@ fn from_content<'a>(
         History { origin: Some(restored.clone()), ..History::clone(&store.calls.history) };
     let save = history.operation(restored.saved);
     // If the cluster never answered, the inherited headers get the ID 0, which no checker compares.
-    let cluster_id = store.calls.history.operations.iter().find_map(reported_cluster).unwrap_or(0);
+    let cluster_id =
+        store.calls.history.operations.iter().find_map(Operation::cluster_id).unwrap_or(0);
     let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
         // The snapshot certainly has a change only if its member had applied the change. Any other

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use detsim_record::{App, History, MemberIndex, OpId, Operation, Time};
 
-use super::owners::reported_cluster;
 use super::view::end_calls;
 
 /// A proxy, or a server with its own data, such as kine.
@@ -42,12 +41,12 @@ impl<'a> Served<'a> {
 
         let mut own = calls.operations.iter().filter(|call| call.member == host);
         // A proxy either reports the cluster's ID, or reports no ID and calls the members.
-        let reported_ids = BTreeSet::from_iter(own.clone().filter_map(reported_cluster));
+        let reported_ids = BTreeSet::from_iter(own.clone().filter_map(Operation::cluster_id));
         let is_proxy = (reported_ids.is_empty() && forwarder.is_some())
             || history
                 .operations
                 .iter()
-                .filter_map(reported_cluster)
+                .filter_map(Operation::cluster_id)
                 .any(|id| reported_ids.contains(&id));
         // A program whose start is not recorded counts as running from the beginning.
         let began = history.facts().processes.starts(host).next().unwrap_or_default();

@@ -16,7 +16,6 @@ use detsim_record::{
 use detsim_spec::model::{Answer, Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
-use super::concurrency;
 use super::replay::Replay;
 use crate::check::stores::{Origin, Owners, origin};
 
@@ -103,7 +102,7 @@ pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Optio
     };
     if may_misjudge_permissions && uses_authentication(history) {
         Some("the WAL does not show which entries were denied permission")
-    } else if of_apps.any(|it| concurrency::requested(it).is_some()) {
+    } else if of_apps.any(|it| it.concurrency_call().is_some()) {
         Some("the WAL does not show for which client the lock and election services wrote")
     } else {
         None

@@ -21,7 +21,7 @@ pub(in crate::check) fn expand(
     let mut added = Vec::new();
     let mut origins = Vec::new();
     for origin in &history.operations {
-        let Some(requested) = requested(origin) else { continue };
+        let Some(requested) = origin.concurrency_call() else { continue };
         for (call, reply) in requests(&entrants, origin, requested) {
             let id = OpId((history.operations.len() + added.len()) as u32);
             let unknown = || Outcome::Unknown(format!("made for op {}", origin.id.0));
@@ -72,14 +72,6 @@ fn link_entries(added: &mut [Operation], origins: &[OpId], internals: Option<&mu
     }
 }
 
-/// An operation's request, if it is for one of these services.
-pub(crate) fn requested(operation: &Operation) -> Option<&ConcurrencyCall> {
-    match &operation.call {
-        Call::Concurrency(requested) => Some(requested),
-        _ => None,
-    }
-}
-
 /// The contender's key, if a write has the form of those that the services make.
 fn contended(call: &Call) -> Option<&Blob> {
     match call {
@@ -103,7 +95,7 @@ impl Entrants {
         for operation in operations {
             if let Some(
                 ConcurrencyCall::Lock(contender) | ConcurrencyCall::Campaign { contender, .. },
-            ) = requested(operation)
+            ) = operation.concurrency_call()
             {
                 keys.entry(contender.key())
                     .or_default()

@@ -5,7 +5,7 @@ use detsim_record::{
 };
 use detsim_spec::model::Model;
 
-use super::concurrency::{oldest, requested};
+use super::concurrency::oldest;
 use super::replay::Replay;
 use crate::check::stores::{self, View};
 
@@ -22,7 +22,8 @@ pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Op
 /// Replays one store's log, and tests whether the call's original place had reached the head of the
 /// queue at the revision of the response.
 fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
-    let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) = (requested(lock), lock.reply())
+    let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) =
+        (lock.concurrency_call(), lock.reply())
     else {
         return false;
     };

@@ -2,7 +2,7 @@
 //! bound the state that a member can have had at a time. Nothing here is a checker.
 
 pub(super) mod attribution;
-pub(crate) mod concurrency;
+pub(super) mod concurrency;
 pub(super) mod floors;
 pub(crate) mod lock_queue;
 pub(super) mod probes;

@@ -17,7 +17,6 @@ use crate::check::health::{Health, Needs};
 use crate::check::liveness::excuses::{has_given_up, is_after_recovery};
 use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::Report;
-use crate::check::support::concurrency::requested;
 
 /// Checks the outcome of every request of detsim's own clients.
 pub(super) fn check(health: &Health<'_>, report: &mut Report) {
@@ -51,7 +50,9 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligati
     let needs = match meaning(call, text) {
         Meaning::Assertion if !is_after_recovery(health, operation) => return None,
         // Calls such as `Lock` wait by design. The checker `answers` checks their timeouts.
-        Meaning::ClientTimeout if has_given_up && waits(call) && requested(operation).is_some() => {
+        Meaning::ClientTimeout
+            if has_given_up && waits(call) && operation.concurrency_call().is_some() =>
+        {
             return None;
         }
         Meaning::Unavailable | Meaning::ClientTimeout => Needs::Quorum,

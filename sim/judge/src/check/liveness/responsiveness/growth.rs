@@ -1,7 +1,7 @@
 //! A leader must accept a new member once it has been connected long enough to a majority of the
 //! enlarged voter set, even if other voters are down.
 
-use detsim_record::{Body, Call, History, OpId, Operation, Outcome, Rule, Time, Waiver};
+use detsim_record::{Body, Call, History, OpId, Operation, Rule, Time, Waiver};
 use detsim_spec::deadlines::REDIAL;
 use detsim_spec::describe;
 
@@ -18,8 +18,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     };
     for operation in history.operations.iter().filter(is_addition) {
         let Some(since) = may_grow_since(operation, health) else { continue };
-        let is_refused =
-            matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == UNHEALTHY);
+        let is_refused = operation.failure() == Some(UNHEALTHY);
         if !is_refused {
             report.count(&[Rule::CannotGrow], 1);
             continue;

@@ -8,7 +8,6 @@ use detsim_record::{Blob, Body, ConcurrencyCall, History, MemberIndex, Operation
 use crate::check::health::{Health, Needs};
 use crate::check::liveness::{self, Obligation};
 use crate::check::report::Report;
-use crate::check::support::concurrency::requested;
 
 /// The place of a value among those of its election, as `Observation::position` returns it.
 type Position = (i64, i64);
@@ -20,7 +19,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
         BTreeMap::new();
     for operation in &history.operations {
         if let Some(ConcurrencyCall::Proclaim { contender, create_revision, .. }) =
-            requested(operation)
+            operation.concurrency_call()
             && let Some(reply) = operation.reply()
         {
             let all = proclaimed.entry((operation.member, &contender.name)).or_default();
@@ -29,7 +28,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
     }
     for operation in &history.operations {
         let Some(Body::Observed(all)) = operation.body() else { continue };
-        let Some((call, first)) = requested(operation).zip(all.first()) else { continue };
+        let Some((call, first)) = operation.concurrency_call().zip(all.first()) else { continue };
         let proclamations = proclaimed.get(&(operation.member, call.name())).into_iter().flatten();
         // Only the first response proves that the observer was registered.
         for (by, position) in proclamations.filter(|(by, _)| first.at <= by.invoked) {

@@ -14,7 +14,6 @@ use detsim_spec::model::Span;
 use super::errors::may_have_alarm;
 use super::members::{check_member_list, check_moved_leader, check_named_leader};
 use super::{Fit, Known, require};
-use crate::check::support::concurrency::requested;
 
 /// A member accepts no proposals while it has this many committed entries left to apply
 /// (`maxGapBetweenApplyAndCommitIndex` of etcd's server).
@@ -381,7 +380,7 @@ fn check_acquired(
     key: &Blob,
     create_revision: Option<i64>,
 ) -> Fit {
-    let call = requested(operation);
+    let call = operation.concurrency_call();
     require!(
         call.and_then(|it| it.contender()).is_some_and(|it| it.key() == *key),
         "the response has the key {key:?}, which is not the caller's key"

@@ -15,7 +15,7 @@ use detsim_record::{
 use detsim_spec::requests::{Step, Taken, taken};
 
 use crate::check::Report;
-use crate::check::support::concurrency::{Entrants, requested};
+use crate::check::support::concurrency::Entrants;
 use crate::check::support::real_time::HighestRevisions;
 
 /// The last sighting of each contender, by the name of its lock or election and by its token.
@@ -30,7 +30,8 @@ struct Sighting<'a> {
 
 /// Checks each answered call of the two services against the contenders that other calls saw.
 pub(super) fn check(history: &History, report: &mut Report) {
-    let calls = history.operations.iter().filter_map(|it| Some((it, requested(it)?, it.reply()?)));
+    let calls =
+        history.operations.iter().filter_map(|it| Some((it, it.concurrency_call()?, it.reply()?)));
     let calls = Vec::from_iter(calls);
     if calls.is_empty() {
         return;

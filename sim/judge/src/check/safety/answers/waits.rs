@@ -9,7 +9,7 @@ use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Tim
 use detsim_spec::model::{Model, Span};
 
 use super::{Fit, Known, require};
-use crate::check::support::concurrency::{Entrants, oldest, requested};
+use crate::check::support::concurrency::{Entrants, oldest};
 
 /// For each contender's key and create revision, the revision at which that contender became the
 /// oldest.
@@ -31,7 +31,7 @@ impl<'a> Waits<'a> {
     /// Checks a call that has failed. `None` unless the call waited on a healthy member for longer
     /// than that member may take to notify it. The calls of applications are not checked.
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
-        let call = requested(operation)?;
+        let call = operation.concurrency_call()?;
         let Operation { member, invoked, completed, .. } = *operation;
         // The member had enough time to notify the caller of anything that happened by `due`.
         let due = completed.before(self.known.health.bounds.silence());
@@ -108,7 +108,7 @@ fn replay_queue<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
 /// Nothing is checked unless the whole timeline is certain.
 pub(super) fn check_no_leader(known: &Known<'_>, operation: &Operation, until: Time) -> Fit {
     let timeline = known.timeline_up_to(i64::MAX);
-    let Some((timeline, call)) = timeline.zip(requested(operation)) else { return Ok(()) };
+    let Some((timeline, call)) = timeline.zip(operation.concurrency_call()) else { return Ok(()) };
     let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
     let floor = known.floors.before(operation).revision.max(current);
     let Body::Range(found) = timeline.model.read_at(&Call::Range(oldest(call.name())), floor).body

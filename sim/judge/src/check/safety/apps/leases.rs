@@ -7,8 +7,6 @@ use std::collections::BTreeSet;
 use detsim_record::{Call, Command, History, Internals, Tenure, Time};
 use detsim_spec::requests::leases_of;
 
-use crate::check::support::concurrency::requested;
-
 /// The lease with which an application held a resource.
 #[derive(Clone, Copy)]
 pub(super) struct HeldLease {
@@ -33,7 +31,9 @@ pub(super) fn of_holder(
             tenure.app.host.into_iter().flat_map(|it| history.facts().processes.ends(it));
         if is_own && !ends.any(|ended| (operation.invoked..tenure.from).contains(&ended)) {
             used.extend(leases_of(&operation.call));
-            used.extend(requested(operation).and_then(|it| it.contender()).map(|it| it.lease));
+            used.extend(
+                operation.concurrency_call().and_then(|it| it.contender()).map(|it| it.lease),
+            );
         }
     }
     used.retain(|id| is_alive(history, internals, *id, tenure.from));

@@ -24,7 +24,7 @@ use detsim_spec::requests::{Step, taken};
 use crate::check::Checker;
 use crate::check::report::Report;
 use crate::check::safety::linearizability::{Basis, Timeline};
-use crate::check::stores::{Origin, Owners, Store, origin, reported_cluster, saved_revision};
+use crate::check::stores::{Origin, Owners, Store, origin, saved_revision};
 use crate::check::white_box::replicas::Hashed;
 
 /// Checks snapshots, and what clients carry from one cluster to the next. `timelines` must have one
@@ -227,15 +227,12 @@ fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut 
         let begun = restored.entered.iter().map(|(_, when)| *when).min().unwrap_or(Time::NEVER);
         let mut later = history.operations.iter().filter(|it| begun < it.invoked);
         let mut of_restored = later.clone().filter(|it| store(it) == number);
-        let Some((new, cluster)) = of_restored.find_map(|it| Some((it, reported_cluster(it)?)))
-        else {
+        let Some((new, cluster)) = of_restored.find_map(|it| Some((it, it.cluster_id()?))) else {
             continue;
         };
         let what = "restored clusters checked against members that were not restored";
         report.count_and_list(&[Rule::SharedCluster], 1, what);
-        if let Some(old) =
-            later.find(|it| reported_cluster(it) == Some(cluster) && store(it) < number)
-        {
+        if let Some(old) = later.find(|it| it.cluster_id() == Some(cluster) && store(it) < number) {
             let text = format!(
                 "{} was not restored and {} was, but both respond as members of cluster \
                  {cluster:x}, so they accept each other as peers",

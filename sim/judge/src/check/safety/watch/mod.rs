@@ -12,7 +12,7 @@ mod state;
 mod tests;
 
 use detsim_record::words::counted;
-use detsim_record::{Call, CheckReport, History, Internals, Operation, Rule, Unknown, Watch};
+use detsim_record::{CheckReport, History, Internals, Rule, Unknown};
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::watches::responses;
 
@@ -42,7 +42,8 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Watch);
-    let watches: Vec<(&Operation, &Watch)> = watches(history).collect();
+    let watches =
+        Vec::from_iter(history.operations.iter().filter_map(|it| Some((it, it.watch()?))));
     if watches.is_empty() {
         return report.finish();
     }
@@ -129,13 +130,6 @@ fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report)
              undelivered events cannot be detected",
         );
     }
-}
-
-fn watches(history: &History) -> impl Iterator<Item = (&Operation, &Watch)> {
-    history.operations.iter().filter_map(|operation| match &operation.call {
-        Call::Watch(watch) => Some((operation, watch)),
-        _ => None,
-    })
 }
 
 /// Adds a remark for an external cluster. Its faults are not recorded, so a silent watch does not

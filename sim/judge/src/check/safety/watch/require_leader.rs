@@ -7,8 +7,8 @@
 //! timers or responses in that time.
 
 use detsim_record::{
-    History, Internals, MemberIndex, Operation, Outcome, RaftState, Rule, StatusSample, Time,
-    Waiver, Watch, Watched,
+    History, Internals, MemberIndex, Operation, RaftState, Rule, StatusSample, Time, Waiver, Watch,
+    Watched,
 };
 use detsim_spec::describe;
 
@@ -20,7 +20,7 @@ const NO_LEADER: &str = "etcdserver: no leader";
 
 /// Whether a watch ended with the error `no leader`.
 pub(super) fn has_lost_leader(watch: &Operation) -> bool {
-    matches!(&watch.outcome, Some(Outcome::Fail(text)) if text == NO_LEADER)
+    watch.failure() == Some(NO_LEADER)
 }
 
 /// When each member had a leader.

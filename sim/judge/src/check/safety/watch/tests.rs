@@ -3,8 +3,8 @@
 //! Long because each guarantee has its own cases, on one small store.
 
 use detsim_record::{
-    Blob, Body, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
-    MemberIndex, Put, RaftState, Severity, Txn, TxnOp, TxnOpReply, TxnReply, WatchMessage,
+    Blob, Body, Call, DeleteRange, Effect, Event, Fault, FaultEvent, FaultKind, KeyValue, LinkEnd,
+    MemberIndex, Put, RaftState, Severity, Txn, TxnOp, TxnOpReply, TxnReply, Watch, WatchMessage,
 };
 
 use super::*;

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{AuthCall, Call, Operation, Outcome, Rule, Time};
+use detsim_record::{AuthCall, Call, Operation, Rule, Time};
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
@@ -15,7 +15,7 @@ use crate::check::report::Report;
 /// Whether the operation's outcome shows that the member accepted its token. A member checks the
 /// token before it denies permission. Watches never count.
 fn is_served(operation: &Operation) -> bool {
-    let is_denied = matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == DENIED);
+    let is_denied = operation.failure() == Some(DENIED);
     !matches!(operation.call, Call::Watch(_)) && (is_denied || operation.has_succeeded())
 }
 
@@ -101,8 +101,7 @@ impl FlagChecker<'_> {
         let member = operation.member;
         let from = last.invoked;
         let to = operation.completed;
-        let is_refused =
-            matches!(&operation.outcome, Some(Outcome::Fail(text)) if text == INVALID_TOKEN);
+        let is_refused = operation.failure() == Some(INVALID_TOKEN);
         if report.count_obligation(Rule::TokenDropped, self.health.impairment(member, from, to))
             && is_refused
             && !self.has_loaded(member, from, to)

@@ -54,32 +54,38 @@ pub struct Taken<'a> {
     pub held: Vec<&'a Compare>,
 }
 
-/// The steps that a request executed. There are none if the request is not about keys, or if the
-/// reply is of the wrong kind.
-pub fn taken<'a>(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
-    let mut taken = Taken::default();
-    match (call, &reply.body) {
-        (Call::Range(range), Body::Range(reply)) => taken.steps.push(Step::Range { range, reply }),
-        (Call::Put(put), Body::Put { prev_kv }) => {
-            taken.steps.push(Step::Put { put, prev_kv: prev_kv.as_ref() });
-        }
-        (Call::DeleteRange(delete), Body::DeleteRange { deleted, prev_kvs }) => {
-            taken.steps.push(Step::Delete { delete, deleted: *deleted, prev_kvs });
-        }
-        (Call::Txn(txn), Body::Txn(reply)) => taken.txn(txn, reply),
-        _ => {}
-    }
-    taken
+/// The steps that an operation executed. There are none unless it has succeeded.
+pub fn taken(operation: &Operation) -> Taken<'_> {
+    operation.reply().map(|reply| Taken::of(&operation.call, reply)).unwrap_or_default()
 }
 
 /// The revision of the store just before an operation took effect, if the operation succeeded.
 pub fn revision_before(operation: &Operation) -> Option<i64> {
-    let reply = operation.reply()?;
-    let has_changed = taken(&operation.call, reply).steps.iter().any(Step::is_change);
-    Some(reply.header.revision - i64::from(has_changed))
+    let has_changed = taken(operation).steps.iter().any(Step::is_change);
+    Some(operation.revision()? - i64::from(has_changed))
 }
 
 impl<'a> Taken<'a> {
+    /// The steps that a request executed. There are none if the request is not about keys, or if
+    /// the reply is of the wrong kind.
+    pub fn of(call: &'a Call, reply: &'a Reply) -> Taken<'a> {
+        let mut taken = Taken::default();
+        match (call, &reply.body) {
+            (Call::Range(range), Body::Range(reply)) => {
+                taken.steps.push(Step::Range { range, reply })
+            }
+            (Call::Put(put), Body::Put { prev_kv }) => {
+                taken.steps.push(Step::Put { put, prev_kv: prev_kv.as_ref() });
+            }
+            (Call::DeleteRange(delete), Body::DeleteRange { deleted, prev_kvs }) => {
+                taken.steps.push(Step::Delete { delete, deleted: *deleted, prev_kvs });
+            }
+            (Call::Txn(txn), Body::Txn(reply)) => taken.txn(txn, reply),
+            _ => {}
+        }
+        taken
+    }
+
     fn txn(&mut self, txn: &'a Txn, reply: &'a TxnReply) {
         if reply.succeeded {
             self.held.extend(&txn.compare);

@@ -133,7 +133,7 @@ fn registrations(history: &History, app: &App, period: &Range<Time>) -> BTreeSet
         {
             keys.insert(key);
         }
-        for step in taken(&operation.call, reply).steps {
+        for step in taken(operation).steps {
             match step {
                 Step::Put { put, .. } if renewed.contains(&put.lease) => {
                     keys.insert(&put.key);

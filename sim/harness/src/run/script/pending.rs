@@ -95,7 +95,7 @@ fn newest_changes(history: &History) -> BTreeMap<Change<'_>, i64> {
             let last = newest.entry(change).or_default();
             *last = reply.header.revision.max(*last);
         };
-        for step in taken(&operation.call, reply).steps {
+        for step in taken(operation).steps {
             match step {
                 Step::Put { put, .. } => note(Change::Put(&put.key)),
                 Step::Delete { delete, deleted: 1.., prev_kvs } => {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use detsim_kernel::seed::{Draw, Stream};
 use detsim_record::{Blob, Call, KeyValue, Outcome, Range, RangeReply};
 use detsim_spec::model::Refusal;
-use detsim_spec::requests::{Step, taken};
+use detsim_spec::requests::{Step, Taken};
 
 use super::avoid::ANCHOR;
 
@@ -71,7 +71,7 @@ impl Observed {
                 if let Call::Compact { revision, .. } = call {
                     self.compacted_to(*revision);
                 }
-                for step in taken(call, reply).steps {
+                for step in Taken::of(call, reply).steps {
                     if let Step::Range { range, reply } = step {
                         self.learn_range(range, reply);
                     }

@@ -42,11 +42,11 @@ impl<'a> Writes<'a> {
     /// can have deleted or replaced them. The result includes puts with a lease, so the caller must
     /// allow for their expiry. It is empty unless `read` is an answered, linearizable call.
     pub fn missed_by(&self, read: &Operation) -> Vec<Write<'a>> {
-        let Some(reply) = read.reply().filter(|_| read.call.is_linearizable()) else {
+        if !read.call.is_linearizable() {
             return Vec::new();
-        };
+        }
         let mut missed = Vec::new();
-        for step in taken(&read.call, reply).steps {
+        for step in taken(read).steps {
             let Step::Range { range: range @ Range { revision: 0, .. }, reply, .. } = step else {
                 continue;
             };
@@ -100,10 +100,9 @@ impl<'a> Writes<'a> {
 fn last_before<'a>(puts: &[Write<'a>], read: &Operation) -> Option<Write<'a>> {
     let earlier = &puts[..puts.partition_point(|(it, _)| it.invoked <= read.invoked)];
     earlier.iter().rev().filter(|(it, _)| it.precedes(read)).find_map(|&(write, put)| {
-        let reply = write.reply()?;
         let is_own =
             |step: &Step<'_>| matches!(step, Step::Put { put: taken, .. } if *taken == put);
-        let is_taken = taken(&write.call, reply).steps.iter().any(is_own);
+        let is_taken = taken(write).steps.iter().any(is_own);
         is_taken.then_some((write, put))
     })
 }

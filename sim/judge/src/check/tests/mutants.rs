@@ -90,11 +90,8 @@ fn healthy_histories_have_no_findings() {
 
 /// The previous version of the key, if any reply returned it.
 fn previous(history: &History, kv: &KeyValue) -> Option<KeyValue> {
-    let older = history.operations.iter().filter_map(|operation| match completion(operation) {
-        Completion::Answered(reply) => Some(taken(&operation.call, reply).steps),
-        _ => None,
-    });
-    let pairs = older.flatten().flat_map(|step| step.kvs().iter());
+    let older = history.operations.iter().flat_map(|operation| taken(operation).steps);
+    let pairs = older.flat_map(|step| step.kvs().iter());
     let of_key = pairs.filter(|older| older.key == kv.key && older.version == kv.version - 1);
     of_key.last().cloned()
 }
@@ -104,7 +101,7 @@ fn is_settled(history: &History, kv: &KeyValue, reader: usize) -> bool {
     let invoked = history.operations[reader].invoked;
     history.operations.iter().any(|operation| {
         let wrote = |reply: &Reply| {
-            taken(&operation.call, reply).steps.iter().any(|step| {
+            taken(operation).steps.iter().any(|step| {
                 matches!(step, Step::Put { put, .. }
                     if put.key == kv.key && reply.header.revision == kv.mod_revision)
             })
@@ -164,7 +161,7 @@ fn a_read_of_a_failed_write_is_found() {
         check(kind, &["aborted-read"], |history, at| {
             let (key, revision) = match completion(&history.operations[at]) {
                 Completion::Answered(reply) => {
-                    let steps = taken(&history.operations[at].call, reply).steps;
+                    let steps = taken(&history.operations[at]).steps;
                     match steps.iter().find(|step| matches!(step, Step::Put { .. })) {
                         Some(&Step::Put { put, .. }) => (put.key.clone(), reply.header.revision),
                         _ => return false,
@@ -173,8 +170,8 @@ fn a_read_of_a_failed_write_is_found() {
                 _ => return false,
             };
             let is_read = history.operations.iter().any(|operation| match completion(operation) {
-                Completion::Answered(reply) if operation.id.0 as usize != at => {
-                    let steps = taken(&operation.call, reply).steps;
+                Completion::Answered(_) if operation.id.0 as usize != at => {
+                    let steps = taken(operation).steps;
                     let mut kvs = steps.iter().flat_map(|step| step.kvs());
                     kvs.any(|kv| kv.key == key && kv.mod_revision == revision)
                 }
@@ -200,7 +197,7 @@ fn a_value_that_nobody_wrote_is_found() {
 fn append(operation: &Operation) -> Option<(Put, i64, i64)> {
     let Call::Txn(txn) = &operation.call else { return None };
     let Completion::Answered(reply) = completion(operation) else { return None };
-    let steps = taken(&operation.call, reply).steps;
+    let steps = taken(operation).steps;
     let put = steps.iter().find_map(|step| match step {
         Step::Put { put, .. } => Some(((*put).clone(), reply.header.revision)),
         _ => None,

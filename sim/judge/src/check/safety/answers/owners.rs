@@ -104,7 +104,7 @@ fn contenders<'a>(history: &'a History) -> Contenders<'a> {
     };
     for operation in &history.operations {
         let Some(reply) = operation.reply() else { continue };
-        let Taken { steps, held } = taken(&operation.call, reply);
+        let Taken { steps, held } = taken(operation);
         // The comparisons and the reads saw the store before the call's own write.
         let before = reply.header.revision - i64::from(steps.iter().any(Step::is_change));
         for compare in held.into_iter().filter(|it| it.operator == Operator::Equal) {

@@ -134,9 +134,9 @@ impl Gap<'_> {
 
     /// The key ranges that the application has read, each with the revision of the read.
     fn reads(&self) -> impl Iterator<Item = (Span<'_>, i64)> {
-        let answered = self.calls.iter().filter_map(|it| Some((&it.call, it.reply()?)));
-        let steps = answered.flat_map(|(call, reply)| {
-            taken(call, reply).steps.into_iter().map(|step| (step, reply.header.revision))
+        let answered = self.calls.iter().filter_map(|it| Some((it, it.revision()?)));
+        let steps = answered.flat_map(|(call, revision)| {
+            taken(call).steps.into_iter().map(move |step| (step, revision))
         });
         steps.filter_map(|(step, revision)| {
             let Step::Range { range, .. } = step else { return None };

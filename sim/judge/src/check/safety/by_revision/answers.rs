@@ -73,7 +73,7 @@ fn against_model(
 /// comparison with the model, because it can name the anomaly, such as a stale read.
 fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(), Wrong> {
     let server = view.server;
-    let taken = taken(&call.call, reply);
+    let taken = taken(call);
     let revision = reply.header.revision;
     // Only the timeline of a proxy's cluster has all changes, so only with it does a missing change
     // prove a lost write.
@@ -134,7 +134,7 @@ impl<'a> View<'a> {
         // kine leaves out the responses of some puts.
         let has_put = matches!((&call.call, &reply.body), (Call::Txn(txn), Body::Txn(reply))
             if txn.branch(reply.succeeded).iter().any(|op| matches!(op, TxnOp::Put(_))));
-        let has_written = has_put || taken(&call.call, reply).steps.iter().any(Step::is_change);
+        let has_written = has_put || taken(call).steps.iter().any(Step::is_change);
         // A cache may answer with an old header, as long as the keys have not changed since.
         let floor = if call.call.is_linearizable() { server.floor(call) } else { 0 };
         let after = reply.header.revision.max(floor);

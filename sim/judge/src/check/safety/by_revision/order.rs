@@ -74,7 +74,7 @@ fn claims(store: &Served<'_>) -> Vec<Claim> {
     let mut claims = Vec::new();
     for operation in store.operations() {
         let Some(reply) = operation.reply() else { continue };
-        for step in taken(&operation.call, reply).steps {
+        for step in taken(operation).steps {
             claims.extend(written(step, reply.header.revision));
             claims.extend(shown(step));
         }

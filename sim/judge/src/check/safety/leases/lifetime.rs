@@ -262,14 +262,13 @@ fn note_attached_keys<'a>(
     operation: &'a Operation,
     evidence: &mut BTreeMap<i64, LeaseEvidence<'a>>,
 ) {
-    let Some(reply) = operation.reply() else { return };
     let mut note = |id, what| {
         // A key without a lease has the ID 0.
         if id != 0 {
             evidence.entry(id).or_default().sightings.push(Sighting { operation, what });
         }
     };
-    for step in taken(&operation.call, reply).steps {
+    for step in taken(operation).steps {
         match step {
             Step::Put { put, .. } => note(put.lease, "attached a key to the lease"),
             Step::Range { range, reply } if range.revision == 0 => {

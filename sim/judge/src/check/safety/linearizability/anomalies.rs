@@ -82,8 +82,7 @@ fn anomalies(history: &History, has_log: bool) -> Vec<Violation> {
     let mut updaters = BTreeMap::new();
     let mut found = Vec::new();
     for operation in history.operations.iter().filter(|it| it.call.is_linearizable()) {
-        let Some(reply) = operation.reply() else { continue };
-        let taken = taken(&operation.call, reply);
+        let taken = taken(operation);
         for step in &taken.steps {
             if step.omits_values() {
                 continue;

@@ -10,7 +10,7 @@ use detsim_record::{
 };
 use detsim_spec::answers::is_consistent_with;
 use detsim_spec::model::{Change, Model, Span};
-use detsim_spec::requests::{puts, ranges, taken};
+use detsim_spec::requests::{Taken, puts, ranges};
 use detsim_spec::watches::delivered_up_to;
 
 /// Observed changes, by revision and key. `None` is a delete.
@@ -232,7 +232,7 @@ impl Observed {
                 self.note_unchanged(kv, at);
             }
         }
-        for step in taken(call, reply).steps {
+        for step in Taken::of(call, reply).steps {
             for kv in step.kvs() {
                 let seen = Seen { kv: kv.clone(), is_stripped: step.omits_values() };
                 self.note_change(kv.mod_revision, &kv.key, Some(seen));

@@ -71,7 +71,7 @@ fn wrong_reply(
     if !timeline.may_exist_by(revision, operation.completed) {
         return Some(format!("it returned revision {revision}, which did not exist then"));
     }
-    for step in taken(call, reply).steps {
+    for step in taken(operation).steps {
         if let Step::Range { range: &Range { revision: requested @ 1.., .. }, .. } = step
             && !(floor.compact_revision..=revision).contains(&requested)
         {

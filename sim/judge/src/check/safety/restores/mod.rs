@@ -356,13 +356,12 @@ fn check_reissued_tokens(history: &History, owners: &Owners<'_>, report: &mut Re
     // For each name and token, the contender's key and the response that showed it.
     let mut given = BTreeMap::new();
     for operation in &history.operations {
-        let Some(reply) = operation.reply() else { continue };
         let store = owners.store_of(operation);
         // An independent cluster has its own tokens.
         if store > history.restored.len() {
             continue;
         }
-        for kv in taken(&operation.call, reply).steps.iter().flat_map(Step::kvs) {
+        for kv in taken(operation).steps.iter().flat_map(Step::kvs) {
             // etcd's recipe names a contender's key `<name of the lock or election>/<lease ID in
             // hex>`.
             let suffix = format!("/{:x}", kv.lease);

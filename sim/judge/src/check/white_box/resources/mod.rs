@@ -256,8 +256,7 @@ fn excess_of_queues(sample: &ResourceSample) -> Option<Excess> {
 
 /// Whether the operation was acknowledged and executed a put.
 fn has_put(operation: &Operation) -> bool {
-    let Some(reply) = operation.reply() else { return false };
-    taken(&operation.call, reply).steps.iter().any(|step| matches!(step, Step::Put { .. }))
+    taken(operation).steps.iter().any(|step| matches!(step, Step::Put { .. }))
 }
 
 /// A lower bound on the index up to which a member has compacted its log between two samples,

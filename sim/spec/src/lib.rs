@@ -23,5 +23,4 @@ pub mod exits;
 pub mod model;
 pub mod outcomes;
 pub mod requests;
-mod span;
 pub mod watches;

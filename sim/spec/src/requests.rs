@@ -6,10 +6,8 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Body, Call, Compare, DeleteRange, KeyValue, Operation, Operator, Part, Put, Range, RangeReply,
-    Reply, Target, Txn, TxnOp, TxnOpReply, TxnReply,
+    Reply, Span, Target, Txn, TxnOp, TxnOpReply, TxnReply,
 };
-
-use crate::span::Span;
 
 /// One operation of an answered request, with its part of the reply.
 #[derive(Clone, Copy, Debug)]
@@ -174,7 +172,7 @@ pub fn put_bytes(put: &Put) -> usize {
 /// The spans of keys that a request may delete, in all branches.
 pub fn deletions(call: &Call) -> impl Iterator<Item = Span<'_>> {
     call.parts().into_iter().filter_map(|part| match part {
-        Part::Delete(delete) => Some(Span::new(&delete.key, &delete.range_end)),
+        Part::Delete(delete) => Some(delete.span()),
         _ => None,
     })
 }

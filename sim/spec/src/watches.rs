@@ -8,7 +8,7 @@ use crate::model::{Change, Span};
 
 /// Whether the change matches the watch's range and filters.
 pub fn concerns(watch: &Watch, change: &Change) -> bool {
-    Span::new(&watch.key, &watch.range_end).holds(&change.kv.key)
+    watch.span().holds(&change.kv.key)
         && !(if change.is_delete { watch.no_delete } else { watch.no_put })
 }
 
@@ -77,7 +77,7 @@ pub struct AppWatch<'a> {
 impl AppWatch<'_> {
     /// The keys that the watch covers.
     pub fn span(&self) -> Span<'_> {
-        Span::new(&self.request.key, &self.request.range_end)
+        self.request.span()
     }
 
     /// The revision up to which the watch has received all events.

@@ -55,7 +55,7 @@ fn written(call: &Call) -> impl Iterator<Item = Span<'_>> {
 
 /// Whether a request reads or writes a key that a write may change.
 fn shares_a_key(call: &Call, write: &Call) -> bool {
-    let read = ranges(call).map(|range| Span::new(&range.key, &range.range_end));
+    let read = ranges(call).map(|range| range.span());
     read.chain(written(call)).any(|span| {
         written(write).any(|other| span.holds(other.start()) || other.holds(span.start()))
     })

@@ -10,6 +10,7 @@ mod constructors;
 mod maintenance;
 mod metrics;
 mod parts;
+mod span;
 
 pub use self::auth::*;
 pub use self::call::*;
@@ -17,3 +18,4 @@ pub use self::concurrency::*;
 pub use self::maintenance::*;
 pub use self::metrics::*;
 pub use self::parts::Part;
+pub use self::span::Span;

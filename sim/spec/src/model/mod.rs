@@ -23,8 +23,8 @@ use detsim_record::{
 };
 
 use crate::requests::edit_ranges;
-pub use crate::span::Span;
 pub use access::Access;
+pub use detsim_record::Span;
 use lease::Leases;
 pub use lease::{Lease, TTL_MAX_S};
 use queues::Queues;
@@ -431,30 +431,28 @@ impl Model {
     /// The reply to a range, as if `now` were the newest revision.
     fn range_as_of(&self, range: &Range, now: i64) -> RangeReply {
         let revision = if range.revision > 0 { range.revision } else { now };
-        let span = Span::new(&range.key, &range.range_end);
         if revision == self.revision {
-            self.range_of_live(range, span)
+            self.range_of_live(range)
         } else {
-            range::reply(range, self.store.range_at(span, revision))
+            range::reply(range, self.store.range_at(range.span(), revision))
         }
     }
 
     /// The reply to a range in a transaction. Unless the range names a revision, it sees the
     /// transaction's earlier writes.
     fn range_in_txn(&self, range: &Range) -> RangeReply {
-        let span = Span::new(&range.key, &range.range_end);
         if range.revision > 0 {
-            range::reply(range, self.store.range_at(span, range.revision))
+            range::reply(range, self.store.range_at(range.span(), range.revision))
         } else {
-            self.range_of_live(range, span)
+            self.range_of_live(range)
         }
     }
 
     /// The reply to a range of the live keys. `Queues` answers some ranges without a scan.
-    fn range_of_live(&self, range: &Range, span: Span<'_>) -> RangeReply {
+    fn range_of_live(&self, range: &Range) -> RangeReply {
         self.queues
             .reply(range, &self.store)
-            .unwrap_or_else(|| range::reply(range, self.store.range(span)))
+            .unwrap_or_else(|| range::reply(range, self.store.range(range.span())))
     }
 
     /// Executes a put. Returns the previous pair if it was requested.
@@ -475,7 +473,7 @@ impl Model {
 
     /// Executes a deletion. Returns the number of deleted keys, and their pairs if requested.
     fn delete_range(&mut self, delete: &DeleteRange) -> (i64, Vec<KeyValue>) {
-        let span = Span::new(&delete.key, &delete.range_end);
+        let span = delete.span();
         let found: Vec<KeyValue> = self.store.range(span).cloned().collect();
         for kv in &found {
             self.delete(&kv.key, kv.lease);

@@ -6,8 +6,8 @@ use std::sync::Mutex;
 
 use detsim_record::{Blob, Range, RangeReply, SortOrder, SortTarget};
 
+use super::range;
 use super::store::Store;
-use super::{Span, range};
 
 /// A span with at most this many keys gets no index, and is sorted for each request. The number
 /// affects only speed.
@@ -40,7 +40,7 @@ impl Queues {
     /// The reply to a range that asks for the oldest or newest key of a long queue. `None` for any
     /// other range, and if two keys tie for that place.
     pub fn reply(&self, range: &Range, store: &Store) -> Option<RangeReply> {
-        let span = Span::new(&range.key, &range.range_end);
+        let span = range.span();
         // `max_create_revision` is the only filter that the index can apply. A contender uses it to
         // find its predecessor.
         let is_of_queue = range.sort_target == SortTarget::Create
@@ -135,10 +135,7 @@ mod tests {
                     ..Range::default()
                 };
                 let Some(reply) = queues.reply(&range, &store) else { continue };
-                assert_eq!(
-                    reply,
-                    range::reply(&range, store.range(Span::new(&range.key, &range.range_end)))
-                );
+                assert_eq!(reply, range::reply(&range, store.range(range.span())));
                 answered += 1;
             }
             if revision % 50 == 0 {

@@ -88,7 +88,7 @@ fn check_overlaps(ops: &[TxnOp]) -> Result<Touched<'_>, Refusal> {
     let mut touched = Touched::default();
     for op in ops {
         if let TxnOp::DeleteRange(delete) = op {
-            touched.deletes.push(Span::new(&delete.key, &delete.range_end));
+            touched.deletes.push(delete.span());
         }
     }
     for op in ops {

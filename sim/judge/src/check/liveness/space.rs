@@ -137,7 +137,7 @@ fn last_replacements(history: &History, revision: i64) -> BTreeMap<&Blob, Time> 
     for operation in answered(history).filter(|it| it.revision() <= Some(revision)) {
         let span = match &operation.call {
             Call::Put(put) => Span::One(&put.key),
-            Call::DeleteRange(delete) => Span::new(&delete.key, &delete.range_end),
+            Call::DeleteRange(delete) => delete.span(),
             _ => continue,
         };
         let Some(bounds) = span.bounds() else { continue };

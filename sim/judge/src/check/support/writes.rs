@@ -51,7 +51,7 @@ impl<'a> Writes<'a> {
                 continue;
             };
             let shown = BTreeMap::from_iter(reply.kvs.iter().map(|kv| (&kv.key, kv)));
-            let bounds = Span::new(&range.key, &range.range_end).bounds();
+            let bounds = range.span().bounds();
             for (key, puts) in bounds.into_iter().flat_map(|it| self.puts.range::<Blob, _>(it)) {
                 let Some((write, put)) = last_before(puts, read) else { continue };
                 let is_missed = match shown.get(key) {

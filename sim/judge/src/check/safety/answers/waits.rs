@@ -88,7 +88,7 @@ fn replay_queue<'a>(model: &'a Model, name: &Blob) -> Turns<'a> {
     let mut created = BTreeMap::new();
     let mut queue = BTreeSet::new();
     let mut turns = Turns::new();
-    for change in model.changes_in(Span::new(&range.key, &range.range_end), 0, i64::MAX) {
+    for change in model.changes_in(range.span(), 0, i64::MAX) {
         let key = &change.kv.key;
         if !change.is_delete {
             created.insert(key, change.kv.create_revision);

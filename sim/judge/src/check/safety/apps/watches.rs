@@ -141,7 +141,7 @@ impl Gap<'_> {
         steps.filter_map(|(step, revision)| {
             let Step::Range { range, .. } = step else { return None };
             let revision = if range.revision > 0 { range.revision } else { revision };
-            (!range.count_only).then(|| (Span::new(&range.key, &range.range_end), revision))
+            (!range.count_only).then(|| (range.span(), revision))
         })
     }
 }

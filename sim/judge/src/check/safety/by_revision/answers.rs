@@ -115,7 +115,7 @@ fn against_changes(view: &View<'_>, call: &Operation, reply: &Reply) -> Result<(
         }
         // A key that outlives an acknowledged delete shows that the delete was lost.
         if let Step::Delete { delete, .. } = step {
-            view.check_no_others(Span::new(&delete.key, &delete.range_end), &[])
+            view.check_no_others(delete.span(), &[])
                 .map_err(|wrong| Wrong { rule: Rule::LostWrite, ..wrong })?;
         }
     }
@@ -171,7 +171,7 @@ impl<'a> View<'a> {
     /// Checks that a range returns only keys that were requested, and that none is stale or
     /// missing.
     fn check_range(&self, range: &Range, reply: &RangeReply) -> Result<(), Wrong> {
-        let span = Span::new(&range.key, &range.range_end);
+        let span = range.span();
         if let Some(kv) = reply.kvs.iter().find(|kv| !span.holds(&kv.key)) {
             let text = format!(
                 "the response has the key {:?}, which is outside the requested range",

@@ -6,7 +6,6 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{Blob, Call, ClientId, History, Operation, Rule};
-use detsim_spec::model::Span;
 use detsim_spec::watches::{delivered_up_to, position, responses};
 
 use crate::check::report::Report;
@@ -63,7 +62,7 @@ pub(super) fn check(
         // The cache is stale if either cluster changed the watched keys between the snapshot and
         // the client's position. A cluster without a timeline shows no changes.
         let has_changes = |timeline: &Timeline| {
-            let span = Span::new(&watch.key, &watch.range_end);
+            let span = watch.span();
             timeline.model.changes_in(span, restored_at + 1, before.known).next().is_some()
         };
         let differs =

@@ -468,9 +468,9 @@ impl<'a> WatchState<'a> {
         let timeline = self.timeline?;
         let watch = self.watch;
         let pending = |from: i64, to: i64| {
-            timeline.model.changes_in(Span::new(&watch.key, &watch.range_end), from, to).filter(
-                |change| concerns(watch, change) && !timeline.is_guessed(change.kv.mod_revision),
-            )
+            timeline.model.changes_in(watch.span(), from, to).filter(|change| {
+                concerns(watch, change) && !timeline.is_guessed(change.kv.mod_revision)
+            })
         };
         if revision <= self.next {
             return None;

@@ -2,7 +2,8 @@
 
 use std::ops::Bound;
 
-use detsim_record::Blob;
+use super::{DeleteRange, Range, Watch};
+use crate::Blob;
 
 /// The keys that a request addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,6 +52,27 @@ impl<'a> Span<'a> {
                 (start < end).then_some((Bound::Included(start), Bound::Excluded(end)))
             }
         }
+    }
+}
+
+impl Range {
+    /// The keys that it reads.
+    pub fn span(&self) -> Span<'_> {
+        Span::new(&self.key, &self.range_end)
+    }
+}
+
+impl DeleteRange {
+    /// The keys that it deletes.
+    pub fn span(&self) -> Span<'_> {
+        Span::new(&self.key, &self.range_end)
+    }
+}
+
+impl Watch {
+    /// The keys that it watches.
+    pub fn span(&self) -> Span<'_> {
+        Span::new(&self.key, &self.range_end)
     }
 }
 

@@ -1,13 +1,6 @@
 //! Short, human-readable descriptions of members, log entries and keys, for findings.
 
-use detsim_record::{
-    Blob, CREATED_EARLIER, Command, History, KeyValue, MemberIndex, PerMember, UNRECORDED, words,
-};
-
-/// A member's name in the scenario.
-pub fn member(history: &History, member: MemberIndex) -> String {
-    history.members.at(member).map_or_else(|| format!("#{member}"), |name| name.0.clone())
-}
+use detsim_record::{Blob, CREATED_EARLIER, Command, KeyValue, UNRECORDED, words};
 
 /// Member ids as etcd prints them: `[8211f1d0f64f3269 91bc3c398fb3c146]`.
 pub fn identities(identities: &[u64]) -> String {

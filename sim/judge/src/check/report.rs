@@ -10,7 +10,6 @@ use detsim_record::{
     Waiver,
 };
 use detsim_spec::answers::Disagreement;
-use detsim_spec::describe;
 
 use super::Checker;
 
@@ -148,7 +147,7 @@ impl Report {
         fact: &str,
     ) {
         let at_ms = at.since(Time::ZERO).as_millis();
-        let text = format!("at {at_ms} ms, {} {fact}", describe::member(history, member));
+        let text = format!("at {at_ms} ms, {} {fact}", history.member_name(member));
         self.find(rule, Evidence::internal(vec![member], at), text);
     }
 

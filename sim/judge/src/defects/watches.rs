@@ -40,7 +40,7 @@ impl<'a> Case<'a> {
     /// Whether a watch on the same stream requests progress. An application's watch counts, because
     /// its progress requests are not recorded.
     pub fn stream_requests_progress(&self) -> bool {
-        let is_of_app = |(it, _): (&Operation, _)| self.history.app_of(it.client).is_some();
+        let is_of_app = |(it, _): (&Operation, _)| self.history.is_of_app(it);
         self.stream_has(|watch| watch.request_progress_ms > 0)
             || self.watch().is_some_and(is_of_app)
     }

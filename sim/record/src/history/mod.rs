@@ -23,7 +23,7 @@ pub use self::process::*;
 pub use self::settings::*;
 pub use self::situation::Situation;
 use super::{Body, Call, MemberIndex, OpId, Outcome, Reply, Time, WatchMessage};
-use crate::{ConcurrencyCall, Imported, Watch};
+use crate::{ConcurrencyCall, Imported, PerMember, Watch};
 
 /// A logical client, which sends one request at a time, like a process in Jepsen. After an unknown
 /// outcome the client is retired, and its successor gets a new number.
@@ -393,6 +393,21 @@ impl History {
     /// The operation with this number. Panics if the history does not have it.
     pub fn operation(&self, op: OpId) -> &Operation {
         &self.operations[op.0 as usize]
+    }
+
+    /// A member's name in the scenario.
+    pub fn member_name(&self, member: MemberIndex) -> String {
+        self.members.at(member).map_or_else(|| format!("#{member}"), |name| name.0.clone())
+    }
+
+    /// The restore that began a generation of the cluster. Generation 0 is the original cluster.
+    pub fn restore_of(&self, generation: usize) -> Option<&Restored> {
+        self.restored.get(generation.checked_sub(1)?)
+    }
+
+    /// Whether an application sent the operation.
+    pub fn is_of_app(&self, operation: &Operation) -> bool {
+        self.app_of(operation.client).is_some()
     }
 
     /// The operations that were sent to a member, in the order of their invocations.

@@ -2,7 +2,6 @@
 //! of the member it was sent to. This is not guaranteed under faults, so it is not a checker.
 
 use detsim_record::{History, Operation};
-use detsim_spec::describe;
 use detsim_spec::outcomes::{Completion, completion};
 
 /// Describes the first linearizable read that failed without an election or a restart to explain
@@ -29,7 +28,7 @@ pub fn unexplained_failure(history: &History) -> Option<String> {
             && matches!(completion(operation), Completion::Failed | Completion::Unknown)
     };
     let failed = reads().filter(has_failed).find(|read| !is_explained(read))?;
-    let member = describe::member(history, failed.member);
+    let member = history.member_name(failed.member);
     Some(format!("{failed} failed, though there was no election and {member} did not restart"))
 }
 

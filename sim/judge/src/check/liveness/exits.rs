@@ -3,7 +3,6 @@
 //! disk error. A panic is never allowed.
 
 use detsim_record::{CheckReport, Exemption, History, Rule};
-use detsim_spec::describe;
 use detsim_spec::exits::exemption;
 
 use crate::check::Checker;
@@ -34,7 +33,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
         } else {
             (Rule::UnexpectedExit, "exited unexpectedly")
         };
-        let name = describe::member(history, exit.member);
+        let name = history.member_name(exit.member);
         let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
         report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);
     }

@@ -15,7 +15,6 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use detsim_record::{History, Operation, Rule, Time};
-use detsim_spec::describe;
 
 pub(super) use self::excuses::{competing_change, excuse, slow_reader};
 pub(super) use self::space::SpaceEstimate;
@@ -45,7 +44,7 @@ pub(super) struct Obligation<'a> {
 impl Obligation<'_> {
     /// A sentence about the operation, its member and what happened.
     pub fn describe(&self, history: &History) -> String {
-        let member = describe::member(history, self.operation.member);
+        let member = history.member_name(self.operation.member);
         format!("{} on {member} {}", self.operation, self.fact)
     }
 }

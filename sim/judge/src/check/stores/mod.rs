@@ -15,7 +15,6 @@ mod view;
 use std::borrow::Cow;
 
 use detsim_record::{CheckReport, Command, History, Internals, OpId, Time};
-use detsim_spec::describe;
 use detsim_spec::errors::ELSEWHERE;
 
 pub(in crate::check) use self::forced::Forced;
@@ -106,7 +105,7 @@ fn suffix(history: &History, owners: &Owners<'_>, number: usize) -> String {
     match number.checked_sub(history.restored.len() + 1) {
         Some(group) => {
             let first = owners.independent[group].first().expect("a group has a host");
-            format!(", in the cluster of {}", describe::member(history, *first))
+            format!(", in the cluster of {}", history.member_name(*first))
         }
         None if number > 0 => format!(", in restored cluster {number}"),
         None => String::new(),
@@ -134,7 +133,7 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
             is_partial: false,
             origins: Vec::new(),
         };
-        if let Some(restored) = number.checked_sub(1).and_then(|at| history.restored.get(at)) {
+        if let Some(restored) = history.restore_of(number) {
             let source = origin(history, restored, &owners);
             let source = source.and_then(|it| Some((stores.get(it.store)?, it.index)));
             restored::begin(history, &mut store, restored, source);

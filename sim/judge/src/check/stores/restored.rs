@@ -59,7 +59,7 @@ pub(in crate::check) fn origin(
 
 /// The revision at which a store began. `None` unless it was restored from a known snapshot.
 pub(in crate::check) fn initial_revision(history: &History, store: usize) -> Option<i64> {
-    let restored = history.restored.get(store.checked_sub(1)?)?;
+    let restored = history.restore_of(store)?;
     let saved = history.find_operation(restored.saved)?;
     Some(bumped_revision(saved_revision(saved)?, restored.bumped))
 }

@@ -83,13 +83,13 @@ pub(in crate::check) fn is_unattributed(
     internals: &Internals,
     operation: &Operation,
 ) -> bool {
-    internals.is_inferred || history.app_of(operation.client).is_some()
+    internals.is_inferred || history.is_of_app(operation)
 }
 
 /// Why entries that were matched by content may contradict a correct history. `None` if the
 /// matching can be trusted.
 pub(in crate::check) fn doubt(history: &History, internals: &Internals) -> Option<&'static str> {
-    let mut of_apps = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
+    let mut of_apps = history.operations.iter().filter(|it| history.is_of_app(it));
     let is_old =
         |process: &ServerProcess| process.release.is_some_and(|it| it < MODELLED_PERMISSIONS);
     // The matching predicts permissions from the model. That fails for users and roles that are
@@ -182,8 +182,7 @@ impl Matching<'_> {
         earlier: &[Committed],
         generation: usize,
     ) {
-        let Some(restored) = generation.checked_sub(1).and_then(|at| history.restored.get(at))
-        else {
+        let Some(restored) = history.restore_of(generation) else {
             return;
         };
         if let Some(Origin { store: parent, index }) =

@@ -22,7 +22,6 @@ use detsim_record::{
     RaftState, Rule, Time, Wait,
 };
 use detsim_spec::deadlines::TERMS_MAX;
-use detsim_spec::describe;
 
 pub(in crate::check) use self::service::report_external;
 use crate::check::Checker;
@@ -139,7 +138,7 @@ impl Recovery<'_> {
                 report.not_checked(format!(
                     "recovery: whether {} catches up, because a recovery period ended before its \
                      deadline",
-                    describe::member(self.history, member)
+                    self.history.member_name(member)
                 ));
             }
         }
@@ -154,7 +153,7 @@ impl Recovery<'_> {
             report.not_checked(format!(
                 "recovery: whether {} serves, because it got no request after the recovery \
                  deadline",
-                describe::member(self.history, member)
+                self.history.member_name(member)
             ));
         }
     }
@@ -216,7 +215,7 @@ impl Recovery<'_> {
         let target_at = |at: Time| self.highest_applied(internals, at.before(self.within()));
         let target = target_at(*until).unwrap_or(0);
         for &member in survivors {
-            let name = describe::member(self.history, member);
+            let name = self.history.member_name(member);
             // A member that was never seen to apply anything is at index 0.
             let (reported_at, reached) =
                 last_applied(internals, member, *until).unwrap_or_default();

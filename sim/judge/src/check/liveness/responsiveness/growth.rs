@@ -3,7 +3,6 @@
 
 use detsim_record::{Body, Call, History, OpId, Operation, Rule, Time, Waiver};
 use detsim_spec::deadlines::REDIAL;
-use detsim_spec::describe;
 
 use crate::check::health::Health;
 use crate::check::report::Report;
@@ -30,7 +29,7 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
                 let fact = format!(
                     "was refused with {UNHEALTHY:?} by {}, although that leader had been \
                      connected to a majority for {} ms",
-                    describe::member(history, operation.member),
+                    history.member_name(operation.member),
                     operation.invoked.since(since).as_millis()
                 );
                 report.blame(Rule::CannotGrow, operation, fact);

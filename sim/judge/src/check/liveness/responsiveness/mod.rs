@@ -13,7 +13,6 @@ pub(super) mod tests;
 mod transfers;
 
 use detsim_record::{CheckReport, History, Internals, Outcome, Rule};
-use detsim_spec::describe;
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::{TOO_LARGE, is_client_timeout, is_no_space_error};
 use detsim_spec::requests::takes_space;
@@ -93,7 +92,7 @@ fn check_refusals(history: &History, health: &Health<'_>, report: &mut Report) {
         };
         report.count(&[Rule::FalseRefusal], 1);
         if !is_justified {
-            let member = describe::member(history, operation.member);
+            let member = history.member_name(operation.member);
             let fact = format!("was refused by {member} {what}");
             report.blame(Rule::FalseRefusal, operation, fact);
         }

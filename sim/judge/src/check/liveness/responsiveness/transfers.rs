@@ -1,7 +1,6 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
 use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time, Waiver};
-use detsim_spec::describe;
 
 use crate::check::health::{Health, Scope, Window};
 use crate::check::report::{Evidence, Report};
@@ -52,7 +51,7 @@ pub(super) fn check(
             let text = format!(
                 "{} was the leader when it was asked to stop, and exited {} ms later without \
                  transferring leadership, although all voters followed it",
-                describe::member(history, member),
+                history.member_name(member),
                 ended.since(requested).as_millis()
             );
             let evidence = Evidence::internal(vec![member], ended);

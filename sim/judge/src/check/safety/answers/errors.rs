@@ -129,9 +129,7 @@ fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
 fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     let Known { history, health, .. } = *known;
     // The tokens of applications are not recorded, and a shared stream keeps its first token.
-    if history.app_of(operation.client).is_some()
-        || matches!(&operation.call, Call::Watch(it) if it.stream > 0)
-    {
+    if history.is_of_app(operation) || matches!(&operation.call, Call::Watch(it) if it.stream > 0) {
         return Ok(());
     }
     let Some(login) = login_of(history, operation) else { return Ok(()) };

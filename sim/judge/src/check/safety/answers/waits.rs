@@ -36,7 +36,7 @@ impl<'a> Waits<'a> {
         // The member had enough time to notify the caller of anything that happened by `due`.
         let due = completed.before(self.known.health.bounds.silence());
         if due <= invoked
-            || self.known.history.app_of(operation.client).is_some()
+            || self.known.history.is_of_app(operation)
             || self.known.is_excused(member, invoked, completed)
         {
             return None;

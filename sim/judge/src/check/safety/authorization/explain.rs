@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 
 use detsim_record::{Call, Operation, Outcome, Rule, Time};
-use detsim_spec::describe;
 use detsim_spec::model::users::Users;
 use detsim_spec::outcomes::DENIED;
 
@@ -84,6 +83,6 @@ impl<'a> Authorization<'a> {
                 && self.callers(other, other.completed) == [case.caller]
         });
         let members: BTreeSet<_> = near.map(|it| it.member).collect();
-        members.into_iter().map(|it| describe::member(self.history, it)).collect()
+        members.into_iter().map(|it| self.history.member_name(it)).collect()
     }
 }

@@ -63,7 +63,7 @@ pub(in crate::check) fn check(
     }
     for watched in &history.watched {
         let watch = history.operation(watched.op);
-        if history.app_of(watch.client).is_none() {
+        if !history.is_of_app(watch) {
             authorization.judge_cancellation(watch, watched, &mut report);
         }
     }

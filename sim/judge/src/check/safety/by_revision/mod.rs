@@ -18,7 +18,6 @@ use detsim_record::{
     Blob, Call, CheckReport, Checker, History, KeyValue, OpId, Operation, Rule, Sequence, Time,
     UNRECORDED, Unknown,
 };
-use detsim_spec::describe;
 use detsim_spec::outcomes::DeletableKeys;
 use detsim_spec::watches::responses;
 
@@ -60,7 +59,7 @@ pub(in crate::check) fn check(
     cluster: Option<&Timeline>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::App);
-    let name = describe::member(history, store.host);
+    let name = history.member_name(store.host);
     if store.has_later_answers {
         let what = format!("the responses of {name} after the data of its cluster was replaced");
         report.unknown(Unknown::ReplacedUpstream, what);
@@ -199,8 +198,7 @@ impl Server<'_> {
         // In a call between applications, the client's number is the index of the caller.
         let caller = history.apps.get(call.client.0 as usize);
         let caller = caller.map_or("a client", |app| history.app_name(app));
-        let text =
-            format!("{call} of {caller} to {}: {fact}", describe::member(history, call.member));
+        let text = format!("{call} of {caller} to {}: {fact}", history.member_name(call.member));
         let cited = Vec::from_iter(write.iter().chain([&call]));
         let evidence = Evidence { at, members: vec![call.member], ..Evidence::of(&cited) };
         report.find(rule, evidence, text);

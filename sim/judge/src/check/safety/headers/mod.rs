@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use detsim_record::{
     Call, CheckReport, Header, History, MemberIndex, Operation, Outcome, PerMember, Rule, Time,
 };
-use detsim_spec::describe;
 use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 
 use crate::check::Checker;
@@ -41,7 +40,7 @@ pub(in crate::check) fn check(history: &History) -> CheckReport {
                 Rule::TermWentBack,
             ],
             headers,
-            &format!("headers of {}", describe::member(history, member)),
+            &format!("headers of {}", history.member_name(member)),
         );
     }
     check_identities(history, &answered, &mut report);
@@ -129,7 +128,7 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
                 before.cluster_id,
                 header.member_id,
                 header.cluster_id,
-                describe::member(history, member)
+                history.member_name(member)
             );
             report.find_in(Rule::HeaderIdentity, &[first, operation], text);
             continue;
@@ -146,8 +145,8 @@ fn check_identities(history: &History, answered: &[Answered<'_>], report: &mut R
             let text = format!(
                 "{} and {} both say that they are member {:x}, in their responses to {by} and \
                  {operation}",
-                describe::member(history, owner),
-                describe::member(history, member),
+                history.member_name(owner),
+                history.member_name(member),
                 header.member_id
             );
             report.find_in(Rule::SharedIdentity, &[by, operation], text);
@@ -170,7 +169,7 @@ fn check_monotonic(history: &History, replies: &[Answered<'_>], report: &mut Rep
             let text = format!(
                 "{} went back from {field} {from}, in its response to {earlier}, to {to}, in its \
                  response to {later}",
-                describe::member(history, later.member)
+                history.member_name(later.member)
             );
             report.find_in(rule, &[earlier, later], text);
         }

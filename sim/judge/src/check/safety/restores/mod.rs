@@ -43,10 +43,10 @@ pub(in crate::check) fn check(
     }
     let owners = Owners::of(history, internals);
     for (save, revision) in saves {
-        if history.app_of(save.client).is_none() {
-            check_stale(history, &owners, save, revision, &mut report);
-        } else {
+        if history.is_of_app(save) {
             check_stale_file(history, &owners, save, revision, &mut report);
+        } else {
+            check_stale(history, &owners, save, revision, &mut report);
         }
     }
     for restored in &history.restored {
@@ -87,7 +87,7 @@ fn check_stale(
         let text = format!(
             "the snapshot from {save} has revision {revision}, although {} had already returned \
              revision {newest} in its response to {earlier}",
-            describe::member(history, save.member)
+            history.member_name(save.member)
         );
         report.find_in(Rule::StaleSnapshot, &[earlier, save], text);
     }
@@ -236,8 +236,8 @@ fn check_shared_cluster_id(history: &History, owners: &Owners<'_>, report: &mut 
             let text = format!(
                 "{} was not restored and {} was, but both respond as members of cluster \
                  {cluster:x}, so they accept each other as peers",
-                describe::member(history, old.member),
-                describe::member(history, new.member)
+                history.member_name(old.member),
+                history.member_name(new.member)
             );
             report.find_in(Rule::SharedCluster, &[new, old], text);
         }

@@ -117,7 +117,7 @@ impl<'a> Uninterrupted<'a> {
         let touched = Touched::after(&other.history, revision);
         for sample in keys::last_of_each(other, generation) {
             let member = sample.member;
-            let who = describe::member(&other.history, member);
+            let who = other.history.member_name(member);
             if sample.revision < revision {
                 let what = format!(
                     "{who} ends at revision {}, although the cluster had reached revision \

@@ -75,7 +75,7 @@ pub(in crate::check) fn check(
         let notifications = received.iter().filter(|it| it.message.progress).count();
         report.count(&[Rule::Bookmarkable, Rule::OvertakenProgress], notifications);
         // An application reads at its own pace.
-        if history.app_of(operation.client).is_some() {
+        if history.is_of_app(operation) {
             continue;
         }
         // A watch without a long gap counts as one check. `liveness::check` counts each long gap.

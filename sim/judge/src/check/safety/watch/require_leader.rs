@@ -10,7 +10,6 @@ use detsim_record::{
     History, Internals, MemberIndex, Operation, RaftState, Rule, StatusSample, Time, Waiver, Watch,
     Watched,
 };
-use detsim_spec::describe;
 
 use crate::check::health::Health;
 use crate::check::report::Report;
@@ -141,7 +140,7 @@ impl<'a> Leaders<'a> {
         what: &str,
         report: &mut Report,
     ) {
-        let name = describe::member(self.history, operation.member);
+        let name = self.history.member_name(operation.member);
         let text = format!("{operation} on {name} {what}");
         report.find_timed(rule, operation, at, text);
     }

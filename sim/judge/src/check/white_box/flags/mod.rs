@@ -265,7 +265,7 @@ impl FlagChecker<'_> {
             // An application reads at its own pace.
             if let Call::Watch(watch) = &operation.call
                 && watch.progress_notify
-                && self.history.app_of(operation.client).is_none()
+                && !self.history.is_of_app(operation)
             {
                 self.check_notified(operation, watch, &received, report);
             }

@@ -22,7 +22,7 @@ use detsim_record::{
     Applied, Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation,
     RaftEvent, Rule, Time,
 };
-use detsim_spec::describe::{self, identities};
+use detsim_spec::describe::identities;
 use detsim_spec::errors::error_of;
 
 pub(super) use self::log::Log;
@@ -99,7 +99,7 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
             .collect();
         let max_learners = history.settings.max_learners;
         let statuses = internals.is_inferred.then_some(&*internals.statuses);
-        let restored = entries[0].generation.checked_sub(1).and_then(|it| history.restored.get(it));
+        let restored = history.restore_of(entries[0].generation);
         let founder_urls = restored.map_or(&[][..], |it| &it.peer_urls);
         let context = Context { max_learners, configured: &configured, statuses, founder_urls };
         match Log::replay(&entries, &context) {
@@ -142,7 +142,7 @@ fn check_configurations(
             let text = format!(
                 "{how} index {index}, {} has voters {} and learners {}; the log implies voters {} \
                  and learners {} since index {}",
-                describe::member(history, fact.member),
+                history.member_name(fact.member),
                 identities(voters),
                 identities(learners),
                 identities(&due_voters),
@@ -154,7 +154,7 @@ fn check_configurations(
             let text = format!(
                 "{} applies the membership change at index {index}, but should have rejected it: \
                  according to the log, the last valid change is at index {}",
-                describe::member(history, fact.member),
+                history.member_name(fact.member),
                 state.index
             );
             report.find(Rule::VoidChange, evidence(), text);
@@ -199,7 +199,7 @@ fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, repo
         let text = format!(
             "{} applies the membership change at index {index}, but its configuration does not \
              change",
-            describe::member(history, member)
+            history.member_name(member)
         );
         let evidence = Evidence::internal(vec![member], at);
         report.find(Rule::IgnoredChange, evidence, text);

@@ -21,7 +21,6 @@ use detsim_record::{
     Applied, CheckReport, Command, History, Internals, MemberIndex, MembershipChange, RaftEvent,
     RaftFact, RaftRole, RaftState, Rule, Time,
 };
-use detsim_spec::describe;
 
 use crate::check::Checker;
 use crate::check::report::{Evidence, Report};
@@ -200,7 +199,7 @@ impl Raft<'_> {
     }
 
     fn name(&self, member: MemberIndex) -> String {
-        describe::member(self.history, member)
+        self.history.member_name(member)
     }
 
     /// Checks election safety: a term has at most one leader, and all members agree on it.

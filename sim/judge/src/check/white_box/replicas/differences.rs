@@ -121,11 +121,11 @@ pub(super) fn explain(
     known: &Applied,
     applied: &Applied,
 ) -> String {
-    let who = describe::member(history, applied.member);
+    let who = history.member_name(applied.member);
     let other = if known.member == applied.member {
         "its own earlier state".to_owned()
     } else {
-        describe::member(history, known.member)
+        history.member_name(known.member)
     };
     let since = describe_cause(internals, applied);
     let what = describe_difference(history, internals, differences, known, applied);
@@ -168,7 +168,7 @@ fn describe_difference(
         return difference.what.clone();
     }
     if let Some(difference) = difference_of(known.member) {
-        let who = describe::member(history, known.member);
+        let who = history.member_name(known.member);
         return format!("a part of the state in which {who} is wrong, namely {}", difference.what);
     }
     let sample_of = |member: MemberIndex| {

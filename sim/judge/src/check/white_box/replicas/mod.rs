@@ -17,7 +17,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use detsim_record::{
     Applied, Body, Call, CheckReport, History, Internals, Operation, Rule, Sample, Time,
 };
-use detsim_spec::describe;
 use detsim_spec::model::Model;
 
 use self::differences::Difference;
@@ -130,8 +129,8 @@ fn check_hashes(history: &History, health: &Health<'_>, report: &mut Report) {
             let text = format!(
                 "at revision {revision} with compact revision {compacted}, the hash of {} is \
                  {hash}, but the hash of {} is {expected}",
-                describe::member(history, operation.member),
-                describe::member(history, earlier.member)
+                history.member_name(operation.member),
+                history.member_name(earlier.member)
             );
             report.find(Rule::HashMismatch, evidence, text);
         }
@@ -211,7 +210,7 @@ impl FromModel {
             if !report.count_obligation(Rule::ModelDivergence, exemption) {
                 continue;
             }
-            let who = describe::member(history, member);
+            let who = history.member_name(member);
             let text = format!(
                 "after entry {index}, {who} differs from the state that the log implies, in \
                  {what}"
@@ -296,7 +295,7 @@ fn compare_revisions(
         let explanation = format!(
             "after entry {}, {} is at revision {}, but the log implies {expected}",
             applied.index,
-            describe::member(history, applied.member),
+            history.member_name(applied.member),
             applied.revision
         );
         found.push(Violation { rule: Rule::ModelDivergence, evidence, explanation });

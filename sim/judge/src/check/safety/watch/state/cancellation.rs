@@ -43,7 +43,7 @@ impl WatchState<'_> {
     /// Whether the client may have cancelled the watch itself. The history does not record that for
     /// applications and imported watches.
     fn may_have_cancelled(&self) -> bool {
-        self.history.app_of(self.operation.client).is_some() || has_imported_watches(self.history)
+        self.history.is_of_app(self.operation) || has_imported_watches(self.history)
     }
 
     /// Checks that the compaction happened, and that the watch needed a compacted revision.

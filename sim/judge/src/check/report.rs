@@ -130,6 +130,11 @@ impl Report {
         self.find(rule, Evidence::internal(Vec::new(), at), explanation);
     }
 
+    /// Records a finding about a member at a time, which cites no operation.
+    pub fn find_on(&mut self, rule: Rule, member: MemberIndex, at: Time, explanation: String) {
+        self.find(rule, Evidence::internal(vec![member], at), explanation);
+    }
+
     /// Records a finding about one operation. `fact` continues a sentence that begins with the
     /// operation.
     pub fn blame(&mut self, rule: Rule, operation: &Operation, fact: String) {
@@ -148,7 +153,7 @@ impl Report {
     ) {
         let at_ms = at.since(Time::ZERO).as_millis();
         let text = format!("at {at_ms} ms, {} {fact}", history.member_name(member));
-        self.find(rule, Evidence::internal(vec![member], at), text);
+        self.find_on(rule, member, at, text);
     }
 
     /// Names the assertion of an application that the last finding is about. Panics if there is

@@ -6,7 +6,7 @@ use detsim_record::{CheckReport, Exemption, History, Rule};
 use detsim_spec::exits::exemption;
 
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// Checks every exit of a member's process. The checker `app` checks the exits of applications.
 pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> CheckReport {
@@ -35,7 +35,7 @@ pub(in crate::check) fn check(history: &History, withheld: &[Exemption]) -> Chec
         };
         let name = history.member_name(exit.member);
         let text = format!("{name} {how} with code {}: \"{}\"", exit.code, exit.reason);
-        report.find(rule, Evidence::internal(vec![exit.member], exit.at), text);
+        report.find_on(rule, exit.member, exit.at, text);
     }
     report.finish()
 }

@@ -240,7 +240,7 @@ impl Recovery<'_> {
                      period",
                     self.within().as_millis()
                 );
-                report.find(Rule::Lagging, Evidence::internal(vec![member], *until), text);
+                report.find_on(Rule::Lagging, member, *until, text);
             }
         }
     }

@@ -3,7 +3,7 @@
 use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time, Waiver};
 
 use crate::check::health::{Health, Scope, Window};
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 
 /// Checks each member that was asked to stop while it led several voters.
 pub(super) fn check(
@@ -54,8 +54,7 @@ pub(super) fn check(
                 history.member_name(member),
                 ended.since(requested).as_millis()
             );
-            let evidence = Evidence::internal(vec![member], ended);
-            report.find(Rule::NoSuccessor, evidence, text);
+            report.find_on(Rule::NoSuccessor, member, ended, text);
         }
     }
     report.list_rule_total(Rule::NoSuccessor, "leadership transfers before a graceful stop");

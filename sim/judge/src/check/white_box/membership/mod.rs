@@ -28,7 +28,7 @@ use detsim_spec::errors::error_of;
 pub(super) use self::log::Log;
 use self::log::{Change, Configuration, Context};
 use crate::check::Checker;
-use crate::check::report::{Evidence, Report};
+use crate::check::report::Report;
 use crate::check::support::attribution::is_unattributed;
 use crate::check::support::replay::logs_by_cluster;
 
@@ -135,7 +135,6 @@ fn check_configurations(
         let Some(log) = logs.get(&fact.cluster).filter(|log| index <= log.last) else { continue };
         compared += 1;
         let state = log.after(index);
-        let evidence = || Evidence::internal(vec![fact.member], fact.at);
         let due_voters = state.members.voters();
         let due_learners = state.members.learners();
         if *voters != due_voters || *learners != due_learners {
@@ -149,7 +148,7 @@ fn check_configurations(
                 identities(&due_learners),
                 state.index
             );
-            report.find(Rule::WrongConfiguration, evidence(), text);
+            report.find_on(Rule::WrongConfiguration, fact.member, fact.at, text);
         } else if matches!(fact.event, RaftEvent::Configured { .. }) && state.index != index {
             let text = format!(
                 "{} applies the membership change at index {index}, but should have rejected it: \
@@ -157,7 +156,7 @@ fn check_configurations(
                 history.member_name(fact.member),
                 state.index
             );
-            report.find(Rule::VoidChange, evidence(), text);
+            report.find_on(Rule::VoidChange, fact.member, fact.at, text);
         }
     }
     report.count_and_list(
@@ -201,8 +200,7 @@ fn check_not_ignored(history: &History, internals: &Internals, logs: &Logs, repo
              change",
             history.member_name(member)
         );
-        let evidence = Evidence::internal(vec![member], at);
-        report.find(Rule::IgnoredChange, evidence, text);
+        report.find_on(Rule::IgnoredChange, member, at, text);
     }
 }
 

@@ -215,8 +215,7 @@ impl FromModel {
                 "after entry {index}, {who} differs from the state that the log implies, in \
                  {what}"
             );
-            let evidence = Evidence::internal(vec![member], at);
-            report.find(Rule::ModelDivergence, evidence, text);
+            report.find_on(Rule::ModelDivergence, member, at, text);
         }
     }
 }

@@ -6,9 +6,10 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Blob, Body, Call, ClientId, Command, Compare, ConcurrencyCall, DeleteRange, History, Internals,
-    OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply, SortOrder, SortTarget,
-    Target, Time, Txn, TxnOp, TxnOpReply, TxnReply,
+    KeyValue, OpId, Operation, Operator, Outcome, Put, Range, RangeReply, Reply, SortOrder,
+    SortTarget, Target, Time, TxnOp, TxnOpReply, TxnReply,
 };
+use detsim_spec::model::Model;
 use detsim_spec::requests::puts;
 
 /// Adds the members' requests after the history's own operations, and links them to their log
@@ -145,13 +146,13 @@ fn requests(
     let Some(contender) = requested.contender() else {
         let Some(Reply { body: Body::Leader(kv), .. }) = reply else { return Vec::new() };
         let found = RangeReply { kvs: vec![(**kv).clone()], more: false, count: 1 };
-        return vec![(Call::Range(get(&kv.key)), reply_with(Body::Range(found)))];
+        return vec![(Call::Range(Range::get(kv.key.clone())), reply_with(Body::Range(found)))];
     };
     let key = contender.key();
     let value = requested.value().cloned().unwrap_or_default();
     let put = TxnOp::Put(Put { key: key.clone(), value, lease: contender.lease, ..Put::default() });
-    let delete = DeleteRange { key: key.clone(), ..DeleteRange::default() };
-    let read_own = TxnOp::Range(get(&key));
+    let delete = DeleteRange::key(key.clone());
+    let read_own = TxnOp::Range(Range::get(key.clone()));
     let mut requests = match *requested {
         ConcurrencyCall::Proclaim { create_revision, .. } => {
             return vec![(txn(&key, Some(create_revision), vec![put], Vec::new()), put_reply())];
@@ -187,7 +188,7 @@ fn txn(key: &Blob, created: Option<i64>, success: Vec<TxnOp>, failure: Vec<TxnOp
     let operator = if created.is_some() { Operator::Equal } else { Operator::Greater };
     let target = Target::Create(created.unwrap_or(0));
     let compare = Compare { key: key.clone(), range_end: Blob::default(), operator, target };
-    Call::Txn(Box::new(Txn { compare: vec![compare], success, failure }))
+    Call::txn(vec![compare], success, failure)
 }
 
 /// A transaction that deletes a key with this create revision, or with any for `None`.
@@ -209,10 +210,6 @@ fn for_any_revision(logged: &Call) -> Option<Call> {
     Some(txn(key, None, logged.success.clone(), logged.failure.clone()))
 }
 
-fn get(key: &Blob) -> Range {
-    Range { key: key.clone(), ..Range::default() }
-}
-
 /// Reads the oldest key among the contenders for a lock or in an election.
 pub(in crate::check) fn oldest(name: &Blob) -> Range {
     // `0` is the byte after `/`, so the range has exactly the keys with the prefix `<name>/`.
@@ -224,6 +221,14 @@ pub(in crate::check) fn oldest(name: &Blob) -> Range {
         sort_order: SortOrder::Ascend,
         sort_target: SortTarget::Create,
         ..Range::default()
+    }
+}
+
+/// The key that holds a lock, or leads in an election, at a revision.
+pub(in crate::check) fn owner_at(model: &Model, name: &Blob, revision: i64) -> Option<KeyValue> {
+    match model.read_at(&Call::Range(oldest(name)), revision).body {
+        Body::Range(mut found) => found.kvs.pop(),
+        _ => None,
     }
 }
 
@@ -302,7 +307,7 @@ mod tests {
         script.unknown(given_up, 15);
         resign(&mut script, 3);
         let key = contender(1).key();
-        let delete = TxnOp::DeleteRange(DeleteRange { key: key.clone(), ..DeleteRange::default() });
+        let delete = TxnOp::DeleteRange(DeleteRange::key(key.clone()));
         let leave = Command::Client(txn(&key, Some(2), vec![delete], Vec::new()));
         script.entry(20, leave.clone(), None);
         script.entry(21, leave, Some(OpId(1)));

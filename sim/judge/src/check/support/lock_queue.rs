@@ -1,11 +1,9 @@
 //! Follows the key of a `Lock` call through the raft log.
 
-use detsim_record::{
-    Blob, Body, Call, Command, ConcurrencyCall, History, Internals, Operation, Target,
-};
+use detsim_record::{Blob, Call, Command, ConcurrencyCall, History, Internals, Operation, Target};
 use detsim_spec::model::Model;
 
-use super::concurrency::oldest;
+use super::concurrency::owner_at;
 use super::replay::Replay;
 use crate::check::stores::{self, View};
 
@@ -22,13 +20,9 @@ pub(crate) fn won_with_a_newer_key(history: &History, log: &Internals, lock: &Op
 /// Replays one store's log, and tests whether the call's original place had reached the head of the
 /// queue at the revision of the response.
 fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
-    let (Some(ConcurrencyCall::Lock(contender)), Some(reply)) =
-        (lock.concurrency_call(), lock.reply())
-    else {
-        return false;
-    };
+    let Some(ConcurrencyCall::Lock(contender)) = lock.concurrency_call() else { return false };
+    let Some(reply) = lock.reply() else { return false };
     let key = contender.key();
-    let read_owner = Call::Range(oldest(&contender.name));
     let mut model = Model::of(history);
     let mut replay = Replay::new(history, log);
     // The create revision of the call's original key. Calls with the same lease have equal entries,
@@ -43,8 +37,8 @@ fn had_its_turn(history: &History, log: &Internals, lock: &Operation) -> bool {
         }
         // The original key is gone, so its turn has come once every contender is newer than it.
         let is_first_in_queue = |created| {
-            matches!(model.read_at(&read_owner, revision).body, Body::Range(found)
-                if found.kvs.iter().all(|owner| owner.create_revision > created))
+            owner_at(&model, &contender.name, revision)
+                .is_none_or(|it| it.create_revision > created)
         };
         if revision == reply.header.revision
             && entry.at <= lock.completed

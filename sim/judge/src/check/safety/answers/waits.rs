@@ -5,11 +5,11 @@
 use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_record::{Blob, Body, Call, ConcurrencyCall, Contender, Operation, Time};
+use detsim_record::{Blob, ConcurrencyCall, Contender, Operation, Time};
 use detsim_spec::model::{Model, Span};
 
 use super::{Fit, Known, require};
-use crate::check::support::concurrency::{Entrants, oldest};
+use crate::check::support::concurrency::{Entrants, oldest, owner_at};
 
 /// For each contender's key and create revision, the revision at which that contender became the
 /// oldest.
@@ -111,25 +111,20 @@ pub(super) fn check_no_leader(known: &Known<'_>, operation: &Operation, until: T
     let Some((timeline, call)) = timeline.zip(operation.concurrency_call()) else { return Ok(()) };
     let current = known.log.map_or(0, |log| log.effect(log.committed(operation.invoked)).revision);
     let floor = known.floors.before(operation).revision.max(current);
-    let Body::Range(found) = timeline.model.read_at(&Call::Range(oldest(call.name())), floor).body
-    else {
-        return Ok(());
-    };
-    for leader in &found.kvs {
-        let deletion = timeline
-            .model
-            .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
-            .find(|it| it.is_delete);
-        let deleted_at = deletion.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
-        // Without a log, the history may not show that the leader's lease expired after the last
-        // known revision.
-        let may_expire =
-            known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
-        require!(
-            may_expire || deleted_at.is_some_and(|at| at <= until),
-            "the election had the leader {:?} for the whole time",
-            leader.key
-        );
-    }
+    let Some(leader) = owner_at(&timeline.model, call.name(), floor) else { return Ok(()) };
+    let deletion = timeline
+        .model
+        .changes_in(Span::One(&leader.key), floor + 1, i64::MAX)
+        .find(|it| it.is_delete);
+    let deleted_at = deletion.and_then(|it| timeline.earliest_time(it.kv.mod_revision));
+    // Without a log, the history may not show that the leader's lease expired after the last
+    // known revision.
+    let may_expire =
+        known.log.is_none() && timeline.earliest_time(timeline.model.revision()) <= Some(until);
+    require!(
+        may_expire || deleted_at.is_some_and(|at| at <= until),
+        "the election had the leader {:?} for the whole time",
+        leader.key
+    );
     Ok(())
 }

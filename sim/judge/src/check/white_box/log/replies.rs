@@ -16,7 +16,7 @@ use detsim_spec::errors::{
 use detsim_spec::model::{Model, Refusal};
 
 use crate::check::report::Report;
-use crate::check::support::concurrency::oldest;
+use crate::check::support::concurrency::owner_at;
 use crate::check::support::probes::Probe;
 use crate::check::support::progress::Progress;
 use crate::check::support::replay::Replay;
@@ -322,10 +322,7 @@ impl State<'_> {
 
     /// The key that holds a lock, or leads in an election.
     fn owner(&self, name: &Blob) -> Option<KeyValue> {
-        match self.model.read_at(&Call::Range(oldest(name)), self.model.revision()).body {
-            Body::Range(mut found) => found.kvs.pop(),
-            _ => None,
-        }
+        owner_at(&self.model, name, self.model.revision())
     }
 
     /// Whether the keys agree with a response of the `Lock` or the `Election` service. `is_etcd`

@@ -42,8 +42,9 @@ pub struct Health<'a> {
     disconnections: Vec<Vec<Window>>,
     /// The windows of `BitRot`, which are looked up for every applied entry.
     rotten: Vec<Window>,
-    /// The recovery periods in order, including the one at the end of the run.
-    recovery_periods: Vec<QuietPeriod>,
+    /// The periods without faults in which a quorum is running, in order. They include the one at
+    /// the end of the run.
+    pub(super) recovery_periods: Vec<QuietPeriod>,
     /// For each member, when it had which working leader. The spans follow each other without
     /// gaps. Empty without internals.
     spans: Vec<Vec<Span>>,
@@ -55,8 +56,8 @@ pub struct Health<'a> {
     full_streams: OnceCell<Vec<Window>>,
     /// The cache of [`Health::backlogs`].
     backlogs: OnceCell<Vec<(Time, Time)>>,
-    /// See [`Health::acknowledged`].
-    acknowledged: HighestRevisions<'a>,
+    /// When clients first saw each revision.
+    pub(super) acknowledged: HighestRevisions<'a>,
     /// The cache of [`Health::space`].
     space: OnceCell<SpaceEstimate>,
 }
@@ -122,11 +123,6 @@ impl<'a> Health<'a> {
     /// excuses that are for etcd's quirks.
     pub(super) fn is_served_by_etcd(&self, operation: &Operation) -> bool {
         self.history.process_of(operation).is_some_and(|process| process.release.is_some())
-    }
-
-    /// When clients first saw each revision.
-    pub(super) fn acknowledged(&self) -> &HighestRevisions<'a> {
-        &self.acknowledged
     }
 
     /// An upper bound on the database space that the run's puts take.
@@ -227,12 +223,6 @@ impl<'a> Health<'a> {
         let internals = self.internals?;
         let mut loads = internals.loads().chain(internals.installs.iter().copied());
         loads.find(|(host, at)| *host == member && (from..=to).contains(at)).map(|(_, at)| at)
-    }
-
-    /// The recovery periods in order. These are the periods without faults in which a quorum is
-    /// running.
-    pub(super) fn recovery_periods(&self) -> &[QuietPeriod] {
-        &self.recovery_periods
     }
 
     /// The recovery period that contains `at`, if the member is one of those that must recover in

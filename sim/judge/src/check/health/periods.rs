@@ -397,7 +397,7 @@ fn during_any_fault(
         };
         // Every excuse ends at the deadline of a recovery period, even if a member that the quorum
         // does not need stays down.
-        let quiet = health.recovery_periods().iter().filter(|it| cause.from <= it.healed);
+        let quiet = health.recovery_periods.iter().filter(|it| cause.from <= it.healed);
         let due = quiet
             .filter(|it| it.survivors.contains(&served.member))
             .map(|period| history.recovery_deadline(period));

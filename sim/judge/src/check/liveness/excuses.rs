@@ -77,7 +77,7 @@ fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver
 fn is_overdue(health: &Health<'_>, obligation: &Obligation<'_>) -> bool {
     let &Obligation { operation, from, until, allowed, grace, .. } = obligation;
     let Some(allowed) = allowed else { return is_after_recovery(health, operation) };
-    health.recovery_periods().iter().any(|period| {
+    health.recovery_periods.iter().any(|period| {
         // The time counts from the later of the healing and the beginning of the wait. A short
         // deadline for recovery must not demand more than is demanded of a healthy member.
         let within = health.history.recovery_within(period.until).max(allowed) + grace;
@@ -292,7 +292,7 @@ pub(in crate::check) fn slow_reader(health: &Health<'_>, operation: &Operation) 
 
 /// Excuses a watch if a watch on the same stream starts at a revision that no client had seen yet.
 fn future_revision(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
-    let newest = health.acknowledged().by(obligation.from);
+    let newest = health.acknowledged.by(obligation.from);
     let is_ahead =
         stream_of(health.history, obligation.operation).any(|watch| newest < watch.start_revision);
     is_ahead.then_some(FutureRevision.since(obligation.operation.invoked))
@@ -423,7 +423,7 @@ fn compacted_observer(health: &Health<'_>, obligation: &Obligation<'_>) -> Optio
     if !is_observer || error_of(operation) != Some(STREAM_ENDED) {
         return None;
     }
-    let began = health.acknowledged().by(operation.invoked);
+    let began = health.acknowledged.by(operation.invoked);
     let mut compactions = compactions(health.history, health.internals);
     let (at, _) =
         compactions.find(|(at, revision)| *at <= operation.completed && began < *revision)?;

@@ -43,12 +43,12 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     service::check(health, &mut report);
-    if health.recovery_periods().is_empty() {
+    if health.recovery_periods.is_empty() {
         let why = "recovery: the run did not end with all faults healed and a quorum of intact \
                    members running";
         skip(health, why, &mut report);
     }
-    for period in health.recovery_periods() {
+    for period in &health.recovery_periods {
         let recovery = Recovery { history, period, due: history.recovery_deadline(period) };
         if recovery.due <= period.until {
             recovery.check_after_deadline(internals, &mut report);

@@ -137,7 +137,7 @@ impl<'a> Known<'a> {
     pub(super) fn revision_by(&self, at: Time) -> i64 {
         match self.log {
             Some(log) => log.effect(log.committed(at)).revision,
-            None => self.health.acknowledged().by(at),
+            None => self.health.acknowledged.by(at),
         }
     }
 

@@ -66,7 +66,7 @@ pub(in crate::check) fn check(
         events += state.events;
         // Changes from just before the end are not due, because a timer may delay their events.
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);
-        has_undelivered |= state.first_undelivered(health.acknowledged().by(end)).is_some();
+        has_undelivered |= state.first_undelivered(health.acknowledged.by(end)).is_some();
         for (at, wrong) in state.violations {
             let mut violation = Violation::of(operation, wrong);
             violation.evidence.at = at;

@@ -77,12 +77,12 @@ impl<'a> Silences<'a> {
         }
         if !is_progress
             && (next.is_none() || previous_delivery.after(silence_max) < until)
-            && let Some(change) = state.first_undelivered(health.acknowledged().by(until))
+            && let Some(change) = state.first_undelivered(health.acknowledged.by(until))
         {
             let KeyValue { key, mod_revision, .. } = &change.kv;
             let pending = format!("the change of {key:?} at revision {mod_revision}");
             // The event is due once the change is acknowledged and the watch has been requested.
-            let since = health.acknowledged().first(*mod_revision).max(operation.invoked);
+            let since = health.acknowledged.first(*mod_revision).max(operation.invoked);
             require(Rule::Undelivered, since.max(previous_delivery), silence_max, &pending);
             // The watch has received other events since the change, so it is catching up, which
             // must not take longer than recovery.
@@ -96,7 +96,7 @@ impl<'a> Silences<'a> {
             // A member ignores a progress request while any watcher of the stream is behind. A
             // watcher whose filters drop all events sends nothing while it catches up.
             let catch_up =
-                health.bounds.watch_catch_up(health.acknowledged().by(until) - next_revision);
+                health.bounds.watch_catch_up(health.acknowledged.by(until) - next_revision);
             // Two intervals allow for one request that the member has ignored.
             let allowed =
                 silence_max + catch_up + Duration::from_millis(watch.request_progress_ms) * 2;

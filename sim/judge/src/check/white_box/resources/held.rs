@@ -23,7 +23,7 @@ impl Process<'_> {
     /// is skipped if it has fewer than two samples or ends before recovery is due, if the member is
     /// no survivor or pinned a new state, or if a client requested a snapshot or a defragmentation.
     pub(super) fn check_held(&self, health: &Health<'_>, report: &mut Report) {
-        for period in health.recovery_periods() {
+        for period in &health.recovery_periods {
             let since = period.until.before(health.bounds.round());
             let samples = self.samples.iter().filter(|it| (since..=period.until).contains(&it.at));
             let samples: Vec<_> = samples.collect();

@@ -48,20 +48,10 @@ struct Checkpoint {
     ttl_s: i64,
 }
 
-/// The ID and the TTL in seconds of the lease that an operation has granted or renewed.
-fn promise(operation: &Operation) -> Option<(i64, i64)> {
-    match operation.reply()?.body {
-        Body::LeaseGrant { id, ttl_s } | Body::LeaseKeepAlive { id, ttl_s: ttl_s @ 1.. } => {
-            Some((id, ttl_s))
-        }
-        _ => None,
-    }
-}
-
-/// The TTL in seconds with which an operation has granted or renewed the lease `id`.
-fn promised_ttl(operation: &Operation, id: i64) -> Option<i64> {
-    let (lease, ttl_s) = promise(operation)?;
-    (lease == id).then_some(ttl_s)
+/// The TTL with which an operation has granted or renewed the lease `id`.
+fn promised_ttl(operation: &Operation, id: i64) -> Option<Duration> {
+    let (lease, ttl) = operation.renewal()?;
+    (lease == id).then_some(ttl)
 }
 
 /// The checkpoint that a log entry saves for the lease `id`.
@@ -81,7 +71,7 @@ impl<'a> Case<'a> {
     /// clock, and the lease ended when that leader resumed.
     pub fn woken_leader_revoked_the_lease(&self) -> bool {
         let Some(cited) = self.cited().next() else { return false };
-        let Some((id, ttl_s)) = promise(cited) else { return false };
+        let Some((id, ttl)) = cited.renewal() else { return false };
         let log = &self.internals.committed;
         let expiry = log
             .iter()
@@ -100,7 +90,7 @@ impl<'a> Case<'a> {
             // lease is too early.
             let last_known =
                 promises.iter().rfind(|it| it.completed <= fault.from).unwrap_or(first_promise);
-            let own_deadline = last_known.invoked.after(seconds(ttl_s));
+            let own_deadline = last_known.invoked.after(ttl);
             // That deadline must have passed at the revocation, and also when the member resumed.
             let had_expired = own_deadline <= revoked_by.min(resumed.after(IN_PROGRESS));
             // The member's proposal cannot take longer than a request's timeout.
@@ -147,11 +137,11 @@ impl<'a> Case<'a> {
             is_shortened: false,
         };
         for renewal in self.earlier().filter(|it| it.completed <= cited.completed) {
-            let ttl_s = promised_ttl(renewal, id);
+            let ttl = promised_ttl(renewal, id);
             // A keep-alive without a response may have renewed the lease too.
             let is_keep_alive = renewal.call == Call::LeaseKeepAlive { id };
             let is_unanswered_keep_alive = is_keep_alive && !renewal.has_succeeded();
-            if ttl_s.is_none() && !is_unanswered_keep_alive {
+            if ttl.is_none() && !is_unanswered_keep_alive {
                 continue;
             }
             let checkpoints = self.racing_checkpoints(renewal, id);
@@ -163,8 +153,8 @@ impl<'a> Case<'a> {
                 return Some(Race::Expiry);
             }
             lease.renewed = lease.renewed.max(renewal.completed);
-            let Some(ttl_s) = ttl_s else { continue };
-            lease.ttl = seconds(ttl_s);
+            let Some(ttl) = ttl else { continue };
+            lease.ttl = ttl;
             // The race with a checkpoint: the leader applies the checkpoint during the keep-alive,
             // and then restarts the lease with the saved TTL instead of the promised one.
             let promised = renewal.invoked.after(lease.ttl);
@@ -284,7 +274,7 @@ impl<'a> Case<'a> {
             // The remaining TTL is rounded down.
             return Some((id, cited.completed.after(seconds(ttl_s + 1))));
         }
-        let (id, _) = promise(cited)?;
+        let (id, _) = cited.renewal()?;
         let mut log = self.internals.committed.iter().rev().filter(|it| it.at <= self.finding.at);
         // A lease that expired early ends with the entry of its expiry. Otherwise the finding is
         // about the last checkpoint, and the lease ends when the saved TTL runs out.

@@ -98,6 +98,11 @@ impl<'a> Replay<'a> {
         Some(result)
     }
 
+    /// Whether any member has an active alarm of this kind.
+    pub fn has_alarm(&self, alarm: Alarm) -> bool {
+        self.alarms.iter().any(|active| active.alarm == alarm)
+    }
+
     /// Remembers a refused entry if no client proposed it.
     fn note_refusal(&mut self, entry: &Committed) {
         if entry.op.is_none() {
@@ -124,12 +129,11 @@ impl<'a> Replay<'a> {
 
     /// Whether an active alarm blocks the entry.
     fn is_forbidden(&self, entry: &Committed) -> bool {
-        let is_active = |alarm| self.alarms.iter().any(|active| active.alarm == alarm);
         match &entry.command {
-            Command::LeaseExpired { .. } => is_active(Alarm::Corrupt),
+            Command::LeaseExpired { .. } => self.has_alarm(Alarm::Corrupt),
             Command::Client(call) => {
-                (call.is_mutation() && is_active(Alarm::Corrupt))
-                    || (takes_space(call) && is_active(Alarm::NoSpace))
+                (call.is_mutation() && self.has_alarm(Alarm::Corrupt))
+                    || (takes_space(call) && self.has_alarm(Alarm::NoSpace))
             }
             _ => false,
         }

@@ -75,18 +75,11 @@ pub(super) fn differing<'a>(
 ) -> Option<Changed<'a>> {
     let mut current: BTreeMap<&Blob, &KeyValue> =
         sample.keys.iter().map(|kv| (&kv.key, kv)).collect();
-    let mut was: BTreeMap<&Blob, &KeyValue> = BTreeMap::new();
-    for change in model.changes_between(0, revision) {
-        if change.is_delete {
-            was.remove(&change.kv.key);
-        } else {
-            was.insert(&change.kv.key, &change.kv);
-        }
-    }
-    for (key, kv) in was {
-        let now = current.remove(key);
+    let lowest_key = Blob::default();
+    for kv in model.range_at(Span::From(&lowest_key), revision) {
+        let now = current.remove(&kv.key);
         let is_newer = now.is_some_and(|now| now.mod_revision > revision);
-        let is_explained = || (now.is_none() || is_newer) && touched.holds(key);
+        let is_explained = || (now.is_none() || is_newer) && touched.holds(&kv.key);
         if now != Some(kv) && !is_explained() {
             return Some(Changed { was: Some(kv), is: now });
         }

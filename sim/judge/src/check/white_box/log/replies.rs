@@ -134,13 +134,15 @@ impl<'a> Claims<'a> {
         match (&operation.call, operation.outcome.as_ref()?) {
             (Call::Http { .. }, _) => {
                 let probe = Probe::of(operation)?;
-                claim(Rule::WrongAlarms, local(), move |it| probe.fits(|alarm| it.has_alarm(alarm)))
+                claim(Rule::WrongAlarms, local(), move |state| {
+                    probe.fits(|alarm| state.replay.has_alarm(alarm))
+                })
             }
             (Call::Range(_) | Call::Put(_) | Call::Txn(_), Outcome::Ok(_)) => None,
             (_, Outcome::Ok(reply)) => self.of_reply(operation, reply),
             (call, Outcome::Fail(text) | Outcome::Unknown(text)) => match (text.as_str(), call) {
                 (CORRUPT, _) => {
-                    claim(Rule::WrongAlarms, local(), |it| it.has_alarm(Alarm::Corrupt))
+                    claim(Rule::WrongAlarms, local(), |it| it.replay.has_alarm(Alarm::Corrupt))
                 }
                 (NOT_DOWNGRADING, _) => {
                     claim(Rule::FalseError, local(), |it| it.is_downgrading != Some(true))
@@ -309,10 +311,6 @@ impl State<'_> {
             }
             _ => {}
         }
-    }
-
-    fn has_alarm(&self, alarm: Alarm) -> bool {
-        self.replay.alarms.iter().any(|it| it.alarm == alarm)
     }
 
     /// The create revision of a key, if the key exists.

@@ -21,6 +21,11 @@ const fn unfixed(minor: u32) -> Affected {
     Affected { first: Release { minor, patch: 0 }, fixed: None }
 }
 
+// Each of these lists has all releases from one minor version up to `NEWEST_MINOR`.
+const UNFIXED_SINCE_3_4: &[Affected] = &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)];
+const UNFIXED_SINCE_3_5: &[Affected] = &[unfixed(5), unfixed(6), unfixed(7)];
+const UNFIXED_SINCE_3_6: &[Affected] = &[unfixed(6), unfixed(7)];
+
 /// The known bugs of etcd. `docs/real-etcd.md` has the same list, which a test enforces.
 pub const DEFECTS: &[Defect] = &[
     Defect {
@@ -66,7 +71,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "15247",
         what: "a leader that was paused, or whose disk stalled, revokes leases that its successor \
              has kept alive (etcd-io/etcd#15247)",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "#17465 and #17425 fix only the case in which the raft timer has not ticked again",
         workaround: None,
     },
@@ -149,7 +154,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "21174",
         what: "a watch receives several cancellations for the same compaction, if more watches are \
              behind than its member serves at once (etcd-io/etcd#21174)",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: None,
     },
@@ -157,7 +162,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "21671",
         what: "a leader that is delayed refuses a keep-alive with the status code Unknown \
                (etcd-io/etcd#21671)",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: None,
     },
@@ -172,7 +177,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "22442",
         what: "overwritten entries come back from the WAL at a restart, so a member can elect a \
                leader that lacks committed entries (etcd-io/etcd#22442)",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
@@ -180,7 +185,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "snapshot-rename",
         what: "a member that loses power soon after it has installed a snapshot comes back with \
                its old data, and serves that as current",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: Some(SyncRename(".snap.db")),
     },
@@ -188,7 +193,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "overtaken-progress",
         what: "a new watch on a shared stream gets a progress notification before the events up to \
                that revision",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
@@ -196,7 +201,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "checkpointed-renewal",
         what: "a keep-alive that races with a checkpoint of its lease reports the full TTL, but \
              the lease gets only the remaining TTL that the checkpoint saved",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: None,
     },
@@ -204,14 +209,14 @@ pub const DEFECTS: &[Defect] = &[
         name: "overtaken-renewal",
         what: "a keep-alive reports the full TTL although its lease has expired meanwhile and is \
              being revoked",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
     Defect {
         name: "compact-zero",
         what: "after a compaction at revision 0, the corruption check can raise a false alarm",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: Some(Avoid("compact-zero")),
     },
@@ -219,7 +224,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "quiet-watch",
         what: "a watch that has missed nothing is cancelled as compacted when its member is sent \
                a snapshot",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: None,
     },
@@ -227,7 +232,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "empty-hash",
         what: "the hash of a revision without keys changes when it is compacted, so corruption \
                checks raise a false alarm, or keep an intact member from starting",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: Some(Avoid("empty-store")),
     },
@@ -235,7 +240,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "grant-unseen",
         what: "a new or restarted leader answers that an acknowledged lease is gone, until it has \
                applied the grant",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: None,
     },
@@ -243,7 +248,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "stale-voters",
         what: "a leader that is slow to apply its log accepts a second change of voters, and \
              commits entries with a quorum of the voters from before both changes",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
@@ -251,7 +256,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "last-voter",
         what: "the only voter that remains after the leader was removed serves stale linearizable \
                reads, until it has committed an entry in its term",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: None,
     },
@@ -273,7 +278,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "requeued-lock",
         what: "a lock is granted to a second holder, if that holder's key was deleted and created \
              again while its Lock call waited",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
@@ -281,7 +286,7 @@ pub const DEFECTS: &[Defect] = &[
         name: "waiter-token",
         what: "a lock or a campaign fails with \"invalid auth token\", because the token of \
                another waiting call has become invalid",
-        releases: &[unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_5,
         fix: "",
         workaround: None,
     },
@@ -296,49 +301,49 @@ pub const DEFECTS: &[Defect] = &[
         name: "previous",
         what: "on a busy member, the first events of a watch may lack the prev_kv that it asked \
                for",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: Some(Avoid("previous")),
     },
     Defect {
         name: "removed",
         what: "a removed member may crash instead of shutting down gracefully",
-        releases: &[unfixed(4), unfixed(5), unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_4,
         fix: "",
         workaround: None,
     },
     Defect {
         name: "snapshot-assertion",
         what: "etcd's assertion about the index of a snapshot can fail in an intact member",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: Some(Restart),
     },
     Defect {
         name: "request-crash",
         what: "a request can crash its member on a nil pointer in bbolt",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: Some(Restart),
     },
     Defect {
         name: "compactor-crash",
         what: "the periodic compactor can crash its member on a nil pointer",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: Some(Restart),
     },
     Defect {
         name: "campaign-crash",
         what: "a member can crash in the Raft library when it begins an election",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: Some(Restart),
     },
     Defect {
         name: "stop-hangs",
         what: "a graceful stop can wait forever for a compaction request",
-        releases: &[unfixed(6), unfixed(7)],
+        releases: UNFIXED_SINCE_3_6,
         fix: "",
         workaround: None,
     },

@@ -173,10 +173,7 @@ fn service_error_applies(call: &Call, text: &str) -> Option<bool> {
     use Call::{MemberAdd, MemberPromote, MemberRemove, MemberUpdate};
     Some(match text.strip_prefix("etcdserver: ").unwrap_or(text) {
         // The caller of any administrative request may have been deleted.
-        "user name not found" => !matches!(
-            call,
-            Call::Http { .. } | Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
-        ),
+        "user name not found" => !call.is_about_keys() && !matches!(call, Call::Http { .. }),
         _ if users::REFUSALS.contains(&text) => matches!(call, Call::Auth(_)),
         "invalid auth management" | "role name is empty" | "permission not given" => {
             matches!(call, Call::Auth(_))

@@ -71,6 +71,11 @@ impl RequestClass {
 }
 
 impl Call {
+    /// Whether it is a range, a put, a deletion or a transaction.
+    pub fn is_about_keys(&self) -> bool {
+        matches!(self, Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_))
+    }
+
     /// Whether the call is a put, a delete, or a transaction with one of those in any branch.
     pub fn is_write(&self) -> bool {
         matches!(self, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)) && !self.is_read()

@@ -490,8 +490,7 @@ fn proves_freshness(call: &Call) -> bool {
 
 /// Whether every member, even a lagging one, must refuse this call from an invalidated login.
 fn needs_valid_login(call: &Call) -> bool {
-    matches!(call, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_) | Call::Range(_))
-        && !call.is_serializable_read()
+    call.is_about_keys() && !call.is_serializable_read()
 }
 
 /// Whether a member authorizes this call from its local state, which may be stale. A compaction
@@ -503,8 +502,7 @@ fn is_local(call: &Call) -> bool {
 /// Whether `needs` returns every permission that the call requires. It omits the permissions for
 /// the keys of a lease.
 fn is_known_in_full(call: &Call) -> bool {
-    matches!(call, Call::Range(_) | Call::DeleteRange(_) | Call::Put(_) | Call::Txn(_))
-        && leases_of(call).is_empty()
+    call.is_about_keys() && leases_of(call).is_empty()
 }
 
 /// The permissions that the caller needs, as far as the operation shows them.

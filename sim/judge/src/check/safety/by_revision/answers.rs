@@ -18,12 +18,7 @@ const ABSENT: i64 = 0;
 
 /// Checks the responses about keys, and returns their number.
 pub(super) fn check(server: &Server<'_>, report: &mut Report) -> usize {
-    let calls = server.store.operations().filter(|operation| {
-        matches!(
-            operation.call,
-            Call::Range(_) | Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)
-        )
-    });
+    let calls = server.store.operations().filter(|operation| operation.call.is_about_keys());
     let mut answers =
         Vec::from_iter(calls.filter_map(|call| {
             call.reply().map(|reply| (View::of(server, call, reply), call, reply))

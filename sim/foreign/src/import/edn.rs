@@ -285,7 +285,7 @@ impl<'a> Reader<'a> {
                 Some('r') => '\r',
                 Some('b') => '\u{8}',
                 Some('f') => '\u{c}',
-                // An escape that is no character, such as half of a surrogate pair, loses only its
+                // An escape that is no character, such as an unpaired surrogate, loses only its
                 // backslash.
                 Some('u') => self.code_point().unwrap_or('u'),
                 Some(other) => other,
@@ -294,11 +294,18 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads four hexadecimal digits, if they are a character.
+    /// Reads the character of a `\u` escape, whose four hexadecimal digits are a UTF-16 code unit.
+    /// A surrogate pair takes two escapes. Reads nothing if the digits encode no character.
     fn code_point(&mut self) -> Option<char> {
-        let digits = self.text.get(self.at..self.at + 4)?;
-        let coded = char::from_u32(u32::from_str_radix(digits, 16).ok()?)?;
-        self.at += 4;
+        let (first, after_first) = code_unit(&self.text[self.at..])?;
+        let (coded, rest) = match char::from_u32(first.into()) {
+            Some(coded) => (coded, after_first),
+            None => {
+                let (second, after_second) = code_unit(after_first.strip_prefix("\\u")?)?;
+                (char::decode_utf16([first, second]).next()?.ok()?, after_second)
+            }
+        };
+        self.at = self.text.len() - rest.len();
         Some(coded)
     }
 
@@ -312,6 +319,12 @@ impl<'a> Reader<'a> {
         }
         &self.text[start..self.at]
     }
+}
+
+/// Splits four hexadecimal digits off a text, and returns their value and the rest.
+fn code_unit(text: &str) -> Option<(u16, &str)> {
+    let (digits, rest) = text.split_at_checked(4)?;
+    Some((u16::from_str_radix(digits, 16).ok()?, rest))
 }
 
 /// Interprets a word as nil, a Boolean, a keyword or an integer, if it is one. Clojure prints a

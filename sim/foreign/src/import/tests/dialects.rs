@@ -79,6 +79,7 @@ fn valid_histories_pass_in_unusual_forms() {
         &[("write", "[nil 4]", "[1 4]"), ("read", "nil", "[1 4]")],
         &[("write", "#{1 2}", "#{1 2}"), ("read", "nil", "#{2 1}")],
         &[("write", "\"\\u00e9\"", "nil"), ("read", "nil", "\"\u{e9}\"")],
+        &[("write", "\"\\ud83d\\ude00\"", "nil"), ("read", "nil", "\"\u{1f600}\"")],
         &[
             ("put", "[7 \"a\"]", "nil"),
             ("put", "[8 \"b\"]", "nil"),

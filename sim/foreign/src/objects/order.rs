@@ -4,7 +4,7 @@
 //! precede the writers of the next version. It remains to check that this graph is acyclic, and
 //! that every operation can take effect before it returned. Neither needs a search.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use detsim_record::Rule;
 
@@ -180,9 +180,16 @@ impl Order {
         None
     }
 
-    /// The indices of the operations along a path, merging consecutive edges on the same object,
-    /// and the kinds of the edges between them.
+    /// The indices of the operations along a path, and the kinds of the edges between them.
+    /// Consecutive edges on the same object are merged, unless they form the whole cycle, which
+    /// would then shrink to a single operation.
     fn steps(&self, path: &[usize]) -> (Vec<usize>, Vec<DependencyKind>) {
+        let objects = path.iter().filter_map(|node| match self.nodes[*node] {
+            Node::Operation(_) => None,
+            Node::Written(object) | Node::Read(object) => Some(object),
+        });
+        let is_cycle_on_one_object =
+            path.first() == path.last() && BTreeSet::from_iter(objects).len() == 1;
         let mut indices: Vec<usize> = Vec::new();
         let mut kinds: Vec<DependencyKind> = Vec::new();
         let mut object = None;
@@ -190,10 +197,10 @@ impl Order {
             let from = self.nodes[pair[0]];
             let to = self.nodes[pair[1]];
             // The barrier after an operation shows whether it wrote or read, and so does the
-            // barrier before one. An operation between two barriers of one object is left out.
+            // barrier before one. Merging leaves out an operation between barriers of one object.
             match (from, to) {
                 (Node::Operation(from), Node::Written(of) | Node::Read(of))
-                    if object != Some(of) =>
+                    if is_cycle_on_one_object || object != Some(of) =>
                 {
                     object = Some(of);
                     indices.push(from);

@@ -237,6 +237,17 @@ fn intermediate_writes_are_allowed_but_must_not_be_read() {
 }
 
 #[test]
+fn a_cycle_on_one_list_names_all_of_its_transactions() {
+    let lost_update = events(&[
+        (0, "txn", "[[:r 1 nil] [:append 1 5]]", "ok", "[[:r 1 []] [:append 1 5]]"),
+        (1, "txn", "[[:r 1 nil] [:append 1 6]]", "ok", "[[:r 1 []] [:append 1 6]]"),
+    ]);
+    assert_eq!(found(&lost_update), ["G-single"]);
+    let text = explanation(&imported(&lost_update));
+    assert!(text.contains("(line 1) before `[[:r 1 []] [:append 1 6]]` (line 3)"), "{text}");
+}
+
+#[test]
 fn a_failed_write_has_no_effect() {
     let failed = (0, "write", "1", "fail", "1");
     let alone = imported(&events(&[failed]));

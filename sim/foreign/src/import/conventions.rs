@@ -111,8 +111,8 @@ impl Convention {
         text.to_owned()
     }
 
-    /// The history as this convention interprets it; `None` if the convention does not suit
-    /// the kind of object, or if the history has no read that it concerns.
+    /// The history as this convention interprets it. Returns `None` if the convention does not suit
+    /// the kind of object, if no operation sees its initial value, or if a set has no final read.
     fn apply(self, mut history: History) -> Option<History> {
         let History { operations, effects } = &mut history;
         match (self, effects) {

@@ -371,7 +371,10 @@ fn remove_dangling_ands(line: &mut Line) {
         if word == "and" && CLAUSE_KEYWORDS.contains(&previous) {
             continue;
         }
-        if previous == "and" && (word.contains('=') || word.starts_with(';') || word == "else") {
+        // A clause ends at the next clause, or at the settings or the expectation of the line.
+        let ends_clause =
+            word == "then" || word == "else" || word.contains('=') || word.starts_with(';');
+        if previous == "and" && ends_clause {
             line.words.pop();
         }
         line.words.push(word);

@@ -140,6 +140,14 @@ fn a_transaction_loses_single_requests() {
 }
 
 #[test]
+fn a_transaction_loses_its_last_comparison() {
+    let text = "txn if version a = 0 and version b = 0 then put a 1";
+    let all = vec![Line::new(text, super::lines::Role::Ordinary)];
+    let smaller = edits::apply(&Lines { all, vocabulary: VOCABULARY }, &[&Edit::Words(0, 7..11)]);
+    assert_eq!(smaller.text(), "txn if version a = 0 then put a 1\n");
+}
+
+#[test]
 fn an_unmet_expectation_keeps_the_lines_that_it_may_depend_on() {
     let needed = |unmet: &str| {
         let text = format!(

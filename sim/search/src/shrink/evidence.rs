@@ -13,7 +13,10 @@ use std::time::Duration;
 use detsim_harness::run::is_for_judge;
 use detsim_language::Vocabulary;
 use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement, Target};
-use detsim_record::{Blob, Call, OpId, Operation, PerMember, RunRecord, Severity, Time, TxnOp};
+use detsim_record::{
+    Blob, Call, FaultKind, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity, Time,
+    TxnOp,
+};
 
 use super::lines::{Lines, Role, digest};
 use super::requests::{Converter, branches, is_rewritten};
@@ -199,11 +202,20 @@ impl<'a> Evidence<'a> {
                 operation.expect = vec![Answer::Any]
             }
             // A crash point counts events, and the guess has fewer. So it is replaced with the
-            // crash that it caused.
+            // crash that it caused. Several targets all crash when one of them did.
             Statement::Do(Action::KillAt(targets, point)) => {
-                let mut faults = self.record.history.facts().faults.lasting.iter();
-                let crashed = faults.find(|fault| {
-                    fault.ended_in_crash && fault.from <= step.at && step.at <= fault.to
+                let history = &self.record.history;
+                // A role, such as `all`, may stand for any member.
+                let is_target = |member: &MemberIndex| {
+                    targets.iter().any(|target| match target {
+                        Target::Name(name) => *name == history.members[*member].0,
+                        _ => true,
+                    })
+                };
+                let crashed = history.facts().faults.of_kind(FaultKind::CrashPoint).find(|armed| {
+                    armed.ended_in_crash
+                        && (armed.from..=armed.to).contains(&step.at)
+                        && armed.fault.members.iter().any(is_target)
                 });
                 let at = crashed.map(|fault| fault.to).filter(|at| *at <= self.end)?;
                 // A point of `None` only disarms an earlier one, so the guess omits that step.

@@ -14,6 +14,8 @@ const LATENCIES_US: [(u64, (u64, u64)); 4] =
     [(2, (50, 200)), (4, (100, 1_000)), (2, (500, 5_000)), (1, (5_000, 20_000))];
 /// etcd's default heartbeat interval and election timeout.
 const DEFAULTS_MS: (u64, u64) = (100, 1_000);
+/// etcd refuses to start with an election timeout of fewer heartbeat intervals than this.
+const HEARTBEATS_MIN: u64 = 5;
 /// Longer timeouts only make runs longer.
 const ELECTION_MS_MAX: u64 = 2_000;
 /// The recovery deadline is this plus `RECOVERY_ELECTIONS` election timeouts. Many elections can be
@@ -48,8 +50,12 @@ impl Timing {
         let (heartbeat_ms, election_ms) = if is_usual { DEFAULTS_MS } else { drawn };
         // A value that is not a number is left to the members, which refuse it.
         let set = |name: &str| given.iter().find(|flag| flag.name == name)?.choices[0].parse().ok();
-        let heartbeat_ms = set("heartbeat-interval").unwrap_or(heartbeat_ms);
-        let election_ms = set("election-timeout").unwrap_or(election_ms);
+        let given_heartbeat_ms: Option<u64> = set("heartbeat-interval");
+        // If a profile sets only one of the two flags, the other must keep etcd's minimum ratio.
+        let election_ms_min = HEARTBEATS_MIN * given_heartbeat_ms.unwrap_or(0);
+        let election_ms = set("election-timeout").unwrap_or(election_ms.max(election_ms_min));
+        let heartbeat_ms =
+            given_heartbeat_ms.unwrap_or(heartbeat_ms.min(election_ms / HEARTBEATS_MIN));
         let timeout_ms = *streams.stream("swarm/client-timeout").pick(scale.timeouts_ms);
         Timing { latency_us, heartbeat_ms, election_ms, is_usual, timeout_ms }
     }
@@ -108,4 +114,20 @@ fn stable_timeouts_ms(scale: &Scale, round_trip_us: u64) -> Vec<(u64, u64)> {
         }
     }
     pairs
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::swarm::LONG;
+
+    #[test]
+    fn a_random_timeout_fits_the_one_that_a_profile_sets() {
+        for flag in [Flag::new("election-timeout", "500"), Flag::new("heartbeat-interval", "100")] {
+            for seed in 0..200 {
+                let timing = Timing::draw(&Streams::new(seed), &LONG, std::slice::from_ref(&flag));
+                assert!(timing.election_ms >= HEARTBEATS_MIN * timing.heartbeat_ms, "{seed}");
+            }
+        }
+    }
 }

@@ -44,7 +44,8 @@ pub fn find(signature: &str, at: Time, used: &[RandomSource], judge: &mut Judge<
     let mut kinds = Vec::new();
     let mut untried = Vec::new();
     if let Some((from, _)) = decided {
-        for (name, source) in RandomSource::ALL.into_iter().filter(|(_, it)| used.contains(it)) {
+        let sources = RandomSource::ALL.into_iter().filter(|(_, source)| used.contains(source));
+        for (name, source) in sources {
             // The sources are tried in order, until time runs out.
             let outcomes = if untried.is_empty() { search.reseed(source, from) } else { None };
             match outcomes {
@@ -173,7 +174,10 @@ impl Search<'_, '_> {
     /// Samples these times until their estimates are precise, or time runs out.
     fn refine(&mut self, times: &[u64]) {
         loop {
-            let vague = self.moments.iter().filter(|it| times.contains(&it.at) && !is_precise(it));
+            let vague = self
+                .moments
+                .iter()
+                .filter(|moment| times.contains(&moment.at) && !is_precise(moment));
             let vague = Vec::from_iter(vague.map(|outcomes| outcomes.at));
             if vague.is_empty() {
                 return;

@@ -194,9 +194,10 @@ impl AppSwarm<'_> {
         let mut given = self.profile_lines(seed);
         let api = api_server(&given).expect("a controller's profile has an API server").to_owned();
         let copies = copies(&given).join(" ");
+        let is_learning = faults.is_empty();
         // Without faults, a controller has no reason to exit. A restart would hide a wrong flag.
         for app in &mut given.apps {
-            if faults.is_empty()
+            if is_learning
                 && let Statement::App { name, settings } = app
                 && copies.split(' ').any(|copy| copy == name)
             {
@@ -207,7 +208,7 @@ impl AppSwarm<'_> {
             let settings = Settings(vec![("cmd".to_owned(), Value::Text(command))]);
             given.apps.push(Statement::App { name, settings });
         }
-        let story = if faults.is_empty() {
+        let story = if is_learning {
             "The controller runs without faults.".to_owned()
         } else {
             format!("Generated from seed {seed}.")
@@ -222,7 +223,7 @@ impl AppSwarm<'_> {
             start {APPLY} # pin\nexpect {APPLY} exits code=0 within=60s # pin"
         ));
         // The runs without faults must differ from the start, to reveal which names are random.
-        if !faults.is_empty() {
+        if !is_learning {
             lines.push("reseed # pin".to_owned());
         }
         for (index, step) in controller.steps.iter().enumerate() {

@@ -176,13 +176,15 @@ pub fn fine(lines: &Lines, deadlines: Deadlines) -> Edits {
     edits
 }
 
-/// The edits that remove words or reduce their numbers.
+/// The edits that remove words or reduce their numbers. A `check` keeps its words, because they
+/// decide which checkers run.
 fn word_edits(lines: &Lines, deadlines: Deadlines) -> Edits {
     let mut edits = Vec::new();
     for (index, line) in changeable(lines).filter(|(_, line)| line.keyword() != "check") {
         let is_load = ["workload", "nemesis"].contains(&line.keyword());
         for span in removable(line) {
             let word = &line.words[span.start];
+            // `Lines::text` leaves out an `as=` as soon as no request refers to it.
             if is_kept(word, deadlines) || word.starts_with("as=") {
                 continue;
             }
@@ -203,6 +205,8 @@ fn word_edits(lines: &Lines, deadlines: Deadlines) -> Edits {
             }
             let replace = |less| edit(Edit::Replace(index, span.start, less), 0.25, 0.3);
             edits.extend(less.into_iter().map(replace));
+            // `settings` removes the words of the `SETUP` lines. Without `compactions=`, a workload
+            // would compact by default.
             if !SETUP.contains(&line.keyword()) && !is_compactions {
                 let risk = if word.starts_with("; expect any") { 0.1 } else { 0.2 };
                 edits.push(edit(Edit::Words(index, span), risk, 1.0));
@@ -223,6 +227,7 @@ fn gap_edits(lines: &Lines) -> Edits {
         };
         propose(rounded(gap, 3), 0.02);
         propose(rounded(gap, 1), 0.1);
+        // A workload sends requests throughout a gap, so half of the gap also saves CPU time.
         if lines.has("workload") {
             propose(rounded(gap / 2, 1).min(gap), 0.3);
         }

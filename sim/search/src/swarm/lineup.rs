@@ -176,6 +176,7 @@ impl<'a> Rota<'a> {
                 lineup.members = self.pairs.choose(&sizes) - offset;
             }
         }
+        // This adds nothing to a whole profile, which admits no other.
         self.add(&mut lineup, Some(Part::Workload));
         lineup
     }

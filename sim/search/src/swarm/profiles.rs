@@ -230,6 +230,7 @@ impl SwarmProfile {
 
     /// Whether this profile allows another part beside it. `without` applies in one direction, so
     /// a caller must ask both profiles. A flag is a conflict only if they share none of its values.
+    /// A profile that is not a part admits nothing.
     pub(super) fn admits(&self, other: &SwarmProfile) -> bool {
         let excludes = |word: &&str| match value_for(&PARTS, word) {
             // Workloads and features belong to the fault phase, so excluding faults excludes them

@@ -1,7 +1,7 @@
 //! Puts the statements of a run's plan on the run's clock, so that they can be merged with the
 //! operations of its history.
 
-use detsim_language::ast::{Action, Statement};
+use detsim_language::ast::{Action, StartAction, Statement, Target};
 use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{RunRecord, Time};
 
@@ -23,6 +23,11 @@ impl Step {
     pub fn scheduled(at: Time, statement: Statement) -> Step {
         Step { statement, at, until: at, is_scheduled: true }
     }
+}
+
+/// The statement `start all`.
+pub(crate) fn start_all() -> Statement {
+    Statement::Do(Action::Start(StartAction::plain(vec![Target::All])))
 }
 
 /// Parses the plan of a run. The runner writes only valid plans, so one that does not parse needs

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use detsim_harness::run::is_for_judge;
 use detsim_language::Vocabulary;
-use detsim_language::ast::{self, Action, Answer, Request, StartAction, Statement, Target};
+use detsim_language::ast::{self, Action, Answer, Request, Statement, Target};
 use detsim_record::{
     Blob, Call, FaultKind, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity, Time,
     TxnOp,
@@ -356,7 +356,6 @@ impl<'a> Evidence<'a> {
     fn sequential_script(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Lines {
         steps.retain(|(step, _)| !matches!(step.statement, Statement::Do(Action::Stall(..))));
         steps.sort_by_key(|(step, _)| step.at);
-        let start_all = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
         let heal = Statement::Do(Action::Heal(None));
         let mut statements = Vec::new();
         let mut clock = from;
@@ -372,11 +371,16 @@ impl<'a> Evidence<'a> {
             let is_heal = step.statement == heal;
             statements.push((step.statement, role));
             if is_heal {
-                statements.push((start_all.clone(), Role::Ordinary));
+                statements.push((Statement::start_all(), Role::Ordinary));
             }
         }
         if from == Time::ZERO {
-            let ending = [heal, start_all, Statement::Settle, Statement::Converge { within: None }];
+            let ending = [
+                heal,
+                Statement::start_all(),
+                Statement::Settle,
+                Statement::Converge { within: None },
+            ];
             statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
         }
         self.with_checks(statements)

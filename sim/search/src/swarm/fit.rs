@@ -54,7 +54,8 @@ pub(super) struct Stage<'a> {
 }
 
 impl Swarm {
-    fn has(&self, capability: Capability) -> bool {
+    /// Whether the world has a capability.
+    pub(super) fn has(&self, capability: Capability) -> bool {
         self.capabilities.has(capability)
     }
 

@@ -33,7 +33,7 @@ use std::time::Duration;
 use detsim_harness::run::{Options, VOCABULARY};
 use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
-use detsim_language::ast::{Action, Expect, Flag, Line, Named, StartAction, Statement, Target};
+use detsim_language::ast::{Action, Expect, Flag, Line, Named, Statement, Target};
 use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::value::{Entry, Settings, Value, value_for};
 use detsim_spec::defects::Defect;
@@ -48,6 +48,7 @@ use self::options::{client_options, options};
 use self::profiles::{ProfileLines, Subject, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::timing::Timing;
+use crate::timeline::start_all;
 
 /// The possible numbers of nemeses, each with its weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
@@ -225,7 +226,7 @@ impl Swarm {
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         statements.extend(self.host_statements(given.members, flags, &nemeses, &timing));
         statements.extend(given.preload);
-        statements.push(Statement::Do(Action::Start(StartAction::plain(vec![Target::All]))));
+        statements.push(start_all());
         let has_setup = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         let needs_ready = self.scale.saves_requests || has_setup || faults < *BUSY.start();
         // Half of the seeds that can skip the wait do, so that faults also hit a forming cluster.
@@ -265,7 +266,7 @@ impl Swarm {
             // etcd does not answer its peers during its own check. If all members start at once,
             // each waits for all the others, so recovery needs more time.
             // detcd refuses such calls at once, so only a minority of silent peers is allowed for.
-            let is_detcd = self.capabilities.has(Capability::Detcd);
+            let is_detcd = self.has(Capability::Detcd);
             let silent = if is_detcd { size / 2 } else { size + spares - 1 };
             let recovery = timing.recovery() + timing.corruption_check_delay(silent);
             statements.push(option("recovery", Value::Duration(recovery)));

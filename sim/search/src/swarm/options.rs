@@ -27,7 +27,7 @@ impl Swarm {
     /// The options that adapt a run to its servers: the translation of flags, the lowered limits,
     /// and the known bugs to accept or to reproduce.
     pub(super) fn server_options(&self, streams: &Streams, given: &ProfileLines) -> Vec<Statement> {
-        let has_servers = self.capabilities.has(Capability::RealProcesses);
+        let has_servers = self.has(Capability::RealProcesses);
         let drawn = if given.keeps_limits { None } else { limits::draw(streams, &self.limits) };
         let of_profiles = given.settings().filter_map(|setting| match setting {
             (name, Value::Text(list)) if name == "go-variables" => Some(list),
@@ -99,7 +99,7 @@ impl Swarm {
     ) -> bool {
         let all = Settings(given.settings().chain(&build.0).cloned().collect());
         if !self.has_option("wire") {
-            let has_http = self.capabilities.has(Capability::Http) && !all.has("tls");
+            let has_http = self.has(Capability::Http) && !all.has("tls");
             return has_http
                 && streams.stream("swarm/http").chance_per_10k(self.scale.http_per_10k);
         }

@@ -13,9 +13,7 @@ use std::time::Duration;
 use detsim_harness::run::VOCABULARY;
 use detsim_kernel::disk::digest;
 use detsim_kernel::seed::Streams;
-use detsim_language::ast::{
-    Action, Flag, Line, Named, Operation, Request, StartAction, Statement, Target,
-};
+use detsim_language::ast::{Action, Flag, Line, Named, Operation, Request, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::choices::Template;
 use detsim_language::value::{Value, value_for};
@@ -27,6 +25,7 @@ use super::lineup::Turn;
 use super::names;
 use super::replaced::{current_name, successor};
 use super::states::STATES;
+use crate::timeline::start_all;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -526,10 +525,9 @@ fn validate(
     }
     // Add placeholders for the generated start and fault phase, so that the check sees a whole
     // scenario.
-    let start = Statement::Do(Action::Start(StartAction::plain(vec![Target::All])));
     let is_act = |line: &Line| Some(line.number) == first_act;
     let run = Statement::Run(Duration::from_secs(3_600));
-    let whole = sample.before_cluster(start).with_above(run, is_act);
+    let whole = sample.before_cluster(start_all()).with_above(run, is_act);
     refuse_idle(file, &whole, vocabulary).map(|()| given)
 }
 

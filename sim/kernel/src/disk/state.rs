@@ -333,7 +333,8 @@ impl State {
         let moved = self.names.find(from)?;
         let from_parent = self.names.find_parent(from)?;
         let to_parent @ (to_dir, to_name) = self.names.find_parent(to)?;
-        if from_parent == to_parent {
+        // As POSIX requires, renaming a file to one of its own names does nothing.
+        if self.names.get(to_dir, to_name) == Some(moved) {
             return Ok(());
         }
         // A directory cannot be moved into itself.

@@ -59,6 +59,15 @@ fn reads_see_writes_at_once_and_lengths_with_holes() {
 }
 
 #[test]
+fn renaming_a_file_to_one_of_its_own_names_does_nothing() {
+    let (disk, _file) = with_file();
+    disk.link("f", "g").unwrap();
+    disk.rename("f", "f").unwrap();
+    disk.rename("f", "g").unwrap();
+    assert_eq!(disk.names(""), ["f", "g"]);
+}
+
+#[test]
 fn operations_complete_in_sequence_in_one_queue() {
     let (disk, mut file) = with_file();
     file.write_at(0, b"b").unwrap();

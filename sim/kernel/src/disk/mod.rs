@@ -179,9 +179,12 @@ impl Disk {
     }
 
     /// Like `begin`, for one lane. A lane is one thread's I/O queue; all lanes share the device.
-    /// `lane` must be below `LANES`.
+    ///
+    /// # Panics
+    ///
+    /// If `lane` is not below `LANES`, or time goes backwards.
     pub fn begin_in(&self, lane: usize, now: Time) {
-        lock(&self.state).queue.begin(self.user * LANES + lane, now.0);
+        lock(&self.state).queue.begin(self.queue_lane(lane), now.0);
     }
 
     /// The time of the last `begin`.
@@ -196,7 +199,7 @@ impl Disk {
 
     /// Like `completion`, for one lane. Operations of other lanes may still delay it.
     pub fn completion_in(&self, lane: usize) -> Time {
-        Time(lock(&self.state).queue.last_end(self.user * LANES + lane))
+        Time(lock(&self.state).queue.last_end(self.queue_lane(lane)))
     }
 
     /// Runs `work`, and returns how long its calls of `File::read_unqueued` wait for the device.
@@ -440,6 +443,12 @@ impl Disk {
         let mut bytes = vec![0; file.len() as usize];
         file.read(0, &mut bytes);
         Ok(bytes)
+    }
+
+    /// The number of one of this user's lanes in the device's queue, which has those of all users.
+    fn queue_lane(&self, lane: usize) -> usize {
+        assert!(lane < LANES, "a user of the disk has no lane {lane}");
+        self.user * LANES + lane
     }
 
     /// Performs a process's operation, unless that process has ended.

@@ -286,8 +286,8 @@ impl Queue {
     /// Whether the lanes are served concurrently. They are on a disk with a model or a limit on its
     /// IOPS, unless a fault slows the whole device down.
     fn lanes_overlap(&self) -> bool {
-        let is_slowed = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
-        (self.model.is_some() || self.iops_fault.is_some()) && !is_slowed
+        let is_device_slowed = self.sync_fault.is_some() || self.bandwidth_fault.is_some();
+        (self.model.is_some() || self.iops_fault.is_some()) && !is_device_slowed
     }
 
     /// Chooses an operation's duration, adds `waits_ns` to it, and queues the operation. Unless

@@ -89,10 +89,13 @@ impl<M, T> Kernel<M, T> {
         self.arm_timeout(id);
     }
 
-    /// Resumes the stalled sockets at their next retransmission, on the links that satisfy `test`
-    /// and are not partitioned. A socket that times out before then stays stalled.
-    pub(crate) fn retransmit(&mut self, test: impl Fn(HostId, HostId) -> bool) {
-        for id in self.network.connections.select(|socket, peer| test(socket.host, peer.host)) {
+    /// Resumes the stalled sockets at their next retransmission, on the links from a sender to a
+    /// receiver that satisfy `is_restored` and are not partitioned. A socket that times out before
+    /// then stays stalled.
+    pub(crate) fn retransmit(&mut self, is_restored: impl Fn(HostId, HostId) -> bool) {
+        for id in
+            self.network.connections.select(|socket, peer| is_restored(socket.host, peer.host))
+        {
             let [socket, peer] = self.network.connections.pair(id).expect("it was just found");
             let Some(since) = socket.stalled_since else { continue };
             let timeout_ns = self.network.links.path(socket.host, peer.host).timeout_ns;

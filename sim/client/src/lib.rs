@@ -351,6 +351,8 @@ impl Clients {
                 let require_leader =
                     call.watches.as_ref().is_some_and(|stream| stream.requires_leader);
                 let options = CallOptions { require_leader, credentials };
+                // The member gets no deadline for a stream that the client ends itself. A watch
+                // outlives its timeout, and an observation succeeds when its timeout expires.
                 let stays_open =
                     matches!(pending.awaited, Awaited::Watch(_) | Awaited::Observations(..));
                 let timeout = (!stays_open).then(|| pending.deadline.since(sockets.now()));
@@ -456,7 +458,8 @@ impl Clients {
         self.complete(sockets, op, outcome);
     }
 
-    /// Tells the member that the client has canceled an operation.
+    /// Tells the member that the client has canceled an operation, if its request was sent. An
+    /// HTTP/1.1 connection is then retired too. The caller must still complete the operation.
     fn send_cancel(&mut self, sockets: &mut impl Sockets, op: OpId) {
         let pending = &self.pending[&op];
         let call = &self.calls[&pending.call_id];

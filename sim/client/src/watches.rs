@@ -16,7 +16,8 @@ use prost::Message;
 use super::{Awaited, ClientEvent, ClientFrame, Clients, Route, Sockets, Timer};
 use crate::convert::{self, Shape};
 
-/// The watch ID of responses that apply to all watches of a stream.
+/// The watch ID of responses that apply to all watches of a stream. The rejection of a create
+/// request has it too, because the rejected watch gets no ID.
 pub(super) const TO_ALL: i64 = -1;
 
 #[derive(Debug)]
@@ -47,7 +48,7 @@ pub(super) struct WatchStream {
     /// Whether further watches may join the stream. If not, every response is for its one watch.
     is_shared: bool,
     /// The watch IDs that the member has assigned, as it does for etcd's own client. `None` if the
-    /// client chooses the IDs.
+    /// client chooses the IDs, or if the stream is not shared and so needs none.
     assigned_ids: Option<BTreeMap<OpId, i64>>,
     /// The watches that have left the stream, by watch ID. Later responses to them are still
     /// recorded, so that the checkers see what a member sends after a cancellation.
@@ -55,6 +56,7 @@ pub(super) struct WatchStream {
     /// Whether the member closes the stream when it has had no leader for too long.
     pub requires_leader: bool,
     /// The watches whose create request has no response yet, in order. Some may have ended since.
+    /// The queue is accurate only on a shared stream, where it matches responses to watches.
     pub unanswered: VecDeque<OpId>,
     /// Whether any watch of the stream has a limited read rate.
     is_slow: bool,

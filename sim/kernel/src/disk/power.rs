@@ -66,8 +66,9 @@ impl Survival {
         }
     }
 
-    /// How many changes of a file's length survive: they are never reordered among themselves.
-    /// `persistences` are those of the file's unsynced changes, oldest first.
+    /// How many of a file's unsynced changes, counted from the oldest, keep their effect on its
+    /// length. They form a prefix, because changes of the length are never reordered. The count
+    /// includes writes that left the length alone. `persistences` has one entry for each change.
     pub fn surviving_lengths(self, persistences: &[Persistence], rng: &mut Stream) -> usize {
         let ordered = persistences
             .iter()

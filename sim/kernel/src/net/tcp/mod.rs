@@ -564,6 +564,8 @@ impl<M, T> Kernel<M, T> {
                 if self.hosts[socket.host.0].is_powered {
                     self.send_reset(id);
                 } else {
+                    // The sender keeps the data, so that a retransmission provokes the RST once
+                    // the host is back. Its order no longer matters, because no one will read it.
                     let bytes = data.bytes();
                     peer.unsent.push_back((data, bytes));
                     self.stall(id.peer(), self.now);

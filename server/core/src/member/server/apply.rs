@@ -319,8 +319,9 @@ impl Server {
         }
     }
 
-    /// Passes the result of an applied entry to its waiter.
-    fn finish_proposal(
+    /// Passes the result of a proposal to its waiter. A publication or a downgrade counts as
+    /// successful here, whatever the `answer`; `fail_proposal` handles their failures.
+    pub(super) fn finish_proposal(
         &mut self,
         waiter: ProposalWaiter,
         answer: Answer,

@@ -8,12 +8,12 @@ use crate::exit;
 use crate::id::RequestId;
 use crate::member::auth::logins;
 use crate::member::clients::pending_requests::WaitReason;
+use crate::member::cluster::downgrade;
 use crate::member::cluster::reconfigure::member_list;
-use crate::member::cluster::{downgrade, promotions};
 use crate::member::io::{Output, Outputs, PeerAnswer};
 use crate::member::part::calls::{peer_refusal, status};
 use crate::member::part::facts::completed;
-use crate::member::part::waiters::{Promoter, ProposalWaiter, ReadWaiter, Search, WorkWaiter};
+use crate::member::part::waiters::{ProposalWaiter, ReadWaiter, Search, WorkWaiter};
 use crate::member::work::{Job, SLICE_BUDGET, WorkDone, WorkId, WorkResult};
 use crate::mvcc::Counting;
 use crate::planted::Defect;
@@ -77,16 +77,8 @@ impl Server {
         out: &mut Outputs,
     ) {
         match waiter {
-            ProposalWaiter::Client(id) => self.reply(id, Err(error), out),
-            ProposalWaiter::PeerPromote(id) => {
-                self.perform(promotions::refuse(Promoter::Peer(id), error), now, out)
-            }
             ProposalWaiter::Publish => {
                 self.cluster.publish.failed(error, &self.facts(now), &self.config, out)
-            }
-            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
-            ProposalWaiter::Compactor => {
-                self.maintenance.compactor.compacted(Err(error), &self.facts(now), out)
             }
             ProposalWaiter::Downgrade(pending) => {
                 let facts = &self.facts(now);
@@ -94,9 +86,7 @@ impl Server {
                 let actions = downgrade::failed(&pending, error, facts, membership, out);
                 self.perform_all(actions, now, out);
             }
-            ProposalWaiter::Login(login) => self.reply(login.client, Err(error), out),
-            ProposalWaiter::ContenderStep(step) => self.fail_relayed(step.client(), error, out),
-            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
+            other => self.finish_proposal(other, Err(error), now, out),
         }
     }
 

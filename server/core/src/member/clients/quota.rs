@@ -82,7 +82,8 @@ pub fn exceeded_line(config: &Config) -> LogLine {
 
 /// Raises a member's NOSPACE alarm. The client is refused once that has succeeded or failed.
 pub fn raise_alarm(member: MemberId, client: Option<RequestId>) -> Action {
-    Action::alarm(member, pb::AlarmType::Nospace, ProposalWaiter::NoSpace(client))
+    let waiter = client.map_or(ProposalWaiter::Unawaited, ProposalWaiter::NoSpace);
+    Action::alarm(member, pb::AlarmType::Nospace, waiter)
 }
 
 #[cfg(test)]

@@ -22,14 +22,14 @@ pub enum ProposalWaiter {
     /// The publication of this member's own attributes.
     Publish,
     /// This member's NOSPACE alarm, with the request that exceeded the quota.
-    NoSpace(Option<RequestId>),
+    NoSpace(RequestId),
     /// An automatic compaction.
     Compactor,
     /// The start or cancellation of a downgrade.
     Downgrade(PendingDowngrade),
     Login(Box<Login>),
     /// A step of a lock or an election.
-    ContenderStep(ContenderStep),
+    ContenderStep(RequestId, ContenderStep),
     /// Nothing needs the result, but the proposal is held back until there is a leader.
     Unawaited,
 }
@@ -38,11 +38,13 @@ impl ProposalWaiter {
     /// The client whose cancellation drops this waiter.
     pub fn client(&self) -> Option<RequestId> {
         match self {
-            ProposalWaiter::Client(client) => Some(*client),
-            ProposalWaiter::NoSpace(client) => *client,
+            // Steps that lead to a new key are kept, because that key must be deleted again.
+            ProposalWaiter::ContenderStep(_, ContenderStep::Grant | ContenderStep::Enter) => None,
+            ProposalWaiter::Client(client)
+            | ProposalWaiter::NoSpace(client)
+            | ProposalWaiter::ContenderStep(client, _) => Some(*client),
             ProposalWaiter::Downgrade(pending) => pending.client(),
             ProposalWaiter::Login(login) => Some(login.client),
-            ProposalWaiter::ContenderStep(step) => step.canceled_with(),
             ProposalWaiter::PeerPromote(_)
             | ProposalWaiter::Publish
             | ProposalWaiter::Compactor
@@ -197,37 +199,16 @@ impl From<Promoter> for ProposalWaiter {
 #[derive(Debug)]
 pub enum ContenderStep {
     /// Grants a lease to a contender that named none.
-    Grant(RequestId),
+    Grant,
     /// Creates the contender's key.
-    Enter(RequestId),
+    Enter,
     /// Updates a contender's key that already existed with another value.
-    Update(RequestId),
-    Unlock(RequestId),
+    Update,
+    Unlock,
     /// Grants a lease to a leader that named none; holds the proclamation that follows.
-    GrantToProclaim(RequestId, Box<(Command, Credentials)>),
-    Proclaim(RequestId),
-    Resign(RequestId),
-}
-
-impl ContenderStep {
-    pub fn client(&self) -> RequestId {
-        match self {
-            ContenderStep::Grant(id)
-            | ContenderStep::Enter(id)
-            | ContenderStep::Update(id)
-            | ContenderStep::Unlock(id)
-            | ContenderStep::GrantToProclaim(id, _)
-            | ContenderStep::Proclaim(id)
-            | ContenderStep::Resign(id) => *id,
-        }
-    }
-
-    /// The client whose cancellation drops this step. Steps that lead to a new key are kept,
-    /// because that key must be deleted again.
-    pub fn canceled_with(&self) -> Option<RequestId> {
-        let is_kept = matches!(self, ContenderStep::Grant(_) | ContenderStep::Enter(_));
-        (!is_kept).then(|| self.client())
-    }
+    GrantToProclaim(Box<(Command, Credentials)>),
+    Proclaim,
+    Resign,
 }
 
 /// A search for a key of a lock or an election, with the request or stream that needs it.

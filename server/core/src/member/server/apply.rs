@@ -349,7 +349,7 @@ impl Server {
                 self.perform(action, now, out);
             }
             ProposalWaiter::Publish => self.cluster.publish.published(&self.facts(now), out),
-            ProposalWaiter::NoSpace(Some(id)) => self.reply(id, Err(ApiError::NoSpace), out),
+            ProposalWaiter::NoSpace(id) => self.reply(id, Err(ApiError::NoSpace), out),
             ProposalWaiter::Compactor => {
                 self.maintenance.compactor.compacted(answer.map(|_| ()), &self.facts(now), out)
             }
@@ -364,8 +364,8 @@ impl Server {
                 let action = self.logins.logged_in(login, answer, header, auth, now, out);
                 self.perform(action, now, out);
             }
-            ProposalWaiter::ContenderStep(step) => self.step_done(step, answer, now, out),
-            ProposalWaiter::NoSpace(None) | ProposalWaiter::Unawaited => {}
+            ProposalWaiter::ContenderStep(id, step) => self.step_done(id, step, answer, now, out),
+            ProposalWaiter::Unawaited => {}
         }
     }
 

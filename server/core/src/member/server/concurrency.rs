@@ -112,31 +112,37 @@ impl Server {
         self.concurrency.contenders.insert(client, contender);
         if needs_lease {
             let grant = pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: lease };
-            self.propose_step(ContenderStep::Grant(client), Command::LeaseGrant(grant), now, out);
+            self.propose_step(client, ContenderStep::Grant, Command::LeaseGrant(grant), now, out);
         } else {
             self.enter(client, now, out);
         }
     }
 
     /// Proposes a contender's step with its client's credentials.
-    fn propose_step(&mut self, step: ContenderStep, command: Command, now: Now, out: &mut Outputs) {
-        let client = step.client();
+    fn propose_step(
+        &mut self,
+        client: RequestId,
+        step: ContenderStep,
+        command: Command,
+        now: Now,
+        out: &mut Outputs,
+    ) {
         let Some(contender) = self.concurrency.contenders.get(&client) else { return };
         let credentials = contender.credentials.clone();
-        self.propose_step_as(step, command, &credentials, now, out);
+        self.propose_step_as(client, step, command, &credentials, now, out);
     }
 
     /// Proposes a step with the given credentials.
     pub(super) fn propose_step_as(
         &mut self,
+        client: RequestId,
         step: ContenderStep,
         command: Command,
         credentials: &Credentials,
         now: Now,
         out: &mut Outputs,
     ) {
-        let client = step.client();
-        let waiter = ProposalWaiter::ContenderStep(step);
+        let waiter = ProposalWaiter::ContenderStep(client, step);
         if let Err(error) = self.write_for(waiter, client, command, credentials, now, out) {
             self.fail_relayed(client, error, out);
         }
@@ -145,36 +151,36 @@ impl Server {
     /// Handles a step that was applied or has failed.
     pub(super) fn step_done(
         &mut self,
+        client: RequestId,
         step: ContenderStep,
         answer: Answer,
         now: Now,
         out: &mut Outputs,
     ) {
-        let client = step.client();
         let response = match completed(answer, self.header(0)) {
             Ok(response) => response,
             Err(error) => return self.fail_relayed(client, error, out),
         };
         match (step, response) {
-            (ContenderStep::Grant(_), _) => self.enter(client, now, out),
-            (ContenderStep::GrantToProclaim(_, next), _) => {
+            (ContenderStep::Grant, _) => self.enter(client, now, out),
+            (ContenderStep::GrantToProclaim(next), _) => {
                 let (command, credentials) = *next;
-                let step = ContenderStep::Proclaim(client);
-                self.propose_step_as(step, command, &credentials, now, out);
+                let step = ContenderStep::Proclaim;
+                self.propose_step_as(client, step, command, &credentials, now, out);
             }
-            (ContenderStep::Enter(_), Response::Txn(txn)) => self.entered(client, txn, now, out),
-            (ContenderStep::Update(_), Response::Txn(txn)) if txn.succeeded => {
+            (ContenderStep::Enter, Response::Txn(txn)) => self.entered(client, txn, now, out),
+            (ContenderStep::Update, Response::Txn(txn)) if txn.succeeded => {
                 self.check_predecessor(client, now, out);
             }
-            (ContenderStep::Unlock(_), Response::DeleteRange(deleted)) => {
+            (ContenderStep::Unlock, Response::DeleteRange(deleted)) => {
                 let response = v3lockpb::UnlockResponse { header: deleted.header };
                 self.reply(client, Ok(Response::Unlock(response)), out);
             }
-            (ContenderStep::Proclaim(_), Response::Txn(txn)) if txn.succeeded => {
+            (ContenderStep::Proclaim, Response::Txn(txn)) if txn.succeeded => {
                 let response = v3electionpb::ProclaimResponse { header: txn.header };
                 self.reply(client, Ok(Response::Proclaim(response)), out);
             }
-            (ContenderStep::Resign(_), Response::Txn(txn)) => {
+            (ContenderStep::Resign, Response::Txn(txn)) => {
                 let response = v3electionpb::ResignResponse { header: txn.header };
                 self.reply(client, Ok(Response::Resign(response)), out);
             }
@@ -203,7 +209,7 @@ impl Server {
             success: ops([Op::RequestPut(put)].into_iter().chain(get_holder.clone())),
             failure: ops([get_op(key)].into_iter().chain(get_holder)),
         };
-        self.propose_step(ContenderStep::Enter(client), Command::Txn(txn), now, out);
+        self.propose_step(client, ContenderStep::Enter, Command::Txn(txn), now, out);
     }
 
     /// Continues once the contender's key exists. `txn` is the result of `enter`: its first
@@ -228,7 +234,7 @@ impl Server {
         {
             let command =
                 proclaim(contender.key.clone(), contender.created, value.clone(), contender.lease);
-            return self.propose_step(ContenderStep::Update(client), command, now, out);
+            return self.propose_step(client, ContenderStep::Update, command, now, out);
         }
         self.check_predecessor(client, now, out);
     }
@@ -427,7 +433,7 @@ impl Server {
         }
         let delete = pb::DeleteRangeRequest { key, ..pb::DeleteRangeRequest::default() };
         let command = Command::DeleteRange(delete);
-        self.propose_step_as(ContenderStep::Unlock(client), command, credentials, now, out);
+        self.propose_step_as(client, ContenderStep::Unlock, command, credentials, now, out);
     }
 
     /// `Proclaim` if there is a value, otherwise `Resign`.
@@ -452,12 +458,12 @@ impl Server {
                 let grant =
                     pb::LeaseGrantRequest { ttl: TTL_SECONDS, id: self.lease_ids.next_lease_id() };
                 let next = Box::new((proclaim(key, rev, value, grant.id), credentials.clone()));
-                (ContenderStep::GrantToProclaim(client, next), Command::LeaseGrant(grant))
+                (ContenderStep::GrantToProclaim(next), Command::LeaseGrant(grant))
             }
-            Some(value) => (ContenderStep::Proclaim(client), proclaim(key, rev, value, lease)),
-            None => (ContenderStep::Resign(client), leave(key, rev)),
+            Some(value) => (ContenderStep::Proclaim, proclaim(key, rev, value, lease)),
+            None => (ContenderStep::Resign, leave(key, rev)),
         };
-        self.propose_step_as(step, command, credentials, now, out);
+        self.propose_step_as(client, step, command, credentials, now, out);
     }
 
     /// Answers a `Leader` request with the oldest key of the election, if there is one.

@@ -204,7 +204,7 @@ impl Server {
         match self.state.prepare(command, &by, SLICE_BUDGET) {
             Prepared::InStep(pins) => Some(pins),
             Prepared::OnFork(fork) => {
-                let work = self.hand_out(WorkWaiter::LargeEntry, Job::Entry(fork), out);
+                let work = self.start_work(WorkWaiter::LargeEntry, Job::Entry(fork), out);
                 self.large_entry = Some(LargeEntry::Running(work));
                 None
             }

@@ -74,7 +74,9 @@ impl Server {
             Action::EndStream(id, result) => self.stream_end(id, result, out),
             Action::Renew(stream) => self.renew(stream, now, out),
             Action::Read(waiter) => self.register_read(waiter, now, out),
-            Action::Work(waiter, job) => self.start_work(waiter, job, out),
+            Action::Work(waiter, job) => {
+                self.start_work(waiter, job, out);
+            }
             Action::Database(client, id, task) => {
                 // The task reads the database, which must first get the changes applied so far.
                 // The two writes differ only in the planted defect that they are subject to.

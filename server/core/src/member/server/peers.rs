@@ -149,7 +149,8 @@ impl Server {
                         ApiError::ClusterIdMismatch.text_for_peer(),
                     ));
                 }
-                return self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);
+                self.start_work(WorkWaiter::PeerHashKv(id), Job::HashKv(revision), out);
+                return;
             }
         };
         out.push(Output::PeerAnswer { id, result: Ok(answer) });

@@ -155,7 +155,7 @@ impl Server {
             } else {
                 store.counts.add_range();
                 let job = Job::Range(request, counting);
-                let work = self.hand_out(WorkWaiter::RangeStream(id), job, out);
+                let work = self.start_work(WorkWaiter::RangeStream(id), job, out);
                 let stream = self.waiting.range_streams.get_mut(&id).expect("it was just found");
                 stream.reading = Some(work);
             }

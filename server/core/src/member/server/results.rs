@@ -177,11 +177,8 @@ impl Server {
         out.spend(store.take_units());
         let Some(result) = result else {
             store.counts.add_range();
-            return self.start_work(
-                WorkWaiter::Client(id),
-                Job::Range(range, Counting::Range),
-                out,
-            );
+            self.start_work(WorkWaiter::Client(id), Job::Range(range, Counting::Range), out);
+            return;
         };
         let header = Some(self.header(store.revision()));
         self.reply(
@@ -203,7 +200,8 @@ impl Server {
         let result = pins.map(|_pins| store.read_txn(&txn));
         out.spend(store.take_units());
         let Some(result) = result else {
-            return self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
+            self.start_work(WorkWaiter::Client(id), Job::Txn(txn), out);
+            return;
         };
         let header = Some(self.header(store.revision()));
         self.reply(id, result.map(|txn| Response::Txn(pb::TxnResponse { header, ..txn })), out);
@@ -242,18 +240,13 @@ impl Server {
     }
 
     /// Hands a job to a worker. If a client waits for the job, its cancellation drops the waiter.
-    pub(super) fn start_work(&mut self, waiter: WorkWaiter, job: Job, out: &mut Outputs) {
+    pub(super) fn start_work(&mut self, waiter: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
         let client = waiter.client();
-        let id = self.hand_out(waiter, job, out);
-        self.waiting.pending_requests.enter(client, WaitReason::Work(id));
-    }
-
-    /// Like `start_work`, for a waiter that keeps the ID in order to give the work up.
-    pub(super) fn hand_out(&mut self, waiter: WorkWaiter, job: Job, out: &mut Outputs) -> WorkId {
         let call = waiter.call();
         let work = self.waiting.work.register(waiter, call, job, &self.state.store);
         let id = work.id;
         out.push(Output::Work(Box::new(work)));
+        self.waiting.pending_requests.enter(client, WaitReason::Work(id));
         id
     }
 

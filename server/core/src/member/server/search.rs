@@ -7,7 +7,6 @@ use bytes::Bytes;
 use super::Server;
 use crate::api::ApiError;
 use crate::member::clients::lock_keys::{oldest_of, predecessor_of};
-use crate::member::clients::pending_requests::WaitReason;
 use crate::member::io::Outputs;
 use crate::member::part::waiters::{Search, WorkWaiter};
 use crate::member::work::{Job, WorkId, WorkResult};
@@ -51,9 +50,7 @@ impl Server {
         out.spend(self.state.store.take_units());
         let Ok(found) = found else {
             let job = Job::Range(request, Counting::Chunk);
-            let work = self.hand_out(WorkWaiter::Search(search), job, out);
-            self.waiting.pending_requests.enter(search.client(), WaitReason::Work(work));
-            return Some(work);
+            return Some(self.start_work(WorkWaiter::Search(search), job, out));
         };
         self.deliver_found(search, self.state.store.revision(), found, now, out);
         None

@@ -225,7 +225,7 @@ impl Server {
             let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
             out.spend(spent);
             if let Some(job) = self.hub.take_job() {
-                self.hand_out(WorkWaiter::Watchers, job, out);
+                self.start_work(WorkWaiter::Watchers, job, out);
             }
         }
         let timeout =

@@ -43,7 +43,7 @@ pub use stats::MemberStats;
 
 use crate::api::ApiError;
 use crate::config::Config;
-use crate::id::{CallId, ClusterId, MemberId};
+use crate::id::{ClusterId, MemberId};
 use crate::lease::LeaseId;
 use crate::membership::{Identity, MemberInfo};
 use crate::message::SnapshotMark;
@@ -60,6 +60,7 @@ use bootstrap::{Action, Bootstrap, Decision, Event};
 use clients::quota;
 use io::{Input, Output, Outputs, PeerCallError};
 use maintenance::corruption::{InitialCheck, Progress};
+use part::Calls;
 use server::{Database, Server, Start};
 
 /// The exit code that a shell reports for a process that SIGTERM has killed: 128 plus the signal.
@@ -172,8 +173,8 @@ impl Member {
             }
             Input::LogDurable(_) => self.initial_log_durable(now, out),
             Input::PeerCallDone { id, result } => {
-                if let Phase::Checking(_, check) = &mut self.phase {
-                    let progress = check.answered(id, &result, out);
+                if let Phase::Checking(start, check) = &mut self.phase {
+                    let progress = check.answered(id, &result, &mut start.calls, out);
                     self.check_progressed(progress, now, out);
                 } else {
                     self.boot_event(Event::Answer { id, result: *result }, now, out);
@@ -238,17 +239,17 @@ impl Member {
         let Phase::Booting(bootstrap) = &self.phase else {
             unreachable!("only a bootstrap decides")
         };
-        let next_call = bootstrap.next_call();
+        let calls = Calls::new(bootstrap.next_call(), &self.config);
         match decision {
             Decision::New { identity, members: founders } => {
-                self.create(identity, &founders, Vec::new(), next_call, out);
+                self.create(identity, &founders, Vec::new(), calls, out);
             }
             Decision::Join { identity, members: remotes } => {
-                self.create(identity, &[], remotes, next_call, out);
+                self.create(identity, &[], remotes, calls, out);
             }
             Decision::Restart { identity } => {
                 let log = log.expect("a member restarts from its log");
-                self.restart(identity, log, next_call, now, out);
+                self.restart(identity, log, calls, now, out);
             }
         }
     }
@@ -260,7 +261,7 @@ impl Member {
         identity: Identity,
         founders: &[MemberInfo],
         remotes: Vec<MemberInfo>,
-        next_call: CallId,
+        calls: Calls,
         out: &mut Outputs,
     ) {
         let database = &self.database.image;
@@ -288,7 +289,7 @@ impl Member {
             entries,
             next_number: FIRST_WRITE + 1,
             database: std::mem::take(&mut self.database),
-            next_call,
+            calls,
             remotes,
         };
         self.phase = Phase::Creating(Box::new(start));
@@ -308,7 +309,7 @@ impl Member {
         &mut self,
         identity: Identity,
         mut log: LogImage,
-        next_call: CallId,
+        calls: Calls,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -347,7 +348,7 @@ impl Member {
             entries: log.entries,
             next_number,
             database,
-            next_call,
+            calls,
             remotes: Vec::new(),
         };
         if self.config.force_new_cluster {
@@ -359,7 +360,7 @@ impl Member {
 
     /// Starts the initial corruption check, if enabled. An unreadable database is reported by
     /// `run`.
-    fn check_then_run(&mut self, start: Start, now: Now, out: &mut Outputs) {
+    fn check_then_run(&mut self, mut start: Start, now: Now, out: &mut Outputs) {
         if !self.config.initial_corrupt_check {
             return self.run(start, now, out);
         }
@@ -368,15 +369,9 @@ impl Member {
         };
         let timeout = self.config.request_timeout();
         let members = state.membership.members();
-        let mut check = InitialCheck::new(
-            start.identity,
-            timeout,
-            &state.store.view(),
-            members,
-            start.next_call,
-            out,
-        );
-        let progress = check.advance(out);
+        let mut check =
+            InitialCheck::new(start.identity, timeout, &state.store.view(), members, out);
+        let progress = check.advance(&mut start.calls, out);
         self.phase = Phase::Checking(Box::new(start), Box::new(check));
         self.check_progressed(progress, now, out);
     }
@@ -388,10 +383,9 @@ impl Member {
             Progress::Failed(stop) => self.stop(stop, out),
             Progress::Passed => {
                 let phase = std::mem::replace(&mut self.phase, Phase::Stopped);
-                let Phase::Checking(mut start, check) = phase else {
+                let Phase::Checking(start, _) = phase else {
                     unreachable!("only a running check passes")
                 };
-                start.next_call = check.next_call;
                 self.run(*start, now, out);
             }
         }

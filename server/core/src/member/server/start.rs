@@ -8,7 +8,6 @@ use super::snapshots::Snapshots;
 use super::{Server, Waiting};
 use crate::config::{CompatVersion, Config};
 use crate::exit;
-use crate::id::CallId;
 use crate::member::auth::logins::Logins;
 use crate::member::identity::RequestIds;
 use crate::member::io::{Outputs, PeerChange};
@@ -48,8 +47,7 @@ pub struct Start {
     /// The number of the next log write.
     pub next_number: u64,
     pub database: Database,
-    /// Lower call IDs were used by the bootstrap.
-    pub next_call: CallId,
+    pub calls: Calls,
     /// For a joining member, the members of its cluster, which its log does not list yet.
     pub remotes: Vec<MemberInfo>,
 }
@@ -130,7 +128,7 @@ impl Server {
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
             waiting: Waiting::new(&config),
-            calls: Calls::new(start.next_call, &config),
+            calls: start.calls,
             streams: Default::default(),
             logins: Logins::new(&config, logins),
             concurrency: Default::default(),

@@ -9,7 +9,8 @@ use super::survey::{NoHash, PeerHash, Survey};
 use crate::config::quote;
 use crate::exit;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{Output, Outputs, PeerAnswer, PeerCallError};
+use crate::member::io::{Outputs, PeerAnswer, PeerCallError};
+use crate::member::part::Calls;
 use crate::membership::{Identity, MemberInfo};
 use crate::mvcc::View;
 use crate::proto::etcdserverpb as pb;
@@ -19,11 +20,8 @@ use crate::report::{LogLine, Stop};
 #[derive(Debug)]
 pub(in crate::member) struct InitialCheck {
     identity: Identity,
-    timeout: Duration,
     own: pb::HashKvResponse,
     survey: Survey,
-    /// The first unused call ID.
-    pub next_call: CallId,
 }
 
 /// The status of a check.
@@ -38,13 +36,12 @@ pub(in crate::member) enum Progress {
 }
 
 impl InitialCheck {
-    /// Creates a check without sending a request. IDs below `next_call` were used by the bootstrap.
+    /// Creates a check without sending a request.
     pub fn new<'a>(
         identity: Identity,
         timeout: Duration,
         view: &View,
         members: impl Iterator<Item = &'a MemberInfo>,
-        next_call: CallId,
         out: &mut Outputs,
     ) -> InitialCheck {
         out.log(
@@ -54,18 +51,12 @@ impl InitialCheck {
         );
         let own = view.hash_kv(0).expect("the newest revision has a hash");
         let survey = Survey::new(own.hash_revision, identity, members);
-        InitialCheck { identity, timeout, own, survey, next_call }
+        InitialCheck { identity, own, survey }
     }
 
     /// Sends the next request, or concludes the check.
-    pub fn advance(&mut self, out: &mut Outputs) -> Progress {
-        let Some(url) = self.survey.next_url() else { return self.conclude(out) };
-        let id = self.next_call;
-        let call = self.survey.question();
-        self.next_call.0 += 1;
-        self.survey.call_sent(id);
-        out.push(Output::PeerCall { id, url, call, timeout: self.timeout });
-        Progress::Asking
+    pub fn advance(&mut self, calls: &mut Calls, out: &mut Outputs) -> Progress {
+        if self.survey.ask_next(calls, out) { Progress::Asking } else { self.conclude(out) }
     }
 
     /// Handles a response if it belongs to the request in flight.
@@ -73,13 +64,14 @@ impl InitialCheck {
         &mut self,
         call: CallId,
         result: &Result<PeerAnswer, PeerCallError>,
+        calls: &mut Calls,
         out: &mut Outputs,
     ) -> Progress {
         if !self.survey.awaits(call) {
             return Progress::Asking;
         }
         out.extend_lines(self.survey.answered(result));
-        self.advance(out)
+        self.advance(calls, out)
     }
 
     /// Logs each peer whose hash differs or is missing. Only a different hash at the same compact

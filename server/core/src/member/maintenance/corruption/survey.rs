@@ -94,22 +94,6 @@ impl Survey {
         Survey { revision, identity, members, url_index: 0, call: None, hashes: Vec::new() }
     }
 
-    /// The next URL to try; `None` when the survey is complete.
-    pub fn next_url(&self) -> Option<String> {
-        let (_, urls) = self.members.get(self.hashes.len())?;
-        urls.get(self.url_index).cloned()
-    }
-
-    pub fn question(&self) -> PeerCall {
-        PeerCall::HashKv { cluster: Some(self.identity.cluster), revision: self.revision }
-    }
-
-    /// Records that the `question` was sent to the `next_url`.
-    pub fn call_sent(&mut self, call: CallId) {
-        assert!(self.call.is_none(), "a survey makes one call at a time");
-        self.call = Some(call);
-    }
-
     pub fn awaits(&self, call: CallId) -> bool {
         self.call == Some(call)
     }
@@ -142,8 +126,11 @@ impl Survey {
 
     /// Sends the next request. Returns false when the survey is complete.
     pub fn ask_next(&mut self, calls: &mut Calls, out: &mut Outputs) -> bool {
-        let Some(url) = self.next_url() else { return false };
-        self.call_sent(calls.call(url, self.question(), out));
+        let Some((_, urls)) = self.members.get(self.hashes.len()) else { return false };
+        assert!(self.call.is_none(), "a survey makes one call at a time");
+        let question =
+            PeerCall::HashKv { cluster: Some(self.identity.cluster), revision: self.revision };
+        self.call = Some(calls.call(urls[self.url_index].clone(), question, out));
         true
     }
 }

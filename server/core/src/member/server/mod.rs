@@ -387,7 +387,7 @@ impl Server {
     /// Processes raft's readies, without applying entries.
     fn pump(&mut self, now: Now, out: &mut Outputs) {
         let changes = self.consensus.pump(now.monotonic, out);
-        self.hub.set_header(self.cluster_id(), self.id(), self.consensus.term());
+        self.hub.set_header(self.header(0));
         // Handle a leader change first, so that the old leader's confirmations are ignored.
         if changes.is_role_or_leader_new {
             self.role_changed(now, out);

@@ -25,7 +25,7 @@ use rand_chacha::rand_core::RngCore;
 
 use crate::api::ApiError;
 use crate::config::{Config, STEP_KEYS_MAX};
-use crate::id::{ClusterId, MemberId, StreamId};
+use crate::id::StreamId;
 use crate::member::io::{Output, Outputs};
 use crate::mvcc::{Change, Store};
 use crate::planted::{Defect, Planted};
@@ -59,6 +59,12 @@ const FRAGMENT_MARGIN: usize = 512 * 1024;
 
 /// The shortest interval between progress ticks: etcd's `minWatchProgressInterval`.
 const PROGRESS_INTERVAL_MIN: Duration = Duration::from_millis(100);
+
+/// etcd's reason for refusing a watcher whose range has no keys.
+const EMPTY_RANGE: &str = "mvcc: watcher range is empty";
+
+/// etcd's reason for refusing a watcher whose ID is taken.
+const DUPLICATE_ID: &str = "mvcc: duplicate watch ID provided on the WatchStream";
 
 /// The part of the store's interface that watchers use.
 pub trait History: Changes {
@@ -218,9 +224,8 @@ impl WatchHub {
     }
 
     /// Sets the response header fields other than the revision.
-    pub fn set_header(&mut self, cluster: ClusterId, member: MemberId, raft_term: u64) {
-        self.sender.header =
-            ResponseHeader { cluster_id: cluster.0, member_id: member.0, revision: 0, raft_term };
+    pub fn set_header(&mut self, header: ResponseHeader) {
+        self.sender.header = header;
     }
 
     /// The current stream and watcher counts.
@@ -320,12 +325,10 @@ impl WatchHub {
         out: &mut Outputs,
     ) {
         let response = WatchResponse {
-            header: revision_header(history.revision()),
-            watch_id: NO_WATCHER,
             created: true,
             canceled: true,
             cancel_reason: reason.to_owned(),
-            ..WatchResponse::default()
+            ..empty_response(NO_WATCHER, history.revision())
         };
         self.send_control(stream, response, out);
     }
@@ -353,11 +356,9 @@ impl WatchHub {
         }
         for (watch_id, cancel_reason) in removed {
             let canceled = WatchResponse {
-                header: revision_header(history.revision()),
-                watch_id,
                 canceled: true,
                 cancel_reason,
-                ..WatchResponse::default()
+                ..empty_response(watch_id, history.revision())
             };
             self.send_control(stream, canceled, out);
         }
@@ -407,7 +408,7 @@ impl WatchHub {
         let revision = history.revision();
         let (id, range) = match self.admit(stream_id, request) {
             Ok(admitted) => admitted,
-            Err(refusal) => return self.refuse(stream_id, refusal.text(), history, out),
+            Err(reason) => return self.refuse(stream_id, reason, history, out),
         };
         // A start revision of 0 asks for the changes after the current revision.
         let next = match request.start_revision {
@@ -427,33 +428,28 @@ impl WatchHub {
                 assert!(is_new, "a stream without listeners has no tick");
             }
         }
-        let created = WatchResponse {
-            header: revision_header(revision),
-            watch_id: id,
-            created: true,
-            ..WatchResponse::default()
-        };
+        let created = WatchResponse { created: true, ..empty_response(id, revision) };
         self.attach(slot, now.after(self.settings.sync_period));
         self.send_control(stream_id, created, out);
     }
 
-    /// Validates a create request, and returns the new watcher's ID and range.
+    /// Validates a create request, and returns the new watcher's ID and range, or the reason for
+    /// its refusal.
     fn admit(
         &mut self,
         stream: StreamId,
         request: &WatchCreateRequest,
-    ) -> Result<(i64, KeyRange), Refusal> {
+    ) -> Result<(i64, KeyRange), &'static str> {
         if request.start_revision < 0 && !self.settings.defect.is(Defect::WatchNegRev) {
-            return Err(Refusal::Compacted);
+            return Err(ApiError::Compacted.text());
         }
-        let range =
-            KeyRange::of_request(&request.key, &request.range_end).ok_or(Refusal::EmptyRange)?;
+        let range = KeyRange::of_request(&request.key, &request.range_end).ok_or(EMPTY_RANGE)?;
         let stream = self.streams.get_mut(&stream).expect("the caller passes an open stream");
         let id = match request.watch_id {
             0 => stream.allocate_id(),
             // This ID is reserved for responses to the whole stream.
-            NO_WATCHER => return Err(Refusal::DuplicateId),
-            id if stream.watchers.contains_key(&id) => return Err(Refusal::DuplicateId),
+            NO_WATCHER => return Err(DUPLICATE_ID),
+            id if stream.watchers.contains_key(&id) => return Err(DUPLICATE_ID),
             id => id,
         };
         Ok((id, range))
@@ -467,12 +463,7 @@ impl WatchHub {
         if !self.settings.defect.is(Defect::WatchLeak) {
             self.remove(slot);
         }
-        let canceled = WatchResponse {
-            header: revision_header(history.revision()),
-            watch_id: id,
-            canceled: true,
-            ..WatchResponse::default()
-        };
+        let canceled = WatchResponse { canceled: true, ..empty_response(id, history.revision()) };
         self.send_control(stream, canceled, out);
     }
 
@@ -558,25 +549,8 @@ impl WatchHub {
     }
 }
 
-/// Why a create request is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Refusal {
-    Compacted,
-    EmptyRange,
-    DuplicateId,
-}
-
-impl Refusal {
-    fn text(self) -> &'static str {
-        match self {
-            Refusal::Compacted => ApiError::Compacted.text(),
-            Refusal::EmptyRange => "mvcc: watcher range is empty",
-            Refusal::DuplicateId => "mvcc: duplicate watch ID provided on the WatchStream",
-        }
-    }
-}
-
-/// A header that the sender completes.
-fn revision_header(revision: i64) -> Option<ResponseHeader> {
-    Some(ResponseHeader { revision, ..ResponseHeader::default() })
+/// A response without events or flags. The sender completes its header.
+fn empty_response(watch_id: i64, revision: i64) -> WatchResponse {
+    let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
+    WatchResponse { header, watch_id, ..WatchResponse::default() }
 }

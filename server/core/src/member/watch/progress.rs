@@ -3,12 +3,11 @@
 //! have reached their start revision, and on the same path as events.
 
 use super::stream::NO_WATCHER;
-use super::{WatchHub, revision_header};
+use super::{WatchHub, empty_response};
 use crate::id::StreamId;
 use crate::member::events::watcher::{Slot, SyncState, Watcher};
 use crate::member::io::Outputs;
 use crate::planted::Defect;
-use crate::proto::etcdserverpb::WatchResponse;
 use crate::time::Monotonic;
 
 impl WatchHub {
@@ -17,7 +16,7 @@ impl WatchHub {
     pub(super) fn request_progress(&mut self, id: StreamId, out: &mut Outputs) {
         let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
         if self.settings.defect.is(Defect::WatchProgressBypass) {
-            return self.sender.send(stream, progress(NO_WATCHER, self.notified), out);
+            return self.sender.send(stream, empty_response(NO_WATCHER, self.notified), out);
         }
         if stream.watchers.is_empty() || stream.unsynced > 0 {
             return;
@@ -32,7 +31,7 @@ impl WatchHub {
                 return;
             }
         }
-        let response = progress(NO_WATCHER, self.notified);
+        let response = empty_response(NO_WATCHER, self.notified);
         let sent = stream.control_progress(response, &self.sender, out);
         self.end_on_overflow(id, sent, out);
     }
@@ -73,7 +72,7 @@ impl WatchHub {
                 && stream.has_window()
                 && is_up_to_date(watcher, self.notified)
             {
-                self.sender.send(stream, progress(watcher.id, self.notified), out);
+                self.sender.send(stream, empty_response(watcher.id, self.notified), out);
             }
         }
         slots.len().max(1) as u64
@@ -83,8 +82,4 @@ impl WatchHub {
 /// Whether a watcher is synced up to revision `notified` and has reached its start revision.
 fn is_up_to_date(watcher: &Watcher, notified: i64) -> bool {
     watcher.sync_state == SyncState::Synced && watcher.progress_from() <= notified
-}
-
-fn progress(watch_id: i64, revision: i64) -> WatchResponse {
-    WatchResponse { header: revision_header(revision), watch_id, ..WatchResponse::default() }
 }

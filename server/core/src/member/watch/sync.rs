@@ -15,7 +15,7 @@ use litemap::LiteMap;
 use super::large::UNSYNCED_FACTOR;
 use super::load::{JobState, LOADED_BYTES, try_pin_all};
 use super::matcher::Matcher;
-use super::{History, WatchHub, revision_header};
+use super::{History, WatchHub, empty_response};
 use crate::id::StreamId;
 use crate::member::events::watcher::{Slot, SyncState, Watcher, encoded_bytes};
 use crate::member::io::Outputs;
@@ -244,13 +244,8 @@ impl WatchHub {
     /// Cancels a watcher whose next revision is compacted.
     fn cancel_compacted(&mut self, slot: Slot, compact_revision: i64, out: &mut Outputs) {
         let watcher = self.remove(slot);
-        let response = WatchResponse {
-            header: revision_header(0),
-            watch_id: watcher.id,
-            canceled: true,
-            compact_revision,
-            ..WatchResponse::default()
-        };
+        let response =
+            WatchResponse { canceled: true, compact_revision, ..empty_response(watcher.id, 0) };
         self.send_control(watcher.stream, response, out);
     }
 
@@ -500,12 +495,7 @@ impl WatchHub {
         let watcher = self.watchers.get_mut(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         assert_eq!(stream.queued_answers(), 0, "no event overtakes a control response");
-        let response = WatchResponse {
-            header: revision_header(self.notified),
-            watch_id: watcher.id,
-            events,
-            ..WatchResponse::default()
-        };
+        let response = WatchResponse { events, ..empty_response(watcher.id, self.notified) };
         watcher.is_idle = false;
         if watcher.fragment {
             self.sender.send_fragments(stream, response, out);

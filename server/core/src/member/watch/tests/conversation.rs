@@ -8,7 +8,7 @@ use std::fmt::Write as _;
 use std::time::Duration;
 
 use super::tape::{Tape, Write, Written};
-use crate::id::{ClusterId, MemberId, StreamId};
+use crate::id::StreamId;
 use crate::member::io::{Output, Outputs, StreamItem};
 use crate::member::watch::{WatchHub, WatchSettings};
 use crate::proto::etcdserverpb as pb;
@@ -62,7 +62,12 @@ impl Talk {
     fn new() -> Talk {
         let settings = WatchSettings::new(Duration::from_secs(1), 1_572_864);
         let mut hub = WatchHub::new(settings, ChaCha8Rng::seed_from_u64(1), 1);
-        hub.set_header(ClusterId(7), MemberId(8), 9);
+        hub.set_header(pb::ResponseHeader {
+            cluster_id: 7,
+            member_id: 8,
+            revision: 0,
+            raft_term: 9,
+        });
         Talk { hub, tape: Tape::blank(), now: Monotonic::ZERO, out: Outputs::new() }
     }
 

@@ -78,13 +78,22 @@ impl Server {
         if options.credentials == Credentials::Process {
             return Ok(());
         }
-        if self.state.membership.cluster_version().is_none() {
-            return Err(ApiError::NotCapable);
-        }
         let is_for_learners = matches!(
             request,
             Request::Status(_) | Request::Range(pb::RangeRequest { serializable: true, .. })
         );
+        self.admit_call(options, is_for_learners)
+    }
+
+    /// Makes the checks that the requests and the streams of clients have in common.
+    pub(super) fn admit_call(
+        &self,
+        options: &CallOptions,
+        is_for_learners: bool,
+    ) -> Result<(), ApiError> {
+        if self.state.membership.cluster_version().is_none() {
+            return Err(ApiError::NotCapable);
+        }
         if self.is_learner() && !is_for_learners {
             return Err(ApiError::NotSupportedForLearner);
         }

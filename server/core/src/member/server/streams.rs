@@ -113,15 +113,8 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) -> Result<(), ApiError> {
-        if self.state.membership.cluster_version().is_none() {
-            return Err(ApiError::NotCapable);
-        }
-        if self.is_learner() && kind != StreamKind::Snapshot {
-            return Err(ApiError::NotSupportedForLearner);
-        }
-        if options.require_leader && self.consensus.leader().is_none() {
-            return Err(ApiError::NoLeader);
-        }
+        let is_for_learners = kind == StreamKind::Snapshot;
+        self.admit_call(options, is_for_learners)?;
         if kind == StreamKind::Range && self.config.compat < CompatVersion::V3_7 {
             return Err(ApiError::NotCapable);
         }

@@ -118,7 +118,7 @@ pub fn force_new_cluster(
         );
         image.entries.truncate(at);
     }
-    let last = image.entries.last().map_or(image.snapshot.index, |entry| entry.index);
+    let last = image.last_index();
     let changes = changes_that_leave_only(identity.member, effective_ids(&image)?);
     if last < commit && !changes.is_empty() {
         // Appending would leave a gap in the log. The reason is the panic of etcd's raft library.

@@ -364,10 +364,7 @@ impl Bootstrap {
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
-        let mut lines = Vec::new();
-        let url = survey.next_url(&joining.others, "failed to get version", &mut lines);
-        log_lines(lines, out);
-        match url {
+        match survey.next_url(&joining.others, "failed to get version", out) {
             Some(url) => {
                 self.ask(now, url, PeerCall::Version, self.config.request_timeout(), out);
                 self.phase = Phase::Versions(joining, survey);
@@ -384,11 +381,8 @@ impl Bootstrap {
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
-        let mut lines = Vec::new();
         let failure_text = "failed to get downgrade enabled status";
-        let url = survey.next_url(&joining.others, failure_text, &mut lines);
-        log_lines(lines, out);
-        match url {
+        match survey.next_url(&joining.others, failure_text, out) {
             Some(url) => {
                 self.ask(now, url, PeerCall::DowngradeEnabled, self.config.request_timeout(), out);
                 self.phase = Phase::Downgrade(joining, survey);

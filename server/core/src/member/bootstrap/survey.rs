@@ -1,6 +1,7 @@
 //! A survey asks the other members one request at a time, and tries each member's URLs in turn.
 //! This module also builds the log lines for the bootstrap's failed requests.
 
+use super::action::Action;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
 use crate::membership::MemberInfo;
@@ -62,17 +63,16 @@ impl Survey {
         &mut self,
         members: &[MemberInfo],
         failure_text: &str,
-        lines: &mut Vec<LogLine>,
+        out: &mut Vec<Action>,
     ) -> Option<String> {
         while let Some(member) = members.get(self.member_at) {
             if let Some(url) = member.peer_urls.get(self.url_at) {
                 return Some(url.clone());
             }
-            lines.push(
-                LogLine::warn(failure_text)
-                    .with("remote-member-id", member.id)
-                    .with("error", std::mem::take(&mut self.last_error)),
-            );
+            let line = LogLine::warn(failure_text)
+                .with("remote-member-id", member.id)
+                .with("error", std::mem::take(&mut self.last_error));
+            out.push(Action::Log(line));
             self.next_member();
         }
         None

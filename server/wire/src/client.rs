@@ -6,7 +6,7 @@ use bytes::BytesMut;
 use detcd::api::CallError;
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
-use detcd::member::io::{Credentials, Input, PeerAnswer, PeerCallError, Recipient, StreamItem};
+use detcd::member::io::{Credentials, Input, PeerResult, Recipient, StreamItem};
 use detcd::time::Monotonic;
 
 use crate::grpc::{
@@ -329,7 +329,7 @@ impl ClientConnection {
     }
 
     /// Answers a client request that is served as a peer call (`/version`).
-    pub fn peer_answer(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
+    pub fn peer_answer(&mut self, id: CallId, result: &PeerResult) {
         if let Some(http) = self.http_handler(id.0) {
             http.peer_answer(id, result);
         }

@@ -149,6 +149,9 @@ pub enum PeerAnswer {
     HashKv(pb::HashKvResponse),
 }
 
+/// The outcome of a `PeerCall`.
+pub type PeerResult = Result<PeerAnswer, PeerCallError>;
+
 /// Why a `PeerCall` failed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum PeerCallError {
@@ -285,7 +288,7 @@ pub enum Input {
         /// The ID from the output.
         id: CallId,
         /// The response.
-        result: Box<Result<PeerAnswer, PeerCallError>>,
+        result: Box<PeerResult>,
     },
     /// An `Output::Resolve` completed.
     Resolved(Box<Resolution>),
@@ -513,7 +516,7 @@ pub enum Output {
         /// The call.
         id: CallId,
         /// The answer, or an HTTP refusal.
-        result: Result<PeerAnswer, PeerCallError>,
+        result: PeerResult,
     },
     /// Resolve a host name; `Input::Resolved` follows. There is one lookup at a time.
     Resolve(String),

@@ -26,7 +26,7 @@ use detcd::api::{CallError, Code, Request};
 use detcd::config::CompatVersion;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::io::{
-    CallOptions, Credentials, Input, PeerAnswer, PeerCallError, StreamItem, StreamKind,
+    CallOptions, Credentials, Input, PeerAnswer, PeerResult, StreamItem, StreamKind,
 };
 use detcd::planted::Defect;
 use detcd::time::Monotonic;
@@ -476,7 +476,7 @@ impl HttpConnection {
     }
 
     /// Handles the member's response to `/version`, which is served as a peer call.
-    pub fn peer_answer(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
+    pub fn peer_answer(&mut self, id: CallId, result: &PeerResult) {
         if id.0 == self.id() && matches!(self.exchange, Some(Exchange::Version)) {
             self.exchange = None;
             match result {

@@ -8,7 +8,7 @@ use detcd::api::{CallError, Response};
 use detcd::config::Config;
 use detcd::id::{CallId, RequestId, StreamId};
 use detcd::member::Member;
-use detcd::member::io::{Input, PeerAnswer, PeerCallError, StreamItem};
+use detcd::member::io::{Input, PeerResult, StreamItem};
 use detcd::time::Monotonic;
 
 use super::metrics::Metrics;
@@ -274,7 +274,7 @@ impl Clients {
     }
 
     /// Answers a client request that is served as a peer call (`/version`).
-    pub fn peer_answer(&mut self, id: CallId, result: &Result<PeerAnswer, PeerCallError>) {
+    pub fn peer_answer(&mut self, id: CallId, result: &PeerResult) {
         if let Some(client) = self.touch_client_of(id.0) {
             client.peer_answer(id, result);
         }

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 use detcd::config::CompatVersion;
 use detcd::id::{ClusterId, MemberId};
-use detcd::member::io::{PeerAnswer, PeerCall, PeerCallError};
+use detcd::member::io::{PeerAnswer, PeerCall, PeerCallError, PeerResult};
 use detcd::membership::json::{decode_members, encode_members};
 use detcd::proto::etcdserverpb as pb;
 use prost::Message as _;
@@ -116,11 +116,7 @@ fn token(head: &Head) -> Option<Bytes> {
 }
 
 /// Writes the response to a call.
-pub fn write_answer(
-    out: &mut Vec<u8>,
-    result: &Result<PeerAnswer, PeerCallError>,
-    compat: CompatVersion,
-) {
+pub fn write_answer(out: &mut Vec<u8>, result: &PeerResult, compat: CompatVersion) {
     let reply = match result {
         Err(PeerCallError::Refused { status, body }) => return write_error(out, *status, body),
         Err(PeerCallError::Unreachable(text)) => return write_error(out, 503, text),
@@ -187,7 +183,7 @@ fn hash_kv_json(response: &pb::HashKvResponse) -> String {
 ///
 /// `Refused` if the status is not one of success. `Unreachable` if the body is not an answer to
 /// this call, because the caller then knows as little as if the peer had not answered.
-pub fn read_answer(call: &PeerCall, message: &Message) -> Result<PeerAnswer, PeerCallError> {
+pub fn read_answer(call: &PeerCall, message: &Message) -> PeerResult {
     let body = &message.body;
     let status = message.head.status();
     if !(200..300).contains(&status) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::resolve::Resolution;
 use crate::id::CallId;
-use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
+use crate::member::io::{PeerCall, PeerResult};
 use crate::membership::{Identity, MemberInfo};
 use crate::report::{LogLine, Stop};
 
@@ -16,7 +16,7 @@ pub enum Event {
         /// The ID from the `Action::Ask`.
         id: CallId,
         /// The peer's response.
-        result: Result<PeerAnswer, PeerCallError>,
+        result: PeerResult,
     },
     /// The result of an `Action::Resolve`. Ignored if it is no longer awaited.
     Resolved(Resolution),

@@ -41,7 +41,7 @@ use self::join::{Existing, Matching, PeerVersion, is_compatible};
 use self::resolve::{Comparison, Progress, RETRY_TIMEOUT};
 use self::survey::{InFlight, Survey};
 use super::identity::cluster_id;
-use super::io::{PeerAnswer, PeerCall, PeerCallError};
+use super::io::{PeerAnswer, PeerCall, PeerCallError, PeerResult};
 use crate::config::url::Url;
 use crate::config::{ClusterState, CompatVersion, Config};
 use crate::exit;
@@ -257,7 +257,7 @@ impl Bootstrap {
         &mut self,
         founding: Founding,
         urls: VecDeque<String>,
-        result: Result<PeerAnswer, PeerCallError>,
+        result: PeerResult,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
@@ -312,7 +312,7 @@ impl Bootstrap {
         listed: Vec<MemberInfo>,
         urls: VecDeque<String>,
         in_flight: &InFlight,
-        result: Result<PeerAnswer, PeerCallError>,
+        result: PeerResult,
         now: Monotonic,
         out: &mut Vec<Action>,
     ) {
@@ -419,7 +419,7 @@ impl Bootstrap {
         &mut self,
         now: Monotonic,
         in_flight: &InFlight,
-        result: Result<PeerAnswer, PeerCallError>,
+        result: PeerResult,
         out: &mut Vec<Action>,
     ) {
         match std::mem::replace(&mut self.phase, Phase::Over) {

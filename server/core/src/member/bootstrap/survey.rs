@@ -3,7 +3,7 @@
 
 use super::action::Action;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{PeerAnswer, PeerCall, PeerCallError};
+use crate::member::io::{PeerCall, PeerCallError, PeerResult};
 use crate::membership::MemberInfo;
 use crate::report::LogLine;
 use crate::time::Monotonic;
@@ -29,7 +29,7 @@ impl InFlight {
     }
 
     /// The log line for a failed member list request.
-    pub fn fetch_line(&self, unusable: Result<PeerAnswer, PeerCallError>) -> LogLine {
+    pub fn fetch_line(&self, unusable: PeerResult) -> LogLine {
         let (text, error) = match unusable {
             Err(PeerCallError::Unreachable(error)) => ("failed to get cluster response", error),
             other => ("failed to unmarshal cluster response", unreadable(other)),
@@ -39,7 +39,7 @@ impl InFlight {
 }
 
 /// The error for an unexpected response. etcd ignores the status and fails to parse the body.
-fn unreadable(answer: Result<PeerAnswer, PeerCallError>) -> String {
+fn unreadable(answer: PeerResult) -> String {
     match answer {
         Err(PeerCallError::Refused { status, body }) => format!("{status} {body}"),
         _ => "unexpected response type".to_owned(),
@@ -88,7 +88,7 @@ impl Survey {
         &mut self,
         in_flight: &InFlight,
         member: MemberId,
-        unusable: Result<PeerAnswer, PeerCallError>,
+        unusable: PeerResult,
     ) -> LogLine {
         let (text, error) = match unusable {
             Err(PeerCallError::Unreachable(error)) => ("failed to reach the peer URL", error),

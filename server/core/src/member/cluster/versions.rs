@@ -8,8 +8,7 @@ use litemap::LiteMap;
 
 use crate::config::CompatVersion;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{Outputs, PeerAnswer, PeerCall};
-use crate::member::part::calls::PeerResult;
+use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerResult};
 use crate::member::part::{Action, Calls, Facts};
 use crate::membership::{Membership, server_version};
 use crate::state::Command;

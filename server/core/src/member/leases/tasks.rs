@@ -17,8 +17,10 @@ use crate::auth::{AuthStore, Caller};
 use crate::config::{CompatVersion, Config};
 use crate::id::{CallId, MemberId, RequestId, StreamId};
 use crate::lease::{LeaseId, Lessor, RenewError};
-use crate::member::io::{Note, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, StreamItem};
-use crate::member::part::calls::{PeerResult, peer_refusal, status};
+use crate::member::io::{
+    Note, Output, Outputs, PeerAnswer, PeerCall, PeerCallError, PeerResult, StreamItem,
+};
+use crate::member::part::calls::{peer_refusal, status};
 use crate::member::part::waiters::{Answer, ReadWaiter};
 use crate::member::part::{Action, Calls, Facts};
 use crate::member::window::Window;

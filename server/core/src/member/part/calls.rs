@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 use crate::id::CallId;
-use crate::member::io::{Output, Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::member::io::{Output, Outputs, PeerCall, PeerCallError, PeerResult};
 use crate::membership::MemberInfo;
 
 /// The HTTP statuses with which etcd refuses a peer's request.
@@ -17,9 +17,6 @@ pub mod status {
     pub const PRECONDITION_FAILED: u16 = 412;
     pub const INTERNAL_ERROR: u16 = 500;
 }
-
-/// The outcome of a request to a peer.
-pub type PeerResult = Result<PeerAnswer, PeerCallError>;
 
 /// One attempt at a peer request.
 #[derive(Debug)]

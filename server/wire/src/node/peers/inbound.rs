@@ -4,7 +4,7 @@ use bytes::{Bytes, BytesMut};
 use detcd::config::CompatVersion;
 use detcd::driver::peers::Stream;
 use detcd::id::{CallId, MemberId};
-use detcd::member::io::{DialRefusal, Input, PeerAnswer, PeerCallError};
+use detcd::member::io::{DialRefusal, Input, PeerResult};
 use detcd::message::RaftMessage;
 use detcd::storage::backend::Chunk;
 use detcd::time::Wall;
@@ -105,7 +105,7 @@ impl PeerConnections {
     pub(in crate::node) fn peer_answer(
         &mut self,
         id: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
+        result: &PeerResult,
         compat: CompatVersion,
     ) {
         if let Some(inbound) = self.inbound.remove(&id) {

@@ -9,7 +9,7 @@ use super::survey::{NoHash, PeerHash, Survey};
 use crate::config::quote;
 use crate::exit;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{Outputs, PeerAnswer, PeerCallError};
+use crate::member::io::{Outputs, PeerResult};
 use crate::member::part::Calls;
 use crate::membership::{Identity, MemberInfo};
 use crate::mvcc::View;
@@ -63,7 +63,7 @@ impl InitialCheck {
     pub fn answered(
         &mut self,
         call: CallId,
-        result: &Result<PeerAnswer, PeerCallError>,
+        result: &PeerResult,
         calls: &mut Calls,
         out: &mut Outputs,
     ) -> Progress {

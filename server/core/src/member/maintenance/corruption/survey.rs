@@ -4,9 +4,9 @@
 use crate::api::ApiError;
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
-use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError};
+use crate::member::io::{Outputs, PeerAnswer, PeerCall, PeerCallError, PeerResult};
 use crate::member::part::Calls;
-use crate::member::part::calls::{PeerResult, status};
+use crate::member::part::calls::status;
 use crate::membership::{Identity, MemberInfo};
 use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;

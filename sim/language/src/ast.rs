@@ -87,14 +87,19 @@ impl Script {
         script
     }
 
+    /// The statements in the order of execution.
+    pub fn statements(&self) -> impl Iterator<Item = &Statement> {
+        self.steps().into_iter().map(|step| step.statement)
+    }
+
     /// The statements in the order of execution, with their lines' numbers.
-    pub fn statements(&self) -> impl Iterator<Item = (u32, &Statement)> {
+    pub fn numbered_statements(&self) -> impl Iterator<Item = (u32, &Statement)> {
         self.steps().into_iter().map(|step| (step.number, step.statement))
     }
 
     /// Whether any statement satisfies `test`.
     pub fn has(&self, test: impl Fn(&Statement) -> bool) -> bool {
-        self.statements().any(|(_, statement)| test(statement))
+        self.statements().any(test)
     }
 
     /// The seed with which a run of `seed` begins. All runs of a script that has `reseed` are the

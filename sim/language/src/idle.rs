@@ -48,7 +48,7 @@ struct Waiting<'a> {
 fn find_problems(script: &Script, vocabulary: Vocabulary) -> BTreeSet<(u32, String)> {
     let is_plan = script.has(|statement| matches!(statement, Statement::Seed(_)));
     let mut waiting = Waiting { vocabulary, is_plan, ..Waiting::default() };
-    for (line, statement) in script.statements() {
+    for (line, statement) in script.numbered_statements() {
         match statement {
             Statement::At(after, _) => waiting.timed.push((line, *after)),
             Statement::Nemesis(nemesis) => waiting.nemeses.push((line, nemesis)),
@@ -185,11 +185,11 @@ fn never_started(script: &Script) -> Option<(u32, String)> {
                 | Statement::Check { .. }
         )
     };
-    let mut actions = script.statements().filter_map(|(_, statement)| statement.action());
+    let mut actions = script.statements().filter_map(Statement::action);
     if actions.any(|action| matches!(action, Action::Start(_) | Action::Restart(_))) {
         return None;
     }
-    let (line, _) = script.statements().find(|(_, statement)| needs_members(statement))?;
+    let (line, _) = script.numbered_statements().find(|(_, statement)| needs_members(statement))?;
     let what =
         "no member runs, because the script never starts one: put `start all` below `cluster`";
     Some((line, what.to_owned()))

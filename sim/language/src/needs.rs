@@ -20,7 +20,7 @@ pub struct Need<'a> {
 
 /// All needs of a script, in its order.
 pub fn needs(script: &Script, vocabulary: Vocabulary) -> impl Iterator<Item = Need<'_>> {
-    script.statements().flat_map(move |(line, statement)| {
+    script.numbered_statements().flat_map(move |(line, statement)| {
         let needed = statement_needs(statement, vocabulary).into_iter();
         needed.map(move |capability| Need { capability, line, statement })
     })

@@ -1,7 +1,7 @@
 //! Puts the statements of a run's plan on the run's clock, so that they can be merged with the
 //! operations of its history.
 
-use detsim_language::ast::{Action, StartAction, Statement, Target};
+use detsim_language::ast::{Action, Statement};
 use detsim_language::{Script, Vocabulary, parse};
 use detsim_record::{RunRecord, Time};
 
@@ -25,11 +25,6 @@ impl Step {
     }
 }
 
-/// The statement `start all`.
-pub(crate) fn start_all() -> Statement {
-    Statement::Do(Action::Start(StartAction::plain(vec![Target::All])))
-}
-
 /// Parses the plan of a run. The runner writes only valid plans, so one that does not parse needs
 /// another vocabulary or another version of detsim. It then counts as having no statements.
 pub(crate) fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
@@ -44,7 +39,7 @@ pub fn steps(record: &RunRecord, vocabulary: Vocabulary) -> Vec<Step> {
     let mut times = record.execution.statements.iter().copied().peekable();
     let mut scheduled = Vec::new();
     let mut steps = Vec::new();
-    for (_, statement) in plan.statements() {
+    for statement in plan.statements() {
         let at = match statement {
             Statement::Seed(_) | Statement::Nemesis(_) => continue,
             Statement::At(after, action) => {

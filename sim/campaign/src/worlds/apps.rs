@@ -16,7 +16,7 @@ impl Choice {
     ///
     /// If a program or a file is missing.
     pub fn require_programs(&self, scenario: &Loaded) -> Result<(), Usage> {
-        for (line, statement) in scenario.script.statements() {
+        for (line, statement) in scenario.script.numbered_statements() {
             let Statement::App { settings, .. } = statement else { continue };
             // `split` returns at least one word.
             let Some(mut command) = settings.text("cmd").and_then(split) else { continue };

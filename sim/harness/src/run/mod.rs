@@ -79,7 +79,7 @@ pub struct Setup<'a> {
 
 /// The seed that a plan names.
 pub fn planned_seed(script: &Script) -> Option<u64> {
-    script.statements().find_map(|(_, statement)| match statement {
+    script.statements().find_map(|statement| match statement {
         Statement::Seed(seed) => Some(*seed),
         _ => None,
     })
@@ -103,7 +103,7 @@ pub fn record(
     };
     if let Some(Stop::Ended) = &stop
         && let Some(until) = options.until()
-        && let Some((_, unfinished)) = setup.script.statements().nth(executed)
+        && let Some(unfinished) = setup.script.statements().nth(executed)
     {
         let why = format!("did not finish: `until={}` ended the run", show_duration(until));
         runner.omissions.leave_out(unfinished, &why);

@@ -34,7 +34,7 @@ fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
 /// The first statement with a flag or a function that none of the script's servers has.
 fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> Option<String> {
     let servers = servers(script, options);
-    script.statements().find_map(|(line, statement)| {
+    script.numbered_statements().find_map(|(line, statement)| {
         let error = match statement.action() {
             Some(Action::Stall(_, Some(stall))) => world.check_stall(stall).err(),
             _ => statement.flags().iter().find_map(|flag| refusal(world, &servers, flag)),
@@ -46,7 +46,7 @@ fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> 
 /// A launch for each server and version that a member of the script may choose.
 fn servers(script: &Script, options: &Options) -> Vec<Launch> {
     let mut all = vec![Launch { is_translated: options.translates_flags(), ..Launch::default() }];
-    let flags = script.statements().flat_map(|(_, statement)| statement.flags());
+    let flags = script.statements().flat_map(Statement::flags);
     for flag in flags.filter(|flag| [SERVER, "compat-version"].contains(&flag.name.as_str())) {
         for launch in with_flag(&all, flag) {
             if !all.contains(&launch) {

@@ -64,7 +64,7 @@ struct Input {
 /// Combines the script's `disk ... usual` statements into one disk, whichever members they name. A
 /// later statement overrides the properties that it sets.
 pub(super) fn disk(script: &Script) -> DiskModel {
-    script.statements().fold(DiskModel::default(), |disk, (_, statement)| match statement {
+    script.statements().fold(DiskModel::default(), |disk, statement| match statement {
         Statement::Do(Action::UsualDisk(_, model)) => model.over(&disk),
         _ => disk,
     })
@@ -228,7 +228,7 @@ fn short_run_warning(subject: &Subject, script: &Script, choice: &Choice) -> Opt
     // The first choice of the last statement that sets a flag. A value that is not understood here
     // counts as the default.
     let flag = |name: &str| {
-        let flags = script.statements().flat_map(|(_, statement)| statement.flags());
+        let flags = script.statements().flat_map(Statement::flags);
         flags.filter(|flag| flag.name == name).last()?.choices.first()
     };
     // etcd 3.6 lowered the default of `--snapshot-count`.

@@ -92,7 +92,7 @@ impl Ramp {
     /// Builds the script that runs the ramp's workload at a constant `rate` for `time`.
     fn constant(&self, rate: u64, time: Duration) -> Script {
         let mut script = self.setup.script.clone();
-        let statements = self.setup.script.statements().map(|(_, statement)| statement);
+        let statements = self.setup.script.statements();
         let started = statements
             .skip_while(|statement| !matches!(statement, Statement::Do(Action::Start(_))));
         // Any action after the first start may be a fault.

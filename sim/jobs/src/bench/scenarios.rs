@@ -179,7 +179,7 @@ fn choices(context: &Context, scenario: &Loaded) -> Result<Vec<Choice>, Usage> {
 fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
     let (_, samples) = parse(&scenario.name, &scenario.name, &scenario.text(), scenario.registry)?;
     let statements = samples.iter().flat_map(Script::statements);
-    Ok(statements.flat_map(|(_, statement)| statement.flags()).any(|flag| flag.name == SERVER))
+    Ok(statements.flat_map(|statement| statement.flags()).any(|flag| flag.name == SERVER))
 }
 
 /// For each subject, finds the matching subject in a stored baseline.

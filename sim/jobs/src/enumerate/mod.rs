@@ -375,7 +375,7 @@ fn count_operations(
 
 /// The settings of the application with this name, or `None` if the script has no such application.
 fn app_settings<'a>(script: &'a Script, app: &str) -> Option<&'a Settings> {
-    script.statements().find_map(|(_, statement)| match statement {
+    script.statements().find_map(|statement| match statement {
         Statement::App { name, settings } if name == app => Some(settings),
         _ => None,
     })

@@ -48,7 +48,7 @@ fn check(text: &str, canonical: &str) {
     let again = parse("test", &printed, VOCABULARY).expect("canonical text is legal");
     assert_eq!(again.to_string(), printed);
     let meant = |script: &super::Script| -> Vec<super::Statement> {
-        script.statements().map(|(_, statement)| statement.clone()).collect()
+        script.statements().cloned().collect()
     };
     assert_eq!(meant(&again), meant(&script));
 }

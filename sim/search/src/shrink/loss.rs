@@ -144,7 +144,7 @@ fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
         let (_, since) = cluster.entered.first()?;
         Some((*since, cluster.founders as usize))
     });
-    let founders = plan.statements().find_map(|(_, statement)| match statement {
+    let founders = plan.statements().find_map(|statement| match statement {
         Statement::Cluster { members, .. } => Some(members.len()),
         _ => None,
     });

@@ -26,7 +26,7 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     let plan = plan_of(record, vocabulary);
     let executed = plan.statements().take(stopped_at(&plan).unwrap_or(usize::MAX));
     let mut kinds: Vec<Faults> = Vec::new();
-    for (noun, targets) in executed.flat_map(|(_, statement)| faults(statement)) {
+    for (noun, targets) in executed.flat_map(faults) {
         // A fault without a target, such as a partition, counts once.
         let count = targets.len().max(1);
         let members = targets.iter().map(Target::to_string);
@@ -55,7 +55,7 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
     // matter.
     let mut workloads = 0;
     let mut requests = 0;
-    for (_, statement) in plan.statements() {
+    for statement in plan.statements() {
         match statement {
             Statement::Workload(_) => workloads += 1,
             Statement::Operation(_) | Statement::At(_, Action::Ask(_)) => requests += 1,

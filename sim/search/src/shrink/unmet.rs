@@ -24,7 +24,7 @@ const SLACK: Duration = Duration::from_millis(200);
 /// The indices of the plan's statements that its failed expectation depends on, including the
 /// expectation. If no single statement failed, as with `expect finding`, all indices are returned.
 pub fn needed(plan: &Script) -> BTreeSet<usize> {
-    let statements: Vec<&Statement> = plan.statements().map(|(_, statement)| statement).collect();
+    let statements: Vec<&Statement> = plan.statements().collect();
     let Some(at) = failed_at(plan).filter(|at| *at < statements.len()) else {
         return (0..statements.len()).collect();
     };
@@ -179,8 +179,7 @@ impl Unmet {
             return None;
         }
         let finding = record.findings.first()?;
-        let statement = failed_at(plan).and_then(|at| plan.statements().nth(at));
-        let statement = statement.map(|(_, statement)| statement.clone());
+        let statement = failed_at(plan).and_then(|at| plan.statements().nth(at)).cloned();
         let mut answer = None;
         let mut is_inexcusable = false;
         if statement.as_ref().and_then(request).is_some() {

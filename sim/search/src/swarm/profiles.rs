@@ -313,7 +313,7 @@ impl Turn<'_> {
             ..ProfileLines::default()
         };
         let script = template.of_series(&series, self.nth, self.size);
-        for (_, statement) in script.statements() {
+        for statement in script.statements() {
             given.add(statement.clone(), *part);
         }
         given
@@ -511,7 +511,7 @@ fn validate(
 ) -> Result<ProfileLines, Vec<SyntaxError>> {
     let mut given = ProfileLines::default();
     let mut first_act = None;
-    for (line, statement) in sample.statements() {
+    for (line, statement) in sample.numbered_statements() {
         if let Some(what) = objection(statement, &given, part) {
             return Err(invalid(file, line, what));
         }

@@ -44,8 +44,7 @@ fn every_seed_draws_a_scenario_that_reads_back_as_itself() {
         assert_eq!(read.to_string(), text, "seed {seed}");
         assert_eq!(planned_seed(&read), Some(seed));
         assert!(text.split([' ', '\n', '=', ',']).all(|word| word != "app"), "seed {seed}");
-        let given =
-            |script: &Script| script.statements().map(|it| it.1.clone()).collect::<Vec<_>>();
+        let given = |script: &Script| script.statements().cloned().collect::<Vec<_>>();
         assert_eq!(given(&read), given(&drawn.script), "seed {seed}");
     }
 }
@@ -127,7 +126,7 @@ fn faults_last_as_long_as_asked() {
     let faults = Duration::from_secs(17);
     let with_fault_phase = (1..=50).filter(|seed| {
         let script = Swarm { faults, ..simulated() }.draw(*seed).script;
-        script.statements().any(|(_, statement)| *statement == Statement::Run(faults))
+        script.statements().any(|statement| *statement == Statement::Run(faults))
     });
     // The other seeds have profiles that need more time, or that script their own faults.
     let count = with_fault_phase.count();
@@ -138,7 +137,7 @@ fn faults_last_as_long_as_asked() {
 #[ignore = "a sweep: .ci/full sweep-tests"]
 fn every_member_starts_from_its_disk_once_more_before_the_last_check() {
     for (seed, drawn) in drawn() {
-        let given: Vec<String> = drawn.script.statements().map(|(_, it)| it.to_string()).collect();
+        let given: Vec<String> = drawn.script.statements().map(Statement::to_string).collect();
         let converged = given.iter().filter(|it| it.starts_with("converge")).count();
         let [.., ends, run, heal, _, all, _, _] = &given[..] else {
             panic!("seed {seed}: {given:?}")

@@ -96,7 +96,7 @@ impl<S: Simulator> Cluster<S> {
             let error = errors[0].to_string();
             invalid(error.split_once(": ").map_or(&error, |(_, why)| why))
         })?;
-        let Some((_, Statement::At(_, parsed))) = script.statements().last() else {
+        let Some(Statement::At(_, parsed)) = script.statements().last() else {
             return Err(invalid("expected an action, such as `kill n1`"));
         };
         self.reporter.tell(Report::Asked(Box::new(parsed.clone())));

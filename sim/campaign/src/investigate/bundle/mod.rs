@@ -165,7 +165,7 @@ impl Bundle {
             }
             programs.push(line);
         }
-        for (_, statement) in plan.script.statements() {
+        for statement in plan.script.statements() {
             if matches!(statement, Statement::App { .. }) {
                 programs.push(format!("{statement}, {source}"));
             }

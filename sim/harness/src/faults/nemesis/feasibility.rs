@@ -74,9 +74,7 @@ mod tests {
     fn left_of(line: &str, members: usize) -> Option<String> {
         let script =
             Registry::BUILT_IN.parse("", &format!("cluster n1\nnemesis {line}\nrun 1s")).unwrap();
-        let (_, Statement::Nemesis(nemesis)) = script.statements().nth(1).unwrap() else {
-            panic!()
-        };
+        let Statement::Nemesis(nemesis) = script.statements().nth(1).unwrap() else { panic!() };
         feasible(nemesis.clone(), members, 0, &[]).map(|it| Statement::Nemesis(it).to_string())
     }
 

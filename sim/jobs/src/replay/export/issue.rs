@@ -103,8 +103,8 @@ fn scenario(Report { record, script, .. }: &Report<'_>) -> String {
     }
     text += &format!("seed {}\n", record.seed);
     let statements =
-        script.statements().filter(|(_, statement)| !matches!(statement, Statement::Seed(_)));
-    text.extend(statements.map(|(_, statement)| format!("{statement}\n")));
+        script.statements().filter(|statement| !matches!(statement, Statement::Seed(_)));
+    text.extend(statements.map(|statement| format!("{statement}\n")));
     text
 }
 

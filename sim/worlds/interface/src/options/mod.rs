@@ -95,7 +95,7 @@ fn draw_one(option: &str, words: &mut Vec<String>, seed: u64) {
 /// occurs more than once in the result, its first value counts.
 fn given_and_implied(script: &Script) -> Settings {
     let mut given = Settings::default();
-    for (_, statement) in script.statements() {
+    for statement in script.statements() {
         if let Statement::Option(settings) = statement {
             given.0.extend(settings.0.iter().cloned());
         }

@@ -41,7 +41,7 @@ pub fn read<'a>(
         let is_switch = *kind == ValueType::Switch && name == word;
         let value = if is_switch { Some(Value::Switch) } else { kind.read(text) };
         let value = value.ok_or_else(|| wrong(format!("`{name}` with {}", kind.describe())))?;
-        let setting = Settings(vec![(name.to_owned(), value)]);
+        let setting = Settings::of([(name, value)]);
         match setting.number(name) {
             Some(number) if number < *range.start() => {
                 return Err(wrong(format!("at least {}", range.start())));

@@ -62,7 +62,7 @@ impl From<Statement> for Line {
 impl Script {
     /// Returns a copy with the line `option NAME=VALUE` inserted before the `cluster` line.
     pub fn with_option(&self, name: &str, value: Value) -> Script {
-        self.before_cluster(Statement::Option(Settings(vec![(name.to_owned(), value)])))
+        self.before_cluster(Statement::option(name, value))
     }
 
     /// The index of the last line that is neither blank, a comment nor a `check`. Every line with
@@ -250,6 +250,11 @@ pub enum Statement {
 }
 
 impl Statement {
+    /// The statement `option NAME=VALUE`.
+    pub fn option(name: &str, value: Value) -> Statement {
+        Statement::Option(Settings::of([(name, value)]))
+    }
+
     /// The action that the statement performs now, or schedules with `at`.
     pub fn action(&self) -> Option<&Action> {
         match self {

@@ -135,6 +135,13 @@ pub enum Value {
     Switch,
 }
 
+impl Value {
+    /// A list of words with this single word.
+    pub fn word(word: &str) -> Value {
+        Value::Words(vec![word.to_owned()])
+    }
+}
+
 impl fmt::Display for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -205,6 +212,11 @@ pub struct Entry {
 pub struct Settings(pub Vec<(String, Value)>);
 
 impl Settings {
+    /// These settings, in this order.
+    pub fn of<'a>(all: impl IntoIterator<Item = (&'a str, Value)>) -> Settings {
+        Settings(all.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    }
+
     /// The value of this name.
     pub fn get(&self, name: &str) -> Option<&Value> {
         self.0.iter().find(|(key, _)| key == name).map(|(_, value)| value)

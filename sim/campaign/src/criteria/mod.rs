@@ -13,7 +13,7 @@ use std::path::Path;
 
 use detsim::defects::DEFECTS;
 use detsim::language::ast::{Expect, Line, Statement};
-use detsim::language::value::{Settings, Value};
+use detsim::language::value::Value;
 use detsim::language::{Script, did_you_mean};
 use detsim::run::{Options, WARNABLE};
 use detsim_record::{Policy, Unknown};
@@ -231,7 +231,7 @@ pub fn failing_on(script: &Script, rule: &str) -> Script {
 
 /// Adds the option after all others, because the last setting wins.
 fn set_option(script: &mut Script, name: &str, value: Value) {
-    let option = Statement::Option(Settings(vec![(name.to_owned(), value)]));
+    let option = Statement::option(name, value);
     let is_option = |line: &Line| matches!(line.statement, Some(Statement::Option(_)));
     match script.lines.iter().rposition(is_option) {
         Some(last) => script.lines.insert(last + 1, option.into()),

@@ -77,7 +77,7 @@ fn draw(strike: &mut Strike<'_>) -> Parts {
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
     let degraded = Settings(qualities.into_iter().filter_map(given).collect());
     // A `link` statement resets every property that it omits, so this one ends the fault.
-    let usual = Settings(vec![("loss".to_owned(), Value::Percent(0))]);
+    let usual = Settings::of([("loss", Value::Percent(0))]);
     strike.between(Action::Link(sides.clone(), degraded), Action::Link(sides, usual))
 }
 

@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn values_are_short_once_a_share_of_the_padding_is_spent() {
-        let settings = Settings(vec![("padding".to_owned(), Value::Size(400))]);
+        let settings = Settings::of([("padding", Value::Size(400))]);
         let mut generator = ValueGenerator::new("m", 1).padded(&settings, 2);
         assert_eq!([100, 100, 100, 15].map(|it| generator.value(it).0.len()), [100, 100, 5, 15]);
     }

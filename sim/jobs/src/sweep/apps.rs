@@ -122,11 +122,8 @@ impl Apps {
                 ("restart", restart.map(Value::Duration)),
                 ("cpus", self.cores.map(Value::Count)),
             ];
-            let settings = Settings(
-                all.into_iter()
-                    .filter_map(|(name, value)| Some((name.to_owned(), value?)))
-                    .collect(),
-            );
+            let settings =
+                Settings::of(all.into_iter().filter_map(|(name, value)| Some((name, value?))));
             text += &format!("{}\n", Statement::App { name: format!("a{number}"), settings });
         }
         // The user has written no file, so a line and a column would mean nothing.

@@ -296,9 +296,9 @@ fn range_options(range: &Range) -> Settings {
         switches.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| (*name, Value::Switch)),
     );
     if range.sort_order != SortOrder::None {
-        options.push(("sort", Value::Words(vec![word_for(&SORTS, &range.sort_target).to_owned()])));
+        options.push(("sort", Value::word(word_for(&SORTS, &range.sort_target))));
     }
-    Settings(options.into_iter().map(|(name, value)| (name.to_owned(), value)).collect())
+    Settings::of(options)
 }
 
 fn key_and_extent(key: &Blob, end: &Blob) -> Option<(String, Extent)> {

@@ -13,7 +13,7 @@ use super::lineup::{Lineup, Turn};
 use super::options::options;
 use super::profiles::{LOSSES, Part, ProfileLines};
 use super::timing::Timing;
-use super::{Drawn, Swarm, fault_phases, names, option, script};
+use super::{Drawn, Swarm, fault_phases, names, script};
 
 /// The fault phase lasts at least this many election timeouts, so that several leaders are
 /// replaced.
@@ -74,9 +74,13 @@ impl Swarm {
 
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(settings)));
-        statements.push(option("recovery", Value::Duration(cluster.recovery + timing.recovery())));
-        statements
-            .extend(self.reproduce.clone().map(|names| option("reproduce", Value::Text(names))));
+        statements.push(Statement::option(
+            "recovery",
+            Value::Duration(cluster.recovery + timing.recovery()),
+        ));
+        statements.extend(
+            self.reproduce.clone().map(|names| Statement::option("reproduce", Value::Text(names))),
+        );
         statements.extend(cluster.setup.iter().cloned());
         // The operator's settings may make the members compare hashes, so the anchor is always put
         // for servers that need it.

@@ -23,7 +23,7 @@ impl Swarm {
             // stop, because their requests cost real servers much CPU time.
             statements.extend([Statement::Wait(Duration::from_millis(500)), Statement::Settle]);
             if streams.stream("swarm/quiet-clients").one_in(QUIET_CLIENTS_ONE_IN) {
-                let settings = Settings(vec![("rate".to_owned(), Value::Rate(4))]);
+                let settings = Settings::of([("rate", Value::Rate(4))]);
                 statements.push(Statement::Workload(Named { kind: "wr".to_owned(), settings }));
             }
         }
@@ -47,9 +47,9 @@ fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Stat
     }
     let kind = (*streams.stream("swarm/start-again").weigh(&possible)).to_owned();
     let millis = Duration::from_millis;
-    let mut settings = Settings(vec![
-        ("targets".to_owned(), Value::Words(vec!["all".to_owned()])),
-        ("every".to_owned(), Value::Span(millis(50), millis(200))),
+    let mut settings = Settings::of([
+        ("targets", Value::word("all")),
+        ("every", Value::Span(millis(50), millis(200))),
     ]);
     // A restart has no downtime.
     if kind != "restart" {
@@ -63,13 +63,13 @@ fn final_restart(streams: &Streams, scale: &Scale, without: &[&str]) -> Vec<Stat
 /// Reads all keys at the end, to expose lost writes that no client read back. One read is
 /// linearizable, and the other is served locally by any member.
 fn read_all() -> [Statement; 2] {
-    let local = vec![("serializable".to_owned(), Value::Switch)];
-    [(Vec::new(), None), (local, Some(Target::Any))].map(|(how, via)| {
+    let local = Settings::of([("serializable", Value::Switch)]);
+    [(Settings::default(), None), (local, Some(Target::Any))].map(|(how, via)| {
         let request = Request::Get {
             key: "\0".to_owned(),
             extent: Extent::To("\0".to_owned()),
             revision: 0.into(),
-            how: Settings(how),
+            how,
         };
         Statement::Operation(Operation {
             via,

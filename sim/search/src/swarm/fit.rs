@@ -89,7 +89,7 @@ impl Swarm {
     pub(super) fn small_tcp_window(&self, streams: &Streams, has_bytes: bool) -> Option<Statement> {
         let can_fill = self.has(Capability::VirtualTime) && (has_bytes || !self.has_option("wire"));
         let is_drawn = can_fill && streams.stream("swarm/tcp-window").one_in(2);
-        is_drawn.then(|| super::option("tcp-window", Value::Size(64 << 10)))
+        is_drawn.then(|| Statement::option("tcp-window", Value::Size(64 << 10)))
     }
 
     /// Whether the world records the Raft log, as all simulated worlds do.

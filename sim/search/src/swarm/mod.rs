@@ -35,7 +35,7 @@ use detsim_kernel::seed::{Draw, Streams};
 use detsim_language::Script;
 use detsim_language::ast::{Action, Expect, Flag, Line, Named, Statement, Target};
 use detsim_language::capability::{Capabilities, Capability};
-use detsim_language::value::{Entry, Settings, Value, value_for};
+use detsim_language::value::{Entry, Value, value_for};
 use detsim_spec::defects::Defect;
 
 pub use self::cluster::Cluster;
@@ -269,7 +269,7 @@ impl Swarm {
             let is_detcd = self.has(Capability::Detcd);
             let silent = if is_detcd { size / 2 } else { size + spares - 1 };
             let recovery = timing.recovery() + timing.corruption_check_delay(silent);
-            statements.push(option("recovery", Value::Duration(recovery)));
+            statements.push(Statement::option("recovery", Value::Duration(recovery)));
         }
         statements.push(Statement::Cluster { members, sizes: Vec::new(), flags: flags.clone() });
         // Spares get the same flags, because the minimum lease TTL depends on the election timeout.
@@ -379,10 +379,6 @@ fn first_sorted(all: impl Iterator<Item = Named>, count: usize) -> Vec<Named> {
 /// The names of members, such as `n1`.
 fn names(numbers: RangeInclusive<usize>) -> Vec<String> {
     numbers.map(|number| format!("n{number}")).collect()
-}
-
-fn option(name: &str, value: Value) -> Statement {
-    Statement::Option(Settings(vec![(name.to_owned(), value)]))
 }
 
 /// Splits the fault time into `phases` phases, with a heal and a pause between them.

@@ -13,7 +13,7 @@ use detsim_spec::deadlines;
 use super::fit::OF_MEMBERS;
 use super::profiles::ProfileLines;
 use super::timing::Timing;
-use super::{Scale, Swarm, limits, option};
+use super::{Scale, Swarm, limits};
 
 /// The share of seeds with `option production`, per 10,000 seeds whose profile allows it. That
 /// makes a quarter of all seeds.
@@ -40,7 +40,7 @@ impl Swarm {
             ("accept", self.accept.clone().map(Value::Text)),
             ("reproduce", self.reproduce.clone().map(Value::Text)),
         ];
-        all.into_iter().filter_map(|(name, value)| Some(option(name, value?))).collect()
+        all.into_iter().filter_map(|(name, value)| Some(Statement::option(name, value?))).collect()
     }
 
     /// The names under which a sweep's statistics count these options of a run.
@@ -69,13 +69,13 @@ impl Swarm {
         });
         let is_drawn = allows_production && stream("production").chance_per_10k(PRODUCTION_PER_10K);
         if is_drawn || given.settings().any(|(name, _)| name == "production") {
-            return Settings(vec![("production".to_owned(), Value::Switch)]);
+            return Settings::of([("production", Value::Switch)]);
         }
-        let word = |word: &str| Value::Words(vec![word.to_owned()]);
         let switch = |name, one_in| (name, stream(name).one_in(one_in).then_some(Value::Switch));
-        let one_of = |name, words: &[Option<&str>]| (name, stream(name).pick(words).map(word));
+        let one_of =
+            |name, words: &[Option<&str>]| (name, stream(name).pick(words).map(Value::word));
         let drawn = [
-            ("wire", Some(word(Options::draw_wire(streams)))),
+            ("wire", Some(Value::word(Options::draw_wire(streams)))),
             switch("mmap", 2),
             one_of("stored-values", &[None, Some("cached"), Some("mixed"), Some("uncached")]),
             switch("small-steps", 3),
@@ -83,9 +83,7 @@ impl Swarm {
             one_of("read-rounds", &[Some("eager"), Some("thrifty")]),
             one_of("renewals", &[Some("waiting"), Some("prompt")]),
         ];
-        Settings(
-            drawn.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))).collect(),
-        )
+        Settings::of(drawn.into_iter().filter_map(|(name, value)| Some((name, value?))))
     }
 
     /// Whether the run uses HTTP features. In the loop world, these need `option wire=bytes`,
@@ -121,8 +119,8 @@ pub(super) fn client_options(streams: &Streams) -> Option<Statement> {
         streams.stream(&format!("swarm/{name}")).chance_per_10k(*per_10k)
     };
     let switches = CLIENT_OPTIONS.into_iter().filter(is_on);
-    let switches: Vec<_> = switches.map(|(name, _)| (name.to_owned(), Value::Switch)).collect();
-    (!switches.is_empty()).then_some(Statement::Option(Settings(switches)))
+    let switches = Settings::of(switches.map(|(name, _)| (name, Value::Switch)));
+    (!switches.0.is_empty()).then_some(Statement::Option(switches))
 }
 
 /// The options that every generated scenario has.

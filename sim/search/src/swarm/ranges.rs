@@ -129,7 +129,7 @@ fn by_kind(parameter: &Parameter, stream: &mut Stream) -> Option<Value> {
         Value::Words(words) => match parameter.kind {
             // A one-word default means a single choice; otherwise the value is a set.
             ValueType::Words(all) if words.len() == 1 => {
-                Some(Value::Words(vec![(*stream.pick(&drawable(all))).to_owned()]))
+                Some(Value::word(stream.pick::<&str>(&drawable(all))))
             }
             ValueType::Words(all) => Some(subset(&drawable(all), stream)),
             _ => None,

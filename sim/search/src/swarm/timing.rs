@@ -89,10 +89,10 @@ impl Timing {
         let micros = Duration::from_micros;
         let (low, high) = self.latency_us;
         let timeout = Value::Duration(Duration::from_millis(self.timeout_ms));
-        Settings(vec![
-            ("client-timeout".to_owned(), timeout),
-            ("latency".to_owned(), Value::Span(micros(low), micros(high))),
-            ("recovery".to_owned(), Value::Duration(self.recovery())),
+        Settings::of([
+            ("client-timeout", timeout),
+            ("latency", Value::Span(micros(low), micros(high))),
+            ("recovery", Value::Duration(self.recovery())),
         ])
     }
 }

@@ -205,7 +205,7 @@ impl AppSwarm<'_> {
             }
         }
         for (name, command) in controller.steps.iter().flat_map(|step| step.commands.clone()) {
-            let settings = Settings(vec![("cmd".to_owned(), Value::Text(command))]);
+            let settings = Settings::of([("cmd", Value::Text(command))]);
             given.apps.push(Statement::App { name, settings });
         }
         let story = if is_learning {

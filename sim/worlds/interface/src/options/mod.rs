@@ -112,7 +112,7 @@ fn given_and_implied(script: &Script) -> Settings {
     }
     if given.has("benchmark") || script.has(needs_bytes) {
         // This comes first, so that it overrides the script's own `wire`.
-        given.0.insert(0, ("wire".to_owned(), Value::Words(vec!["bytes".to_owned()])));
+        given.0.insert(0, ("wire".to_owned(), Value::word("bytes")));
     }
     if given.has("benchmark") {
         // The windows of etcd's Go client grow to this, so they do not limit a long link.
@@ -148,16 +148,14 @@ impl Options {
 
     /// The settings that `option production` implies.
     pub fn production() -> Settings {
-        let word = |word: &str| Value::Words(vec![word.to_owned()]);
-        let settings = [
-            ("wire", word("bytes")),
-            ("wal-segment", word("64MB")),
+        Settings::of([
+            ("wire", Value::word("bytes")),
+            ("wal-segment", Value::word("64MB")),
             ("mmap", Value::Switch),
-            ("follower-reads", word("direct")),
-            ("read-rounds", word("thrifty")),
-            ("renewals", word("prompt")),
-        ];
-        Settings(settings.map(|(name, value)| (name.to_owned(), value)).to_vec())
+            ("follower-reads", Value::word("direct")),
+            ("read-rounds", Value::word("thrifty")),
+            ("renewals", Value::word("prompt")),
+        ])
     }
 
     /// Whether `option production` is set.

@@ -1,7 +1,8 @@
 //! The syntax tree of a scenario or plan, line by line, including comments.
 //!
-//! The original formatting is not kept: printing a script gives its canonical text. This file is
-//! long because it defines every statement.
+//! The original formatting is not kept: printing a script gives its canonical text.
+//!
+//! Long because it defines every statement.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -250,6 +251,11 @@ pub enum Statement {
 }
 
 impl Statement {
+    /// The statement `start all`.
+    pub fn start_all() -> Statement {
+        Statement::Do(Action::Start(StartAction::plain(vec![Target::All])))
+    }
+
     /// The statement `option NAME=VALUE`.
     pub fn option(name: &str, value: Value) -> Statement {
         Statement::Option(Settings::of([(name, value)]))
@@ -259,6 +265,14 @@ impl Statement {
     pub fn action(&self) -> Option<&Action> {
         match self {
             Statement::Do(action) | Statement::At(_, action) => Some(action),
+            _ => None,
+        }
+    }
+
+    /// The request that the statement sends now. One that `at` schedules does not count.
+    pub fn request(&self) -> Option<&Request> {
+        match self {
+            Statement::Operation(operation) => Some(&operation.request),
             _ => None,
         }
     }

@@ -31,12 +31,12 @@ pub fn needed(plan: &Script) -> BTreeSet<usize> {
     let earlier = &statements[..at];
     let unmet = statements[at];
     let grants =
-        |statement: &&Statement| matches!(request(statement), Some(Request::LeaseGrant { .. }));
+        |statement: &&Statement| matches!(statement.request(), Some(Request::LeaseGrant { .. }));
     let has_leases = earlier.iter().any(grants);
     let is_needed = |statement: &Statement| match statement {
         // Waits are needed, because leases expire during them.
         Statement::Wait(_) | Statement::Run(_) if has_leases => true,
-        _ if request(statement).is_some_and(is_standalone_read) => false,
+        _ if statement.request().is_some_and(is_standalone_read) => false,
         _ => depends_on(unmet, statement),
     };
     (0..at).filter(|at| is_needed(earlier[*at])).chain([at]).collect()
@@ -47,24 +47,17 @@ fn is_standalone_read(request: &Request) -> bool {
     matches!(request, Request::Get { .. } | Request::Watch { end: WatchEnd::After(_), .. })
 }
 
-fn request(statement: &Statement) -> Option<&Request> {
-    match statement {
-        Statement::Operation(operation) => Some(&operation.request),
-        _ => None,
-    }
-}
-
 /// Whether a correct cluster might not meet an expectation without an earlier statement.
 fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
     let is_write = matches!(
-        request(earlier),
+        earlier.request(),
         Some(Request::Put { .. } | Request::Delete { .. } | Request::Txn { .. })
     );
     let is_load = is_write || matches!(earlier, Statement::Workload(_));
     // Any request but a write, such as a lease grant or a membership change, may prepare the state
     // that an expectation assumes. So may a restore.
     let sets_up =
-        request(earlier).is_some() && !is_write || matches!(earlier, Statement::Restore(_));
+        earlier.request().is_some() && !is_write || matches!(earlier, Statement::Restore(_));
     match unmet {
         Statement::Operation(operation) if operation.expect.iter().any(may_reflect_fault) => true,
         Statement::Operation(operation) => sets_up || is_write && may_see(operation, earlier),
@@ -124,7 +117,7 @@ fn may_see(operation: &Operation, write: &Statement) -> bool {
         Request::Put { key, .. } => (key, &Extent::Key),
         _ => return true,
     };
-    match request(write) {
+    match write.request() {
         Some(
             Request::Put { key: written, .. }
             | Request::Delete { key: written, extent: Extent::Key, .. },
@@ -182,7 +175,7 @@ impl Unmet {
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at)).cloned();
         let mut answer = None;
         let mut is_inexcusable = false;
-        if statement.as_ref().and_then(request).is_some() {
+        if statement.as_ref().and_then(Statement::request).is_some() {
             let mut deviations = record.execution.deviations.iter();
             answer = deviations
                 .find(|own| own.at == finding.at && own.operations == finding.operations)

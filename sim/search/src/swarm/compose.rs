@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_language::ast::{Answer, Flag, Named, Operation, Request, Statement};
+use detsim_language::ast::{Answer, Flag, Named, Request, Statement};
 use detsim_language::value::Value;
 
 use super::Swarm;
@@ -69,10 +69,7 @@ fn limit_rates(workloads: &mut [Named], most: u64) {
 /// token.
 fn await_logins(statements: &mut Vec<Statement>) {
     for statement in std::mem::take(statements) {
-        let is_login = matches!(
-            &statement,
-            Statement::Operation(Operation { request: Request::Login { .. }, .. })
-        );
+        let is_login = matches!(statement.request(), Some(Request::Login { .. }));
         statements.push(statement);
         if is_login {
             statements.push(Statement::Wait(LOGIN_WAIT));

@@ -260,12 +260,8 @@ impl Swarm {
         let mut needs = all.flat_map(|line| statement_needs(&line, VOCABULARY));
         let breaks_disks =
             needs.any(|need| matches!(need, Capability::DiskFaults | Capability::FullDisks));
-        let adds = |statement: &Statement| {
-            matches!(
-                statement,
-                Statement::Operation(Operation { request: Request::MemberAdd { .. }, .. })
-            )
-        };
+        let adds =
+            |statement: &Statement| matches!(statement.request(), Some(Request::MemberAdd { .. }));
         let grows = given.scripted().any(adds)
             || nemeses.iter().any(|nemesis| nemesis.kind == "membership");
         // The check of the WAL expects a working disk, and the WAL in the data directory.

@@ -9,7 +9,7 @@ use detsim_language::value::Value;
 
 use super::describe::{features, story};
 use super::fit::Stage;
-use super::lineup::{Lineup, Turn};
+use super::lineup::Lineup;
 use super::options::options;
 use super::profiles::{LOSSES, Part, ProfileLines};
 use super::timing::Timing;
@@ -40,7 +40,7 @@ impl Swarm {
         // A workload part with statements of its own is left out, because it would change the
         // cluster, for example its users.
         let loads = self.scale.parts(Part::Workload).filter_map(|part| {
-            let lines = self.fit_profile(Turn::alone(part, seed).expand()).ok()?;
+            let lines = self.fit_profile(part.lines(seed)).ok()?;
             let is_plain = lines.scripted().next().is_none();
             is_plain.then_some((part, lines))
         });

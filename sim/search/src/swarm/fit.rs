@@ -15,7 +15,6 @@ use detsim_language::{CRASH_TRIGGERS, flags, statement_needs};
 use detsim_record::words::and;
 use detsim_spec::defects::{Defect, Workaround};
 
-use super::lineup::Turn;
 use super::profiles::{ProfileLines, SwarmProfile, built_in};
 use super::{LIMITS, SPARE, Swarm};
 
@@ -141,7 +140,7 @@ impl Swarm {
     /// Succeeds if the world can run some variant of a profile. Several seeds are tried, because
     /// some choices of a profile may fit where others do not. The error is that of the last seed.
     fn try_profile(&self, profile: &SwarmProfile) -> Result<(), String> {
-        let fit = |seed| self.fit_profile(Turn::alone(profile, seed).expand());
+        let fit = |seed| self.fit_profile(profile.lines(seed));
         if (1..SAMPLE_SEEDS).any(|seed| fit(seed).is_ok()) {
             return Ok(());
         }
@@ -155,7 +154,7 @@ impl Swarm {
             Statement::Nemesis(nemesis) => self.lacks_code(nemesis),
             _ => false,
         };
-        let mut samples = (1..=STALL_SAMPLE_SEEDS).map(|seed| Turn::alone(profile, seed).expand());
+        let mut samples = (1..=STALL_SAMPLE_SEEDS).map(|seed| profile.lines(seed));
         self.has_sandboxed_etcd()
             && profile.template.needs().contains(&Capability::Stalls)
             && samples.any(|sample| {

@@ -43,12 +43,11 @@ use self::describe::{features, story};
 use self::fit::{Stage, may_compare_hashes, without_power_loss};
 use self::flags::{enables_initial_check, has_old_flags};
 pub use self::limits::LIMITS;
-use self::lineup::{Lineup, Turn};
+use self::lineup::Lineup;
 use self::options::{client_options, options};
 use self::profiles::{ProfileLines, Subject, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::timing::Timing;
-use crate::timeline::start_all;
 
 /// The possible numbers of nemeses, each with its weight.
 const NEMESES: [(u64, usize); 4] = [(3, 1), (3, 2), (2, 3), (2, 4)];
@@ -160,15 +159,14 @@ impl Swarm {
             !given.without.contains(&&*nemesis.kind)
                 && self.fit_stage(nemesis.clone(), &stage).is_some()
         };
-        let mut choices =
-            (0..FAMILY_ATTEMPTS).map(|nth| Turn::alone(family, seed.wrapping_add(nth)).expand());
+        let mut choices = (0..FAMILY_ATTEMPTS).map(|nth| family.lines(seed.wrapping_add(nth)));
         self.fit_profile(choices.find(|lines| lines.nemeses.iter().all(is_possible))?).ok()
     }
 
     /// Generates a scenario around this profile. If the world cannot run the profile, its lines are
     /// kept, so that the run is skipped with a reason and does not pass without them.
     pub fn draw_around(&self, profile: &SwarmProfile, seed: u64) -> Drawn {
-        let mut given = Turn::alone(profile, seed).expand();
+        let mut given = profile.lines(seed);
         let fitted = self.fit_profile(given.clone()).ok();
         // A whole profile is about its nemeses, so it must not run without one of them.
         let fitted = fitted
@@ -226,7 +224,7 @@ impl Swarm {
         let flag_features: Vec<String> = flags.iter().map(|flag| format!("flag{flag}")).collect();
         statements.extend(self.host_statements(given.members, flags, &nemeses, &timing));
         statements.extend(given.preload);
-        statements.push(start_all());
+        statements.push(Statement::start_all());
         let has_setup = anchor.is_some() || given.requests.len() + given.procedure.len() > 0;
         let needs_ready = self.scale.saves_requests || has_setup || faults < *BUSY.start();
         // Half of the seeds that can skip the wait do, so that faults also hit a forming cluster.

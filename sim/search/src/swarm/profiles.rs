@@ -25,7 +25,6 @@ use super::lineup::Turn;
 use super::names;
 use super::replaced::{current_name, successor};
 use super::states::STATES;
-use crate::timeline::start_all;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
 const FILES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
@@ -225,6 +224,11 @@ impl SwarmProfile {
             return Err(invalid(file, line, "`restore` needs an `app` before the fault phase"));
         }
         Ok(profile)
+    }
+
+    /// The profile's lines with the choices of this seed, outside of any lineup.
+    pub(super) fn lines(&self, seed: u64) -> ProfileLines {
+        Turn::alone(self, seed).expand()
     }
 
     /// Whether this profile allows another part beside it. `without` applies in one direction, so
@@ -527,7 +531,7 @@ fn validate(
     // scenario.
     let is_act = |line: &Line| Some(line.number) == first_act;
     let run = Statement::Run(Duration::from_secs(3_600));
-    let whole = sample.before_cluster(start_all()).with_above(run, is_act);
+    let whole = sample.before_cluster(Statement::start_all()).with_above(run, is_act);
     refuse_idle(file, &whole, vocabulary).map(|()| given)
 }
 

@@ -84,7 +84,7 @@ impl AppSwarm<'_> {
                 };
             }
             if seed == 0 {
-                let given = self.profile_lines(seed);
+                let given = self.profile.lines(seed);
                 let stored =
                     Object::all(record.history.registry_reads().last().unwrap_or_default());
                 controller.steps.extend(user_steps(&given, &stored));
@@ -104,7 +104,7 @@ impl AppSwarm<'_> {
 
     /// The scenario of a seed. Consecutive seeds take turns with the faults of each step.
     pub(super) fn draw_controller(&self, controller: &Controller, seed: u64) -> Drawn {
-        let given = self.profile_lines(seed);
+        let given = self.profile.lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/kubernetes");
         let mut features = Vec::new();
         let mut faults = Vec::new();
@@ -191,7 +191,7 @@ impl AppSwarm<'_> {
     /// The scenario with one of the `faults` for each step. If `faults` is empty, the scenario is
     /// one for learning: it reads the objects after each step, and expects nothing of them.
     fn controller_script(&self, controller: &Controller, seed: u64, faults: &[Fault]) -> Script {
-        let mut given = self.profile_lines(seed);
+        let mut given = self.profile.lines(seed);
         let api = api_server(&given).expect("a controller's profile has an API server").to_owned();
         let copies = copies(&given).join(" ");
         let is_learning = faults.is_empty();

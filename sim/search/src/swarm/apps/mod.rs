@@ -17,7 +17,6 @@ use detsim_record::{Activity, RunRecord, Verdict};
 pub use self::baseline::Baseline;
 use self::baseline::SETTLED;
 pub use self::kubernetes::APPLY;
-use super::lineup::Turn;
 use super::profiles::{ProfileLines, SwarmProfile, add_flag};
 use super::{Drawn, Swarm};
 
@@ -102,7 +101,7 @@ impl AppSwarm<'_> {
     /// Finds out what the applications do without faults. `run` must run a script with a seed. It
     /// is called twice, and more often if the applications turn out to need users or more time.
     pub fn learn(&self, run: impl Fn(&Script, u64) -> RunRecord) -> Baseline {
-        if kubernetes::api_server(&self.profile_lines(1)).is_some() {
+        if kubernetes::api_server(&self.profile.lines(1)).is_some() {
             return self.learn_controller(run);
         }
         let mut known = Baseline::default();
@@ -112,7 +111,7 @@ impl AppSwarm<'_> {
             first = run(&self.without_faults(&known, 1), 1);
         }
         // The first run is also repeated if it was too short for a lease or for a slow start.
-        let given = self.profile_lines(1);
+        let given = self.profile.lines(1);
         let commands = BTreeMap::from_iter(commands(&given));
         let seen = Baseline::of(std::slice::from_ref(&first), &commands);
         if seen.ttl > Some(PHASE) || !seen.startup.is_zero() {
@@ -128,14 +127,9 @@ impl AppSwarm<'_> {
         Baseline { users: known.users, failure, ..Baseline::of(&runs, &commands) }
     }
 
-    /// The profile's lines with the choices of this seed.
-    fn profile_lines(&self, seed: u64) -> ProfileLines {
-        Turn::alone(self.profile, seed).expand()
-    }
-
     /// The scenario from which the baseline is learned. `known` has what earlier runs have shown.
     fn without_faults(&self, known: &Baseline, seed: u64) -> Script {
-        let given = self.profile_lines(seed);
+        let given = self.profile.lines(seed);
         let tests = commands(&given).filter(|(_, command)| is_test(command));
         let exits = Vec::from_iter(
             tests.map(|(name, _)| format!("expect {name} exits code=0 within={TEST_MAX}")),
@@ -154,7 +148,7 @@ impl AppSwarm<'_> {
         if let Some(controller) = &baseline.controller {
             return self.draw_controller(controller, seed);
         }
-        let given = self.profile_lines(seed);
+        let given = self.profile.lines(seed);
         let stream = &mut Streams::new(seed).stream("swarm/apps");
         let services = Vec::from_iter(
             app_names(&given).filter(|name| !baseline.lifetimes.contains_key(*name)),

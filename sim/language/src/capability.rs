@@ -15,7 +15,7 @@ macro_rules! capabilities {
             /// All capabilities.
             pub const ALL: &[Capability] = &[$(Capability::$variant,)*];
             /// Their names in a `needs` statement, in the same order.
-            pub const NAMES: &[&str] = &[$($name,)*];
+            pub const WORDS: &[(&str, Capability)] = &[$(($name, Capability::$variant),)*];
 
             /// The capability as a verb phrase, which completes "this world cannot".
             pub const fn phrase(self) -> &'static str {
@@ -59,7 +59,8 @@ capabilities! {
 impl Capability {
     /// Its name in a `needs` statement.
     pub fn name(self) -> &'static str {
-        Capability::NAMES[self as usize]
+        let (name, _) = Capability::WORDS[self as usize];
+        name
     }
 }
 

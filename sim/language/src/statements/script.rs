@@ -252,11 +252,7 @@ const PATH: Word<String> = Word(
     |text| show_free(text),
 );
 
-const CAPABILITY: Custom<Capability> = Custom {
-    parse: |parser| Ok(Capability::ALL[parser.one_of("a capability", Capability::NAMES)?]),
-    print: |capability| format!(" {}", capability.name()),
-    words: || Capability::NAMES.to_vec(),
-};
+const CAPABILITY: OneOf<Capability> = OneOf("a capability", Capability::WORDS);
 
 const OF: &[Parameter] =
     &[parameter("of", ValueType::Words(&words(&RandomSource::ALL)), "the sources to reseed")];

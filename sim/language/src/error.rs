@@ -20,7 +20,8 @@ pub enum Problem {
 }
 
 /// An error at a position in a script.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{file}:{line}:{column}: {problem}")]
 pub struct SyntaxError {
     /// The file name, as given.
     pub file: String,
@@ -36,12 +37,6 @@ impl SyntaxError {
     /// An error with this message, at a 1-based line and column.
     pub fn invalid(file: &str, line: u32, column: u32, what: impl Into<String>) -> SyntaxError {
         SyntaxError { file: file.to_owned(), line, column, problem: Problem::Invalid(what.into()) }
-    }
-}
-
-impl fmt::Display for SyntaxError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}:{}: {}", self.file, self.line, self.column, self.problem)
     }
 }
 
@@ -63,8 +58,6 @@ impl fmt::Display for Problem {
         }
     }
 }
-
-impl std::error::Error for SyntaxError {}
 
 /// Lists the legal tokens as `a, b or c`. If there are none, the line has to end.
 pub(crate) fn either(items: &[String]) -> String {

@@ -3,12 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use detcd::api::{AuthResponse, Code, Response};
-use detcd::proto::etcdserverpb::AuthEnableResponse;
+use detcd::api::Code;
 use detsim_language::response::{CODES, kebab_case};
 use detsim_record::{Call, OpId};
 use detsim_world::{Detail, FieldValue, RawResponse};
-use prost::Message;
 use prost_reflect::{DynamicMessage, Kind, MessageDescriptor, ReflectMessage, Value};
 
 use crate::convert;
@@ -122,27 +120,6 @@ fn add_value(path: String, kind: &Kind, value: &Value, fields: &mut Vec<(String,
         other => unreachable!("no response has a field like {other:?}"),
     };
     fields.push((path, value));
-}
-
-/// A unary response in protobuf's encoding.
-pub fn encode(response: &Response) -> Vec<u8> {
-    macro_rules! encode {
-        ($($plain:ident)*; $($auth:ident)*) => {
-            match response {
-                $(Response::$plain(message) => message.encode_to_vec(),)*
-                $(Response::Auth(AuthResponse::$auth(message)) => message.encode_to_vec(),)*
-                Response::Auth(AuthResponse::Done(header)) => {
-                    AuthEnableResponse { header: *header }.encode_to_vec()
-                }
-            }
-        };
-    }
-    encode! {
-        Range Put DeleteRange Txn Compact LeaseGrant LeaseRevoke LeaseTimeToLive LeaseLeases
-        MemberAdd MemberRemove MemberUpdate MemberPromote MemberList Alarm Status Defragment Hash
-        HashKv MoveLeader Downgrade Lock Unlock Campaign Proclaim Leader Resign;
-        Status Authenticate UserGet UserList RoleGet RoleList
-    }
 }
 
 #[cfg(test)]

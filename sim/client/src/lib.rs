@@ -30,6 +30,7 @@ use detcd::api::{CallError, Code, Request, Response};
 use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials, StreamItem};
 use detcd::proto::etcdserverpb as pb;
+use detcd_wire::grpc::response_payload;
 use detsim_kernel::seed::Streams;
 use detsim_record::{
     Body, Call, ConcurrencyCall, Header, Observation, OpId, Outcome, Reply, Time, WatchMessage,
@@ -378,7 +379,7 @@ impl Clients {
                 self.kept.add_code(op, code);
                 let outcome = match *result {
                     Ok(response) => {
-                        self.kept.add(op, || kept::encode(&response));
+                        self.kept.add(op, || response_payload(response.clone()));
                         pending.answered(response)
                     }
                     Err(error) => pending.refused(&error),

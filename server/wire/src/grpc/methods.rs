@@ -329,6 +329,12 @@ pub(super) fn encode_response(response: Response) -> Framed {
     }
 }
 
+/// A unary response in protobuf's encoding, without the prefix of gRPC.
+pub fn response_payload(response: Response) -> Vec<u8> {
+    let (_, parts) = encode_response(response).into_payload();
+    parts.collect::<Vec<_>>().concat()
+}
+
 fn encode_auth_response(response: &AuthResponse) -> Bytes {
     match response {
         // These responses all encode alike: their only field is the header.

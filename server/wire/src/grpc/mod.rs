@@ -52,7 +52,7 @@ pub(crate) use self::message::{Framed, Messages};
 pub(crate) use self::methods::framed_item;
 pub use self::methods::{
     EncodedRequest, Method, Streaming, Unary, UnknownMethod, encode_message, encode_request,
-    find_method, method_paths, read_item,
+    find_method, method_paths, read_item, response_payload,
 };
 pub(crate) use self::opening::parse_timeout;
 use self::opening::{Refusal, answer_type, first_fields};

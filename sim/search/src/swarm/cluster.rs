@@ -74,13 +74,10 @@ impl Swarm {
 
         let mut statements = vec![Statement::Seed(seed)];
         statements.extend(self.fit(Statement::Option(settings)));
-        statements.push(Statement::option(
-            "recovery",
-            Value::Duration(cluster.recovery + timing.recovery()),
-        ));
-        statements.extend(
-            self.reproduce.clone().map(|names| Statement::option("reproduce", Value::Text(names))),
-        );
+        let recovery = Value::Duration(cluster.recovery + timing.recovery());
+        statements.push(Statement::option("recovery", recovery));
+        let reproduced = self.reproduce.clone().map(Value::Text);
+        statements.extend(reproduced.map(|names| Statement::option("reproduce", names)));
         statements.extend(cluster.setup.iter().cloned());
         // The operator's settings may make the members compare hashes, so the anchor is always put
         // for servers that need it.

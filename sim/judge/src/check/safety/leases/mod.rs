@@ -261,9 +261,8 @@ impl Leases<'_> {
             if may_overtake(operation, lifetime.grant, self.health) {
                 return;
             }
-            let exemption = stale_leader_waiver(operation, lifetime.grant, self.health);
-            if !report.count_obligation(Rule::WrongTtl, exemption) {
-                return;
+            if let Some(waiver) = stale_leader_waiver(operation, lifetime.grant, self.health) {
+                return report.exempt(Rule::WrongTtl, waiver);
             }
         }
         report.count(&[Rule::WrongTtl, Rule::TtlTooShort, Rule::ForeignKey], 1);

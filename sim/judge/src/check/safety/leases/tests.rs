@@ -317,6 +317,20 @@ fn a_leader_that_lags_may_renew_an_earlier_lease_of_the_same_id() {
 }
 
 #[test]
+fn a_reply_with_the_ttl_of_an_earlier_lease_is_counted_once() {
+    let checked = |ttl_s| {
+        let mut script = healthy();
+        revoke(&mut script, S, 1);
+        let call = Call::LeaseGrant { id: 7, ttl_s: 90 };
+        script.ok(2 * S, 2 * S + MS, call, 1, Body::LeaseGrant { id: 7, ttl_s: 90 });
+        renew(&mut script, 4 * S, ttl_s);
+        check(&script.history).obligations["wrong-ttl"].checked
+    };
+    // The earlier lease had a TTL of 5 s.
+    assert_eq!(checked(5), checked(90));
+}
+
+#[test]
 fn a_deposed_leader_does_not_know_the_renewals_of_later_terms() {
     let mut script = granted();
     let renewal = renew(&mut script, 4 * S, 5);

@@ -111,10 +111,13 @@ pub(super) fn may_have_alarm(known: &Known<'_>, operation: &Operation, alarm: Al
 /// Checks an error about authentication: authentication must have been enabled at some time, and a
 /// token that is reported as invalid must have had a reason to become so.
 fn check_auth_error(known: &Known<'_>, operation: &Operation, text: &str) -> Fit {
-    // Requests about users and roles can fail in these ways while authentication is off.
+    // Even while authentication is off, a request about users and roles can add a user without a
+    // name, or name a user that does not exist. The latter is the only error that gets here without
+    // passing `is_auth_error`.
+    let is_user_missing = !is_auth_error(text);
     let is_nameless =
         |change: &AuthCall| matches!(change, AuthCall::UserAdd { user, .. } if user.is_empty());
-    if matches!(&operation.call, Call::Auth(it) if is_nameless(it) || !is_auth_error(text)) {
+    if matches!(&operation.call, Call::Auth(it) if is_nameless(it) || is_user_missing) {
         return Ok(());
     }
     let enables = |call: &Call| matches!(call, Call::Auth(call) if **call == AuthCall::Enable);

@@ -144,7 +144,7 @@ impl<'a> Authorization<'a> {
             authorization.freshness.entry(process.host).or_default().push(start);
         }
         for operation in &history.operations {
-            authorization.note(operation);
+            authorization.note_operation(operation);
         }
         authorization.doubt_waiver =
             health.grant(Exemption::UnknownAuthChange, authorization.doubtful_since);
@@ -170,7 +170,7 @@ impl<'a> Authorization<'a> {
 
     /// Records an operation's change of users or roles, or its login. A linearizable response also
     /// shows that the member was up to date.
-    fn note(&mut self, operation: &'a Operation) {
+    fn note_operation(&mut self, operation: &'a Operation) {
         let is_answered = operation.has_succeeded();
         match &operation.call {
             Call::Auth(change) if !change.is_read() => self.note_change(operation, change),
@@ -365,8 +365,8 @@ impl<'a> Authorization<'a> {
         let fitting = || self.states_in(from, to).filter(|state| holds(&state.users));
         let is_certain = fitting().any(|state| !state.is_doubtful);
         let waiver = self.doubt_waiver.filter(|_| !is_certain && fitting().next().is_some());
-        let is_required = report.count_obligation(rule, waiver);
-        is_certain || !is_required
+        let is_waived = !report.count_obligation(rule, waiver);
+        is_certain || is_waived
     }
 
     /// Checks that a watch which was canceled for lack of permission may have lacked it.

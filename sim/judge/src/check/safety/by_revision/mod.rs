@@ -52,11 +52,11 @@ struct Server<'a> {
     deletable: Option<DeletableKeys<'a>>,
 }
 
-/// Checks one program. `cluster` is the timeline of a proxy's cluster, if that is known.
+/// Checks one program. `cluster_timeline` is that of a proxy's cluster, if it is known.
 pub(in crate::check) fn check(
     history: &History,
     store: &Served<'_>,
-    cluster: Option<&Timeline>,
+    cluster_timeline: Option<&Timeline>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::App);
     let name = history.member_name(store.host);
@@ -64,22 +64,24 @@ pub(in crate::check) fn check(
         let what = format!("the responses of {name} after the data of its cluster was replaced");
         report.unknown(Unknown::ReplacedUpstream, what);
     }
-    let cluster = cluster.filter(|timeline| timeline.basis != Basis::ContradictedLog);
-    if store.cluster.is_some() && cluster.is_none() {
+    let cluster_timeline =
+        cluster_timeline.filter(|timeline| timeline.basis != Basis::ContradictedLog);
+    if store.cluster.is_some() && cluster_timeline.is_none() {
         let what = format!("whether {name} agrees with the cluster: no linearization is known");
         report.not_checked(what);
     }
     let has_unread_calls = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
-    // The revisions from before a restore say nothing about the restored cluster.
+    // The revisions from before a restore say nothing about the restored cluster, whose number is
+    // above 0.
     let of_cluster = history.operations.iter().filter(|operation| {
-        store.cluster.is_some_and(|restores| restores == 0 || store.began <= operation.invoked)
+        store.cluster.is_some_and(|number| number == 0 || store.began <= operation.invoked)
     });
     let are_deletes_known = store.cluster.is_none() && !has_unread_calls;
     let server = Server {
         history,
         store,
-        timeline: order::timeline(history, store, cluster),
-        cluster_timeline: cluster,
+        timeline: order::timeline(history, store, cluster_timeline),
+        cluster_timeline,
         acknowledged: highest(store.operations()),
         acknowledged_by_cluster: highest(of_cluster),
         deletable: are_deletes_known.then(|| DeletableKeys::of(&store.calls)),
@@ -95,7 +97,7 @@ pub(in crate::check) fn check(
             server.report(call, at, wrong, &mut report);
         }
     }
-    let basis = if cluster.is_some() { "the cluster's history" } else { "each other" };
+    let basis = if cluster_timeline.is_some() { "the cluster's history" } else { "each other" };
     let rules = [Rule::LostWrite, Rule::StaleRead, Rule::WrongReply, Rule::WrongRevision];
     report.count_and_list(&rules, answer_count, &format!("answers of {name}, against {basis}"));
     let rules = Vec::from_iter(

@@ -15,10 +15,10 @@ pub(super) fn check(
     responses: &[&Watched],
     report: &mut Report,
 ) -> Option<(Time, Wrong)> {
-    let created = responses[0].message.revision;
+    let created_revision = responses[0].message.revision;
     let mut watch = watch.clone();
     // A proxy that merges this watch with an existing one need not report its start revision.
-    if watch.start_revision == 0 && created == 0 {
+    if watch.start_revision == 0 && created_revision == 0 {
         watch.start_revision = responses.iter().find_map(|Watched { message, .. }| {
             let first = message.events.first().map(|event| event.kv.mod_revision);
             first.or(message.progress.then_some(message.revision + 1))
@@ -32,7 +32,7 @@ pub(super) fn check(
         let message = &response.message;
         // An early progress notification may be meant for the older watches of the stream. After a
         // cancellation, only events can mislead a client.
-        let is_early_progress = message.progress && message.revision <= created;
+        let is_early_progress = message.progress && message.revision <= created_revision;
         if is_early_progress || (is_cancelled && message.events.is_empty()) {
             continue;
         }

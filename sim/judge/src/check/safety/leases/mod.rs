@@ -135,8 +135,8 @@ fn check_chosen_ids(history: &History, health: &Health<'_>, report: &mut Report)
         let mut skews = history.facts().faults.of_kind(FaultKind::Clock);
         let skew =
             skews.find(|skew| skew.fault.members.contains(&grant.member) && skew.from <= started);
-        let exemption = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
-        if report.count_obligation(Rule::IdTaken, exemption) {
+        let waiver = skew.and_then(|skew| health.grant(Exemption::RepeatedWallTime, skew.from));
+        if report.count_obligation(Rule::IdTaken, waiver) {
             let fact = "failed because the member chose a lease ID that is already in use";
             return report.blame(Rule::IdTaken, grant, fact.to_owned());
         }
@@ -185,24 +185,25 @@ impl Leases<'_> {
         let Operation { invoked, completed, .. } = *operation;
         let outlasts = |since| completed < self.earliest_expiry(lifetime, since, completed);
         let known = lifetime.renewals_by(invoked).filter(|it| terms.must_know(it, operation));
-        // `unexpired` has the renewals whose TTL outlasts the response as the client counts it. The
-        // lease has `broken` only those whose TTL also outlasts it as a later leader counts it.
+        // A client counts the TTL from its renewal, but the successor of a deposed leader may count
+        // from an earlier time. The end breaks a renewal only if it is early by both counts.
         let unexpired = Vec::from_iter(known.filter(|it| outlasts(it.invoked)));
         let broken = unexpired.iter().copied().filter(|it| outlasts(terms.counts_from(it)));
         let broken = broken.max_by_key(|it| it.invoked);
         let newest = lifetime.renewals_by(invoked).max_by_key(|it| it.invoked);
-        let elected = self.health.no_leader(completed).since;
+        let last_election = self.health.no_leader(completed).since;
         if broken.is_none() && !unexpired.is_empty() {
             report.not_checked(format!(
                 "the last TTL of lease {}: the lease expired early, which etcd allows when a \
                  deposed leader acknowledged the renewal (`deposed-renewal`)",
                 lifetime.id
             ));
-            return report.exempt(Rule::ExpiredEarly, Exemption::DeposedRenewal.since(elected));
+            return report
+                .exempt(Rule::ExpiredEarly, Exemption::DeposedRenewal.since(last_election));
         }
         // A deposed leader may have let the lease expire because it missed the newest renewal.
         if broken.is_none() && newest.is_some_and(|it| !terms.must_know(it, operation)) {
-            return report.exempt(Rule::ExpiredEarly, Exemption::StaleLeader.since(elected));
+            return report.exempt(Rule::ExpiredEarly, Exemption::StaleLeader.since(last_election));
         }
         report.count(&[Rule::ExpiredEarly], 1);
         let Some(last) = broken else { return };
@@ -234,8 +235,8 @@ impl Leases<'_> {
         report.count(&[Rule::Resurrected], 1);
         for sighting in lifetime.sightings.iter().filter(|it| end.operation.precedes(it.operation))
         {
-            let exemption = stale_leader_waiver(sighting.operation, end.operation, self.health);
-            let is_required = report.count_obligation(Rule::Resurrected, exemption);
+            let waiver = stale_leader_waiver(sighting.operation, end.operation, self.health);
+            let is_required = report.count_obligation(Rule::Resurrected, waiver);
             if is_required && !may_overtake(sighting.operation, end.operation, self.health) {
                 let text = format!(
                     "lease {} came back after it had ended: {} {}, but later {} {}",

@@ -334,6 +334,8 @@ impl<'a> Subject<'a> {
             Checker::Membership => membership::check(calls, call_internals),
             Checker::Resources => resources::check(calls, call_internals.filter(is_exact), health),
             Checker::Flags => {
+                // The log is verified against `effects`, so it covers `calls` only if `effects`
+                // lacks none of their responses.
                 let log = self.progress().filter(|_| !self.store.is_partial);
                 flags::check(calls, call_internals, log, &self.health)
             }

@@ -132,7 +132,9 @@ fn check_header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit 
         );
     }
     match reply.body {
+        // The checkers `linearizability` and `reads` compare these revisions with the model.
         Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_) => Ok(()),
+        // These headers need not have a revision.
         Body::Members { .. } | Body::WatchClosed if shown == 0 => Ok(()),
         // These headers may have an older revision: the last message of a watch may be an old
         // batch, and a TTL may come from the leader.

@@ -218,8 +218,8 @@ impl<'a> Known<'a> {
 
     /// Whether a learner may have been added by the end of the operation.
     pub(super) fn may_have_learner(&self, operation: &Operation) -> bool {
-        self.may_have_applied(operation, |it| {
-            matches!(it, Call::MemberAdd { is_learner: true, .. })
+        self.may_have_applied(operation, |call| {
+            matches!(call, Call::MemberAdd { is_learner: true, .. })
         })
     }
 
@@ -246,8 +246,8 @@ impl<'a> Known<'a> {
         self.hosts.get(&host).is_none_or(|all| all.contains(&identity))
     }
 
-    /// Whether the flags of some server give a member this name. After a restore any name is
-    /// possible, because the flags of a restore are not recorded.
+    /// Whether the flags of some server give a member this name. Any name is possible if the
+    /// record lacks the `--name` of some server, or after a restore, whose flags are not recorded.
     pub(super) fn may_be_named(&self, name: &str) -> bool {
         let History { processes, restored, .. } = self.history;
         let gives = |process: &ServerProcess| {

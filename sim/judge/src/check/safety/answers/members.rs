@@ -142,6 +142,7 @@ fn check_after_transfers(known: &Known<'_>, operation: &Operation, leader: u64) 
     if known.history.facts().disturbances().any(|at| at <= operation.completed) {
         return Ok(());
     }
+    // Without faults, every member learns of the new term within an election timeout.
     let settled = operation.invoked.before(known.health.bounds.election());
     for transfer in known.changes.iter().filter(|it| it.has_succeeded() && it.completed < settled) {
         let Call::MoveLeader { target } = transfer.call else { continue };

@@ -126,6 +126,8 @@ fn missed_write(
     // A key with a lease may simply have expired.
     let (write, put) = writes.missed_by(read).into_iter().find(|(_, put)| put.lease == 0)?;
     let is_seen_later = last_shown.get(&(&put.key, &put.value)).is_some_and(|it| read.id < it.id);
+    // A read that is at or past the write's revision is not merely behind. The write is then lost,
+    // unless a later response shows its value.
     let is_lost = !has_log && write.revision() <= read.revision() && !is_seen_later;
     let rule = if is_lost { Rule::LostWrite } else { Rule::StaleRead };
     let fact = format!("does not show the value of {:?} that had already been written by", put.key);

@@ -146,7 +146,8 @@ fn shown_compactions(history: &History) -> BTreeSet<i64> {
         if completion(operation) != Completion::Refused(Refusal::Compacted) {
             continue;
         }
-        // A compaction is refused at the compact revision, but a read only below it.
+        // A compaction is refused at the compact revision, but a read only below it. An automatic
+        // compaction has at least revision 1, which also explains the refusal of lower revisions.
         if let Call::Compact { revision, .. } = operation.call {
             shown.insert(revision.max(1));
         } else {

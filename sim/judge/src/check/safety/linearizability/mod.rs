@@ -94,8 +94,9 @@ pub(in crate::check) fn check(
         }
         Err(_) => by_search(history, steps, &mut violations, &mut report),
     };
-    // On an external cluster, serializable responses may include the writes of clients that are not
-    // in the history.
+    // With a timeline, the revisions of local responses can count too, so look for regressions
+    // again. That is unsound on an external cluster, where serializable responses may include the
+    // writes of clients that are not in the history.
     if violations.is_empty() && history.external.is_none() {
         violations = regressions::find(history, timeline.as_ref());
     }

@@ -121,9 +121,15 @@ impl Kernel {
         if descriptor as u32 == new as u32 {
             return Ok(new);
         }
+        // The limit is checked first, because `new` may have been opened before the limit was
+        // lowered, and a failed call must leave it open.
+        let [limit, _] = self.processes.current().settings.limits(RLIMIT_NOFILE);
+        if u64::from(new as u32) >= limit {
+            return Err(EBADF.into());
+        }
         // The new descriptor need not be open.
         let _ = self.close(new);
-        self.duplicate(descriptor, new, flags).or(Err(EBADF.into()))
+        self.duplicate(descriptor, new, flags)
     }
 }
 

@@ -290,6 +290,7 @@ static void own_process(void) {
     SHOW(read(open("/dev/fd/30", O_RDONLY), buffer, 9)), SHOW(write(open("/dev/full", O_WRONLY), "x", 1));
     prctl(PR_SET_NAME, "a name that is too long"), prctl(PR_GET_NAME, buffer), puts(buffer);
     setrlimit(RLIMIT_NOFILE, &(struct rlimit){3, 3}), SHOW(dup(1));
+    SHOW(dup2(1, 30) < 0), SHOW(fcntl(30, F_GETFD));
 }
 
 static struct shmid_ds segment;

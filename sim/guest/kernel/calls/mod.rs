@@ -95,6 +95,7 @@ impl Kernel {
             WRITE => self.write(a, Buffers::One(b, c), None),
             READV => self.read(a, Buffers::Many(b, c), None),
             WRITEV => self.write(a, Buffers::Many(b, c), None),
+            PREAD64 | PWRITE64 | PREADV | PWRITEV if (d as i64) < 0 => Err(EINVAL.into()),
             PREAD64 => self.read(a, Buffers::One(b, c), Some(d)),
             PWRITE64 => self.write(a, Buffers::One(b, c), Some(d)),
             PREADV2 | PWRITEV2 if f as u32 & !RWF_NOWAIT != 0 => {

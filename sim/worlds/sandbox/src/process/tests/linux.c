@@ -28,6 +28,7 @@
 #include <sys/stat.h>
 #include <sys/time.h>
 #include <sys/timerfd.h>
+#include <sys/uio.h>
 #include <sys/un.h>
 #include <sys/wait.h>
 #include <unistd.h>
@@ -63,6 +64,8 @@ static void shared_offset(void) {
     file = create("a", "", 0600);
     int child = CHILD(write_bytes(0));
     spawn(write_bytes), write_bytes(0), join(), reap(child, 0);
+    struct iovec byte = {buffer, 1};
+    SHOW(preadv(file, &byte, 1, -1)), SHOW(pwritev(file, &byte, 1, -1));
     SHOW(lseek(file, 0, SEEK_CUR)), SHOW(lseek(file, 0, SEEK_END));
 }
 

@@ -124,9 +124,13 @@ impl Stream {
     }
 
     /// A sibling stream: the same key with another ChaCha stream number. Siblings with different
-    /// numbers stay independent of each other after a branch. An original stream has the number 0,
-    /// so `number` must not be 0.
+    /// numbers stay independent of each other after a branch.
+    ///
+    /// # Panics
+    ///
+    /// If `number` is 0, which is the number of an original stream.
     pub fn sibling(&self, number: u64) -> Stream {
+        assert!(number != 0, "a sibling would repeat the original stream");
         let mut other = self.clone();
         other.rng.set_stream(number);
         other

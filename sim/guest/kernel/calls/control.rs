@@ -70,6 +70,7 @@ impl Kernel {
             (FIOCLEX | FIONCLEX, _) => {
                 done(table.get_mut(descriptor).closes_on_exec = request == FIOCLEX)
             }
+            // A socket always claims that it has no unsent bytes, and no urgent data.
             (SIOCOUTQ | SIOCATMARK, Object::Socket) => answer(0),
             (SIOCGIFNAME..=SIOCGIFINDEX, Object::Socket) => {
                 interfaces::ioctl(self.program.ip, request, argument)
@@ -103,7 +104,7 @@ impl Kernel {
         self.lock(id, wanted, operation & LOCK_NB == 0)
     }
 
-    /// The commands of `fcntl` that take a `struct flock`.
+    /// Serves the commands of `fcntl` that take a `struct flock`, which is at the address `at`.
     fn record_lock(&mut self, id: DescriptionId, command: u32, at: u64) -> Outcome {
         use names::fcntl::*;
         let owner = match command {

@@ -40,6 +40,7 @@ impl Kernel {
         match number {
             FUTEX => futexes::futex(&mut self.scheduler, &self.spaces, arguments),
             CLOCK_GETTIME => clock.clock_gettime(a, b),
+            // Every clock has a resolution of one nanosecond.
             CLOCK_GETRES => done(user::write_optional(b, [0_u64, 1])),
             GETTIMEOFDAY => clock.gettimeofday(a),
             TIME => clock.time(a),
@@ -49,6 +50,7 @@ impl Kernel {
             SCHED_YIELD => self.scheduler.sched_yield(),
             ALARM => self.timers.alarm(clock, process, a as u32),
             SETITIMER => self.timers.setitimer(clock, process, a as u32, b, c),
+            // A call that gets a timer is the call that sets it, with a null new setting.
             GETITIMER => self.timers.setitimer(clock, process, a as u32, 0, b),
             TIMER_CREATE => self.timers.timer_create(process, a, b, c),
             TIMER_SETTIME => self.timers.exchange(clock, timer, b, c, d),
@@ -66,6 +68,7 @@ impl Kernel {
             SIGALTSTACK => self.scheduler.current().sigaltstack(a, b),
             KILL => self.signal_calls().kill(a, b, 0),
             TKILL => self.signal_calls().kill_thread(a, b, 0),
+            // A thread's ID is unique in the guest, so the process's ID in `a` is not checked.
             TGKILL => self.signal_calls().kill_thread(b, c, 0),
             RT_SIGQUEUEINFO => self.signal_calls().kill(a, b, c),
             RT_TGSIGQUEUEINFO => self.signal_calls().kill_thread(b, c, d),
@@ -162,6 +165,7 @@ impl Kernel {
             EVENTFD | EVENTFD2 => {
                 let flags = if number == EVENTFD2 { b } else { 0 };
                 let counter = Object::Counter(Counter::new(a as u32, flags));
+                // EFD_SEMAPHORE has the value of O_WRONLY, and must not count as an access mode.
                 self.open_object(counter, flags & !O_ACCMODE | O_RDWR)
             }
             EPOLL_CREATE | EPOLL_CREATE1 => {
@@ -306,6 +310,7 @@ impl Kernel {
             SCHED_GETPARAM => done(user::write(b, 0_u32)),
             // A process has no supplementary groups, and the default policies and personality.
             GETGROUPS | SCHED_GETSCHEDULER | IOPRIO_GET => Ok(0),
+            // The argument -1 only queries the personality.
             PERSONALITY if a as u32 == u32::MAX => Ok(0),
             // Only SCHED_FIFO (1) and SCHED_RR (2) have priorities, from 1 to 99.
             SCHED_GET_PRIORITY_MIN => Ok(matches!(a as u32, 1 | 2).into()),

@@ -59,6 +59,7 @@ pub(super) fn wait() {
         // SAFETY: it only reads the set and the timeout.
         let waited = unsafe { host::call(sys::RT_SIGTIMEDWAIT, arguments) };
         let holder = header().baton.load(Acquire);
+        // The baton is read again, because the holder may have passed it on before it ended.
         if waited == Err(EAGAIN) && has_died(holder) && header().baton.load(Acquire) == holder {
             host::exit(1);
         }

@@ -216,6 +216,7 @@ impl Memory {
         [hint, length, protection, flags, file, offset]: [u64; 6],
     ) -> Result<u64, Errno> {
         let map_at = |address: u64, placement: u64| {
+            // These two flags only fault pages in early, and locking is subject to a host's limit.
             let flags = flags & !(MAP_POPULATE | MAP_LOCKED) | placement;
             host::change_memory(sys::MMAP, [address, length, protection, flags, file, offset])
         };
@@ -228,6 +229,7 @@ impl Memory {
             return Ok(address);
         }
         // MAP_DENYWRITE identifies a library, because only the dynamic linker still passes it.
+        // MAP_32BIT needs an address below 2 GiB, which only the libraries' range has.
         let free = if flags & (MAP_DENYWRITE | MAP_32BIT) != 0 {
             &mut self.libraries
         } else {
@@ -261,6 +263,8 @@ fn touched_pages(
     region: &Region,
     pagemap: Option<&host::File>,
 ) -> impl Iterator<Item = u64> {
+    // The loader records the segments of an executable without an inode, although they come from a
+    // file. So only a region above all code is known to be anonymous.
     let is_anonymous = start >= LIBRARIES.end && region.inode.is_none();
     // The page map has 8 bytes for each page. A page whose entry is not read counts as touched.
     let mut entries = alloc::vec![[0xff; 8]; ((region.end - start) / PAGE) as usize];

@@ -150,6 +150,8 @@ impl Pipe {
         }
         let call = scheduler.call();
         let room = self.capacity - self.buffer.len();
+        // Nothing is written until the rest or `PIPE_BUF` bytes fit, which keeps a small write from
+        // being split.
         if room >= PIPE_BUF.min((total - call.progress) as usize) {
             let bytes = from.gather(call.progress, room);
             call.progress += bytes.len() as u64;

@@ -78,6 +78,7 @@ impl FileCalls<'_> {
             Object::Device(Device::Output(_)) | Object::Pipe(_) | Object::Socket => {
                 return Err(ESPIPE.into());
             }
+            // The other objects have no offset. As on Linux, a seek succeeds and does nothing.
             _ => return Ok(0),
         };
         let new = match whence.into() {
@@ -145,7 +146,8 @@ impl FileCalls<'_> {
         done(self.files.resize(inode, length))
     }
 
-    /// The disk has no notion of allocated blocks, so this only extends the file.
+    /// The disk has no notion of allocated blocks, so this only extends the file. `end` is the sum
+    /// of the call's offset and length.
     pub fn fallocate(&mut self, id: DescriptionId, mode: u64, end: u64) -> Outcome {
         const KEEP_SIZE: u32 = 1;
         match mode as u32 {

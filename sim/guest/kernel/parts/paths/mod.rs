@@ -45,6 +45,7 @@ impl PathCalls<'_> {
     ) -> Outcome<(Reply, String)> {
         let path = self.path(at, flags)?;
         let name = read_path(name)?;
+        // A name that is relative to a descriptor would mean nothing without that descriptor.
         let name = if is_cwd(directory) { name } else { path.clone() };
         let reply = self.on_disk(|| FileOperation::Execute { path, name: name.clone() })?;
         Ok((reply, name))

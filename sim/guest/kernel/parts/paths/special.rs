@@ -87,9 +87,12 @@ impl PathCalls<'_> {
     ) -> Outcome<(String, Option<Special>)> {
         let parts: Vec<&str> = path.split('/').filter(|part| !matches!(*part, "" | ".")).collect();
         match parts[..] {
+            // `/dev/shm` holds ordinary files, so the world serves it.
             ["dev", "shm", ..] => return Ok((path, None)),
+            // No process has a controlling terminal.
             ["dev", "tty"] => return Err(ENXIO.into()),
             ["dev", ..] => {}
+            // A server's host has no `/proc` (see `Program::is_server`).
             ["proc", ..] if !self.program.is_server => {}
             _ => return Ok((path, None)),
         }

@@ -170,6 +170,7 @@ impl<M, T> Kernel<M, T> {
         if socket.armed_at != self.now {
             return;
         }
+        // No entry is queued any more, so `arm_timeout` must queue one for any time.
         socket.armed_at = u64::MAX;
         if self.next_timeout(id).is_some_and(|at| at <= self.now) {
             let [socket, peer] = self.network.connections.expect_open(id);
@@ -185,7 +186,8 @@ impl<M, T> Kernel<M, T> {
         self.arm_timeout(id);
     }
 
-    /// Sends a keepalive probe. A successful probe is acknowledged at once.
+    /// Sends a keepalive probe. If both directions of the link work and the peer's host is on, the
+    /// probe is acknowledged at once, or answered with RST if the peer's socket is gone.
     fn probe(&mut self, id: SocketId) {
         let [socket, peer] = self.network.connections.expect_open(id);
         let is_cut = |from, to| self.network.links.get(from, to).is_cut;

@@ -148,16 +148,13 @@ fn linked_by_cluster_id(history: &History, internals: Option<&Internals>) -> Vec
 fn linked_by_initial_cluster(history: &History, process: &ServerProcess) -> Vec<MemberIndex> {
     // A process without the flag names no other host.
     let founders = process.flag("initial-cluster").unwrap_or_default();
-    let urls = Vec::from_iter(founders.split([',', '=']));
+    // The flag has the form `name=URL,name=URL`.
+    let is_named = |url: &str| founders.split([',', '=']).any(|part| part == url);
     let peers = history.processes.iter().filter(|other| {
-        other
-            .flag("initial-advertise-peer-urls")
-            .is_some_and(|own| own.split(',').any(|url| urls.contains(&url)))
+        other.flag("initial-advertise-peer-urls").is_some_and(|own| own.split(',').any(is_named))
     });
-    // This also matches a URL that is only a prefix of a founder's. Two independent clusters are
-    // then checked as one store.
     let adders = history.operations.iter().filter(|addition| match &addition.call {
-        Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| founders.contains(url)),
+        Call::MemberAdd { peer_urls, .. } => peer_urls.iter().any(|url| is_named(url)),
         _ => false,
     });
     peers
@@ -175,4 +172,23 @@ fn has_data(history: &History, process: &ServerProcess) -> bool {
         processes.data_changed(process.member).filter(|at| *at <= process.started).last();
     let since = replaced.unwrap_or(Time::ZERO);
     processes.starts(process.member).any(|at| since <= at && at < process.started)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::tests::script::Script;
+
+    #[test]
+    fn an_addition_links_hosts_only_if_the_initial_cluster_has_its_whole_url() {
+        for (added, is_linked) in [("http://n2:23800", true), ("http://n2:2380", false)] {
+            let mut script = Script::new();
+            let peer_urls = vec![added.to_owned()];
+            script.invoke(1, Call::MemberAdd { peer_urls, is_learner: false });
+            let flags = vec![("initial-cluster".to_owned(), "n2=http://n2:23800".to_owned())];
+            let process = ServerProcess { member: MemberIndex(1), flags, ..Default::default() };
+            let linked = linked_by_initial_cluster(&script.history, &process);
+            assert_eq!(linked.contains(&MemberIndex(0)), is_linked, "{added}");
+        }
+    }
 }

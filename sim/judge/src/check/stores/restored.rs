@@ -213,11 +213,11 @@ fn from_content<'a>(
     // If the cluster never answered, the inherited headers get the ID 0, which no checker compares.
     let cluster_id =
         store.calls.history.operations.iter().find_map(Operation::cluster_id).unwrap_or(0);
-    let applied = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
+    let current_at = source.map(|it| Floors::of(it).before(save).current_at).unwrap_or_default();
     for operation in source.iter().flat_map(|it| &it.operations).filter(|it| !save.precedes(it)) {
         // The snapshot certainly has a change only if its member had applied the change. Any other
         // change gets an unknown outcome.
-        let is_applied = operation.completion() < applied
+        let is_applied = operation.completion() < current_at
             || (operation.member == save.member && operation.precedes(save));
         let outcome = match (&operation.call, operation.reply()) {
             (Call::Auth(it), _) if it.is_read() => continue,

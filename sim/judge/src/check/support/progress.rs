@@ -59,13 +59,13 @@ impl<'a> Progress<'a> {
             // The process may have ended at the very instant of its response, so it is looked up
             // one nanosecond earlier.
             let sent = Time(status.at.0.saturating_sub(1));
-            progress.note(status.member, sent, status.at, status.applied);
+            progress.add_mark(status.member, sent, status.at, status.applied);
         }
         // A member that answers a linearizable request has applied all that was committed before.
         for operation in
             history.operations.iter().filter(|it| it.has_succeeded() && it.call.is_linearizable())
         {
-            progress.note(
+            progress.add_mark(
                 operation.member,
                 operation.invoked,
                 operation.completed,
@@ -86,7 +86,7 @@ impl<'a> Progress<'a> {
 
     /// Records that the process which the member ran at the time `running` had applied `index` by
     /// the time `by`.
-    fn note(&mut self, member: MemberIndex, running: Time, by: Time, index: u64) {
+    fn add_mark(&mut self, member: MemberIndex, running: Time, by: Time, index: u64) {
         self.marks.entry(self.process(member, running)).or_default().push((by, index));
     }
 

@@ -36,7 +36,7 @@ pub(in crate::check) struct Replay<'a> {
     expired_since_auth: Option<BTreeSet<i64>>,
     /// The indexes of the refused entries that no client proposed. The refused expiries are among
     /// them, except those that an alarm forbids.
-    pub refused_expiries: Vec<u64>,
+    pub refused_without_client: Vec<u64>,
 }
 
 impl<'a> Replay<'a> {
@@ -50,7 +50,7 @@ impl<'a> Replay<'a> {
             alarms,
             access: Access::default(),
             expired_since_auth: None,
-            refused_expiries: Vec::new(),
+            refused_without_client: Vec::new(),
         }
     }
 
@@ -106,7 +106,7 @@ impl<'a> Replay<'a> {
     /// Remembers a refused entry if no client proposed it.
     fn note_refusal(&mut self, entry: &Committed) {
         if entry.op.is_none() {
-            self.refused_expiries.push(entry.index);
+            self.refused_without_client.push(entry.index);
         }
     }
 

@@ -305,7 +305,7 @@ fn check_hash_revisions(
     let is_in_range = compacted >= -1 && highest.is_none_or(|it| compacted <= it);
     let is_missing_from_log = compacted >= 0
         && known.log.is_some()
-        && known.timeline.is_some_and(|it| it.compacted(compacted).is_none());
+        && known.timeline.is_some_and(|it| it.compaction_time(compacted).is_none());
     require!(
         is_in_range && !is_missing_from_log,
         "the response has compact revision {compacted}, but there was no such compaction"

@@ -120,7 +120,7 @@ impl Timeline {
 
     /// The earliest time of the order's own compaction to this revision, or else of the first
     /// possible one that was noted. `None` if there is neither.
-    pub fn compacted(&self, revision: i64) -> Option<Time> {
+    pub fn compaction_time(&self, revision: i64) -> Option<Time> {
         let found = self.compactions.iter().find(|&&(compacted, _)| compacted == revision);
         found.map(|&(_, earliest)| earliest)
     }

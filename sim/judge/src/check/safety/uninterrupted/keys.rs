@@ -47,7 +47,10 @@ impl<'a> Touched<'a> {
 }
 
 /// The final sample of each member of a cluster that is still running at the end.
-pub(super) fn last_of_each(record: &RunRecord, generation: usize) -> impl Iterator<Item = &Sample> {
+pub(super) fn final_samples(
+    record: &RunRecord,
+    generation: usize,
+) -> impl Iterator<Item = &Sample> {
     let running = record.history.facts().processes.running(Time::NEVER);
     let mut last: BTreeMap<MemberIndex, &Sample> = BTreeMap::new();
     for sample in &record.internals.samples {
@@ -67,7 +70,7 @@ pub(super) struct Changed<'a> {
 }
 
 /// The first key that differs from its state at `revision` with no later request to explain it.
-pub(super) fn differing<'a>(
+pub(super) fn unexplained_change<'a>(
     model: &'a Model,
     revision: i64,
     sample: &'a Sample,

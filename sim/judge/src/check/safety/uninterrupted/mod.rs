@@ -115,7 +115,7 @@ impl<'a> Uninterrupted<'a> {
         let (source, revision) = self.preserved_revision(other, generation, crash)?;
         let model = self.models[source].as_ref()?;
         let touched = Touched::after(&other.history, revision);
-        for sample in keys::last_of_each(other, generation) {
+        for sample in keys::final_samples(other, generation) {
             let member = sample.member;
             let who = other.history.member_name(member);
             if sample.revision < revision {
@@ -126,7 +126,9 @@ impl<'a> Uninterrupted<'a> {
                 );
                 return Some(finding(Rule::StateDiffers, what, vec![member], other.history.ended));
             }
-            if let Some(Changed { was, is }) = keys::differing(model, revision, sample, &touched) {
+            if let Some(Changed { was, is }) =
+                keys::unexplained_change(model, revision, sample, &touched)
+            {
                 let show = |kv: Option<&_>| kv.map_or("nothing".to_owned(), describe::key_value);
                 let what = format!(
                     "{who} holds {} at the end, but at revision {revision}, before the crash \

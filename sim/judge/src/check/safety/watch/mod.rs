@@ -59,10 +59,10 @@ pub(in crate::check) fn check(
         let mut state = WatchState::new(history, operation, watch, timeline);
         let mut silences = Silences::new(operation, watch, health);
         for watched in received {
-            silences.note(&state, Some(watched));
+            silences.measure_gap(&state, Some(watched));
             state.receive(watched);
         }
-        silences.note(&state, None);
+        silences.measure_gap(&state, None);
         events += state.events;
         // Changes from just before the end are not due, because a timer may delay their events.
         let end = operation.completed.min(history.ended).before(TIMER_DELAY);

@@ -40,7 +40,7 @@ impl<'a> Silences<'a> {
 
     /// Measures the gap before the `next` response, or before the end of the watch if `next` is
     /// `None`. `state` must not include that response yet.
-    pub fn note(&mut self, state: &WatchState<'_>, next: Option<&Watched>) {
+    pub fn measure_gap(&mut self, state: &WatchState<'_>, next: Option<&Watched>) {
         let Silences { operation, watch, health, .. } = *self;
         let until = operation.completed.min(next.map_or(health.history.ended, |it| it.at));
         let silence_max = health.bounds.silence();

@@ -22,7 +22,7 @@ pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &m
             replay.apply(&mut model, entry);
         }
     }
-    check(history, internals, &entries, &replay.refused_expiries, health, report);
+    check(history, internals, &entries, &replay.refused_without_client, health, report);
 }
 
 /// Checks the expiries in a complete log. Members have refused those at the indexes `refused`.

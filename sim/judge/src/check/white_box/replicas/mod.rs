@@ -257,7 +257,7 @@ fn against_model(
                 }
             }
         }
-        expiries::check(history, internals, log, &replay.refused_expiries, health, report);
+        expiries::check(history, internals, log, &replay.refused_without_client, health, report);
         revisions +=
             compare_revisions(history, internals, cluster, &expected, &mut found.revisions);
     }

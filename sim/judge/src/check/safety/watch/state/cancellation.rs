@@ -62,7 +62,7 @@ impl WatchState<'_> {
             self.violate(Rule::CancelReason, text);
         }
         if let Some(timeline) = self.timeline
-            && timeline.compacted(compacted).is_none_or(|earliest| earliest > self.now)
+            && timeline.compaction_time(compacted).is_none_or(|earliest| earliest > self.now)
         {
             let text = format!(
                 "the watch was cancelled because of a compaction at revision {compacted}, which \

@@ -239,6 +239,8 @@ fn from_content<'a>(
         effects.imported = effects.preexisting();
     }
     let mut internals = store.calls.internals.as_deref().cloned();
+    // The model starts from `origin`, which includes the revision bump, so the first entry must
+    // not bump the revision again.
     if let Some(first) = internals.as_mut().and_then(|it| it.committed.first_mut()) {
         first.command =
             Command::Restored { bumped: 0, size_bytes: snapshot_bytes(history, restored) };

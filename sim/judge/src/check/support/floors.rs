@@ -16,10 +16,11 @@ pub(in crate::check) struct Floor {
     pub current_at: Moment,
 }
 
-/// The floors of all processes.
+/// The floors of all processes. A process whose data is replaced begins again without a floor.
 pub(in crate::check) struct Floors<'a> {
     history: &'a History,
-    /// For each member and start time of its process, the floor from each moment on.
+    /// The floor from each moment on, by member and by the time at which the member's process or
+    /// data last changed.
     all: BTreeMap<(MemberIndex, Time), Vec<(Moment, Floor)>>,
 }
 

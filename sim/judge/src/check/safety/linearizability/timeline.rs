@@ -125,7 +125,8 @@ impl Timeline {
         found.map(|&(_, earliest)| earliest)
     }
 
-    /// Records a compaction of unknown outcome, which may have happened even if the order omits it.
+    /// Records a compaction that may have happened even if the order omits it. Its request has an
+    /// unknown outcome, or no client of the history has requested it.
     pub fn note_possible_compaction(&mut self, revision: i64, earliest: Time) {
         self.compactions.push((revision, earliest));
     }

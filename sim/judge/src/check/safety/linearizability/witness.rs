@@ -520,8 +520,8 @@ fn needless_refusal(refused: &Operation) -> Disagreement {
     Disagreement { rule: Rule::WrongReply, text }
 }
 
-/// The time by which an operation must have taken effect. A failed operation has no effect, so its
-/// entry may be applied arbitrarily late.
+/// The time by which an operation must have taken effect. There is no such time for an operation of
+/// unknown outcome, nor for a failed one, whose entry has no effect whenever it is applied.
 fn returned(operation: &Operation) -> Moment {
     match completion(operation) {
         Completion::Unknown | Completion::Failed => Moment::NEVER,

@@ -32,9 +32,9 @@ pub const NAME: &str = "uninterrupted";
 /// The crash-free reference run.
 pub struct Uninterrupted<'a> {
     record: &'a RunRecord,
-    /// The model of each cluster, if its log is complete.
+    /// The model of each store, if its complete log was recorded.
     models: Vec<Option<Model>>,
-    /// The first state recorded after each entry, by generation, cluster and index.
+    /// The first state recorded after each entry, by store, cluster ID and index.
     applied: BTreeMap<(usize, u64, u64), Applied>,
 }
 
@@ -260,7 +260,7 @@ fn differing_entry(reference: &Internals, crashed: &Internals, crash: Time) -> O
     Some(format!("entry {} ({command}) was committed only in the run with the crash", extra.index))
 }
 
-/// The generation, the cluster ID and the index of an applied entry.
+/// The number of the store, the cluster ID and the index of an applied entry.
 fn entry_key(owners: &Owners<'_>, applied: &Applied) -> (usize, u64, u64) {
     (owners.store_at(applied.member, applied.at), applied.cluster, applied.index)
 }
@@ -280,7 +280,8 @@ fn is_alike(one: &Operation, other: &Operation, crash: Time) -> bool {
         == (other.client, other.member, other.invoked, &other.call)
 }
 
-/// The model after replaying the log, if the log is complete and of a single cluster.
+/// The model after replaying the log. `None` unless the log is complete, belongs to a single
+/// cluster, and was recorded instead of inferred from WALs.
 fn replay_log(record: &RunRecord, internals: &Internals) -> Option<Model> {
     let log = &internals.committed;
     let cluster = log.first()?.cluster;

@@ -253,7 +253,8 @@ fn findings_of_ending(run: &RunRecord, excuse: Option<&Excuse>) -> Vec<Finding> 
     findings
 }
 
-/// The verdict unless a finding makes it worse, and the reason if that is skipped or undecided.
+/// The verdict before `diagnosis::rank` has weighed the findings, and the reason if a run without
+/// findings is skipped or undecided. A run with findings is undecided for now.
 fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
     if !run.findings.is_empty() {
         // `diagnosis::rank` raises this to the verdict of the worst finding.

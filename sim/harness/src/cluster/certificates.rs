@@ -53,7 +53,8 @@ pub struct Certificates {
 /// seconds since the run began. A lifetime of zero gives a certificate that has already expired.
 pub fn validity(now: Time, lifetime: Duration) -> (i64, i64) {
     let second = |at: Time| (at.0 / 1_000_000_000) as i64;
-    // X.509 includes the second of `notAfter`, so an expired certificate must end before this one.
+    // X.509 counts the second of `notAfter` as valid, so an expired certificate must end before the
+    // current second.
     let end = if lifetime.is_zero() { second(now) - 1 } else { second(now.after(lifetime)) };
     (second(now) - BACKDATED_S, end)
 }

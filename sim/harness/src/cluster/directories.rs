@@ -100,6 +100,7 @@ impl Control<'_> {
     /// Assigns a member that is about to start to the cluster of its data directory. Returns
     /// whether sidecars have wiped the member's Raft log. A wipe by `launch` does not count.
     pub(super) fn follow_data_directory(&mut self, member: MemberIndex, launch: &Launch) -> bool {
+        // If it is a sidecar that starts, it may move the data directory of its host's member.
         if let Some(host) = self.cluster[member].on {
             self.remember_data_directory(host);
         }

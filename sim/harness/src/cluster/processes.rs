@@ -45,6 +45,8 @@ impl Control<'_> {
         }
         self.inherit_disk_errors(index);
         let is_forced = launch.flag("force-new-cluster").is_some_and(means_true);
+        // `option forced-loss` excuses the loss of entries after the commit index in the WAL. That
+        // index is read before the start, because the new process changes the WAL.
         if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {
             let commit =
                 self.world.simulation().and_then(|simulation| simulation.commit_in_wal(index));
@@ -98,7 +100,8 @@ impl Control<'_> {
         }
     }
 
-    /// Records a start with `force-new-cluster`, after which all other members count as removed.
+    /// Records a start with `force-new-cluster`, after which the other members of that member's
+    /// cluster count as removed.
     fn note_forced_cluster(&mut self, index: MemberIndex) {
         self.cluster.faults.record(FaultEvent::Forced(index));
         let generation = self.cluster[index].membership.generation;
@@ -325,6 +328,8 @@ impl Control<'_> {
         {
             causes.push(ExitCause::Removal);
         }
+        // A member cannot join a cluster that has removed it. This cause excuses only an exit with
+        // a join error.
         if is_joining_under_faults || is_removed {
             causes.push(ExitCause::Joining);
         }

@@ -74,7 +74,8 @@ fn reissue(
     Ok(has_any)
 }
 
-/// Renews a host's certificates that are not valid according to the clients' clock.
+/// Renews a host's certificates that are not valid according to the clients' clock, which shows
+/// the true time.
 fn heal(control: &mut Control<'_>, member: MemberIndex) -> Result<(), WorldError> {
     let host = End::Member(member);
     let now_ms = control.wall_clock_ms(End::Clients);

@@ -44,6 +44,7 @@ const NEMESES: &[Nemesis] = &[
         .needs(&[Capability::ClockFaults])
         .draws(Aim::Members, |strike| {
             let most = strike.number("ppm").min(DRIFT_MAX_PPM);
+            // A drift of 0 is no fault, so it is drawn only if `ppm=0` leaves no other choice.
             let ppm = strike.stream.within(most.min(1)..=most) as i32 * sign(strike);
             drift(strike, ClockFault::Drift { ppm }, ClockFault::DriftWall { ppm })
         }),
@@ -70,6 +71,7 @@ fn jumps(strike: &mut Strike<'_>) -> [Action; 2] {
     [by_ms, -by_ms].map(|by_ms| Action::Clock(strike.targets(), ClockFault::JumpWall { by_ms }))
 }
 
+/// Injects `both` or `wall`, as `of=` chooses, and later returns the clocks to their normal rate.
 fn drift(strike: &mut Strike<'_>, both: ClockFault, wall: ClockFault) -> Parts {
     let fault = if strike.word("of") == "both" { both } else { wall };
     strike
@@ -88,6 +90,7 @@ pub fn clock(targets: &mut Targets, fault: ClockFault) -> Injection<'_> {
     injection.called((!is_repair).then_some(&*noun))
 }
 
+/// Begins and ends a member's active faults to match a clock fault that was just injected.
 fn record(control: &mut Control<'_>, member: MemberIndex, fault: ClockFault) {
     match fault {
         ClockFault::JumpWall { by_ms } => record_jump(control, member, by_ms),

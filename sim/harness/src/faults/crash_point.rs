@@ -70,6 +70,7 @@ const NEMESES: &[Nemesis] = &[
 ];
 
 fn left_behind(strike: &mut Strike<'_>) -> Parts {
+    // Healing this partition would also heal another fault on the same links.
     if strike.view.has_peer_link_faults {
         return Vec::new();
     }

@@ -95,7 +95,8 @@ impl<'a> Case<'a> {
     }
 
     /// Whether the finding cites a read that lacks a put from before the time `before`, to a key
-    /// that none of the `writes` touches.
+    /// that none of the `writes` touches. A put with a lease does not count, because the lease may
+    /// have expired.
     fn lacks_older_data(&self, before: Time, writes: &[&Operation]) -> bool {
         let all = Writes::of(self.history, |_| true);
         self.cited().flat_map(|read| all.missed_by(read)).any(|(missed, put)| {
@@ -126,6 +127,7 @@ impl<'a> Case<'a> {
     }
 
     /// Whether a member may have skipped an entry in a crash. Each crash skips at most one entry.
+    /// A skipped entry is still in the log, so the bug does not explain a write that the log lacks.
     pub fn skipped_an_entry_in_a_crash(&self) -> bool {
         self.crashes().filter(|(_, at)| *at <= self.finding.at).any(|(member, at)| {
             let writes = self.writes_at(at);
@@ -145,6 +147,7 @@ impl<'a> Case<'a> {
         let has_log = !self.internals.committed.is_empty();
         self.crashes().filter(|(member, at)| self.was_alone(*member, *at)).any(|(_, at)| {
             let mut writes = self.writes_at(at);
+            // Without a log, any of these writes may have been lost.
             writes.retain(|it| !has_log || self.is_missing_from_the_log(it));
             self.follows_from(&writes, at, |it| it.revisions <= self.writes_at(at).len())
         })

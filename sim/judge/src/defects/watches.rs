@@ -83,7 +83,7 @@ impl<'a> Case<'a> {
     }
 
     /// Whether a watch that was cancelled as compacted then got only further cancellations, and its
-    /// member had more watches than it syncs at once.
+    /// member had at least as many watches as it syncs at once.
     pub fn compaction_was_reported_again(&self) -> bool {
         let Some((own, _)) = self.watch() else { return false };
         let beside =

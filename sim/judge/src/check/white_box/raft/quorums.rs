@@ -134,6 +134,7 @@ impl Raft<'_> {
             before.iter().filter(|voter| !voters.contains(voter)).count() + voters.len();
         // Two majorities can be disjoint if both fit into the union of the voters.
         let can_be_disjoint = majority(before) + majority(voters) <= union_len;
+        // `before` is empty for a process's first configuration. An empty set has no quorum.
         if !before.is_empty() && !voters.is_empty() && can_be_disjoint {
             let text = format!(
                 "at index {index}, {} changes its voters from {} to {}; a majority of the old \

@@ -55,7 +55,7 @@ pub(super) fn from_model(history: &History, sample: &Sample, model: &Model) -> O
         .or_else(|| {
             Some(describe_part("leases", lease?, |(id, ttl_s)| format!("lease {id} of {ttl_s} s")))
         });
-    // `beside_keys` is the first difference outside the keys. Bit rot in a value causes none.
+    // Bit rot in a value causes no difference outside the keys.
     let is_one_bit = beside_keys.is_none() && flipped_bits(sample, model) == Some(1);
     let what = key.map(|row| describe_part("keys", row, describe::key_value)).or(beside_keys)?;
     let Sample { at, cluster, member, index, .. } = *sample;

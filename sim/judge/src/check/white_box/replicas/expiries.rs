@@ -16,6 +16,7 @@ pub(super) fn check_inferred(log: &Progress<'_>, health: &Health<'_>, report: &m
     let Progress { history, internals, .. } = *log;
     let mut replay = Replay::new(history, internals);
     let entries = Vec::from_iter(&internals.committed);
+    // The replay finds no refused expiry without authentication, so it is skipped then.
     if uses_authentication(history) {
         let mut model = Model::of(history);
         for entry in &entries {

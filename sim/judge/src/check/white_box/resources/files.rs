@@ -20,7 +20,7 @@ impl Process<'_> {
         // The number of finished purges in the previous sample.
         let mut done = None;
         for sample in self.samples {
-            // A limit of 0 turns purging off.
+            // A limit of 0 turns purging off for its kind of file. If both are 0, no purge is due.
             if sample.files_max == (0, 0) {
                 return;
             }
@@ -42,6 +42,7 @@ impl Process<'_> {
             // Only a purge that has just finished must have left no excess.
             if done != Some(files.done) {
                 done = Some(files.done);
+                // A snapshot that came after the request for this purge cannot count against it.
                 let snapshot = snapshots.range(..files.done).next_back().map(|(_, index)| *index);
                 if let Some(text) = excess(sample, snapshot) {
                     return self.find(Rule::FilesKept, sample, &text, report);
@@ -63,6 +64,7 @@ fn excess(sample: &ResourceSample, snapshot: Option<u64>) -> Option<String> {
             return Some(format!("has kept {count} {what}; the limit is {snapshots_max}"));
         }
     }
+    // The oldest segment is obsolete once a snapshot reaches the second one's first index.
     let is_free = snapshot.is_some_and(|snapshot| files.second_begins <= snapshot);
     let is_above = segments_max > 0 && files.segments > segments_max;
     (is_free && is_above).then(|| {

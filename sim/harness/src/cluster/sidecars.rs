@@ -37,7 +37,7 @@ impl Cluster {
 
 impl Control<'_> {
     /// Notes that a crash point or a power loss has ended a sidecar.
-    pub fn interrupted(&mut self, app: MemberIndex) {
+    pub fn note_interrupted(&mut self, app: MemberIndex) {
         self.cluster.faults.note_process_ended(app);
         let sidecar = &mut self.cluster[app];
         let is_retried = sidecar.retry_delay().is_some() && !sidecar.is_stopping();
@@ -62,7 +62,7 @@ impl Control<'_> {
         self.cluster[member].is_off = true;
         for app in self.cluster.sidecars_of(member) {
             if self.cluster[app].is_up() {
-                self.interrupted(app);
+                self.note_interrupted(app);
             }
         }
         // `heal` undoes a scheduled power loss, and that boot starts a service that was stopped.

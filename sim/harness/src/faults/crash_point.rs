@@ -145,7 +145,7 @@ fn arm(
 }
 
 /// Handles a crash point that has hit the process of a member or an application.
-pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
+pub fn handle_crash(mut control: Control<'_>, process: MemberIndex) {
     // The crash counts as a scheduled fault, which `heal` undoes, even if a statement armed it.
     control.source = Source::Schedule;
     let has_lost_power = control.cluster[process].crash_point.is_some_and(|point| point.power);
@@ -153,7 +153,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     let member = if has_lost_power { control.cluster.host_of(process) } else { process };
     let is_sidecar = control.cluster[member].on.is_some();
     if is_sidecar {
-        control.interrupted(member);
+        control.note_interrupted(member);
     } else if member == process || control.cluster[member].is_up() {
         // If a sidecar's crash point has cut the power, the member may have been down already.
         control.note_killed(member);
@@ -165,7 +165,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
     control.nemesis_event(vec![member], what);
     control.cluster.was_disturbed = true;
     control.note_healed();
-    // `interrupted` has already scheduled the retry of a sidecar.
+    // `note_interrupted` has already scheduled the retry of a sidecar.
     if !is_sidecar && let Some(CrashPoint { back: Some(back), .. }) = point {
         control.cluster.returning.push((control.world.now().after(back), member));
     }
@@ -173,7 +173,7 @@ pub fn crashed(mut control: Control<'_>, process: MemberIndex) {
 
 /// Handles a crash point that has hit an offline tool. Returns the delay before the retry, if the
 /// crash point has one.
-pub fn tool_crashed(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
+pub fn handle_tool_crash(mut control: Control<'_>, member: MemberIndex) -> Option<Duration> {
     let (point, what) = take_fired(&mut control, member);
     if point.is_some_and(|point| point.power) {
         control.power_off(member);

@@ -28,7 +28,7 @@ use super::traffic::{ClientContext, Traffic};
 use super::watches::{Watches, close_due};
 use crate::cluster::member::{Damage, Member};
 use crate::cluster::{Cluster, Control, Source, launch};
-use crate::faults::crash_point::{crashed, tool_crashed};
+use crate::faults::crash_point::{handle_crash, handle_tool_crash};
 use crate::faults::damage::note_tolerated_damage;
 use crate::omissions::Omissions;
 use crate::stop::Stop;
@@ -371,9 +371,9 @@ impl<'w> Runner<'w> {
                 self.tool_exit = Some(ToolExit::Done(result));
             }
             WorldEvent::Crashed { member } if self.tool_host == Some(member) => {
-                self.tool_exit = Some(ToolExit::Killed(tool_crashed(self.control(), member)));
+                self.tool_exit = Some(ToolExit::Killed(handle_tool_crash(self.control(), member)));
             }
-            WorldEvent::Crashed { member } => crashed(self.control(), member),
+            WorldEvent::Crashed { member } => handle_crash(self.control(), member),
             WorldEvent::Asked(action) => do_asked(self, &action)?,
             WorldEvent::AppFailed(what) => {
                 return Err(self.observe(Observed::ApplicationFailed, what));

@@ -195,7 +195,7 @@ impl<'a> Case<'a> {
         let Some(leader) = self.leaderships().iter().rfind(|it| it.from <= at) else {
             return false;
         };
-        let changes_voters = |entry: &&Committed| match &entry.command {
+        let changes_members = |entry: &&Committed| match &entry.command {
             Command::ConfChange { change, .. } => {
                 !matches!(change, Some(MembershipChange::Update { .. }))
             }
@@ -203,7 +203,7 @@ impl<'a> Case<'a> {
         };
         let log = self.internals.committed.iter();
         let mut changes =
-            log.filter(|it| it.term == leader.term && it.at <= at).filter(changes_voters);
+            log.filter(|it| it.term == leader.term && it.at <= at).filter(changes_members);
         let Some(last_but_one) = changes.nth_back(1) else { return false };
         let mut stalls = self.facts().faults.of_kind(FaultKind::Stall);
         self.is_affected(leader.member, at)
@@ -238,7 +238,7 @@ impl<'a> Case<'a> {
     pub fn was_replaced(&self, member: MemberIndex, fault: &LastingFault) -> bool {
         let until = fault.felt_until.min(self.finding.at);
         if self.internals.raft.is_empty() {
-            let term = |it: &Operation| Some(it.reply()?.header.raft_term);
+            let term = |request: &Operation| Some(request.reply()?.header.raft_term);
             let before = self.earlier().filter(|it| it.completed <= fault.from);
             let others = self.earlier().filter(|it| it.member != member && it.completed <= until);
             return before.filter_map(term).max() < others.filter_map(term).max();

@@ -65,9 +65,9 @@ fn excess(sample: &ResourceSample, snapshot: Option<u64>) -> Option<String> {
         }
     }
     // The oldest segment is obsolete once a snapshot reaches the second one's first index.
-    let is_free = snapshot.is_some_and(|snapshot| files.second_begins <= snapshot);
+    let is_oldest_obsolete = snapshot.is_some_and(|snapshot| files.second_begins <= snapshot);
     let is_above = segments_max > 0 && files.segments > segments_max;
-    (is_free && is_above).then(|| {
+    (is_oldest_obsolete && is_above).then(|| {
         format!(
             "has kept {} WAL segments, though no snapshot needs the oldest; the limit is \
              {segments_max}",

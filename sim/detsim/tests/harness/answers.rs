@@ -527,6 +527,15 @@ fn a_restore_takes_its_founders_in_any_order_and_with_several_urls() {
 }
 
 #[test]
+fn a_restore_without_a_token_has_the_default_token() {
+    let lines = "cluster n1 n2\nstart all\nput k v\nsave s\nkill all\n\
+                 restore n1 wipe from=s initial-cluster=n1=${n1.peer},n2=${n2.peer}\n\
+                 restore n2 wipe from=s initial-cluster=n1=${n1.peer},n2=${n2.peer} \
+                 token=etcd-cluster\n";
+    assert_eq!(simulate(lines, 1).history.restored.len(), 1);
+}
+
+#[test]
 fn a_forced_member_may_lead_a_term_that_it_has_missed() {
     // Votes get through, but the new leader commits nothing that the forced member could discard.
     let lines = "cluster n1 n2 n3\nstart all\nmove-leader n1\nput a 1\nwait 1s\n\

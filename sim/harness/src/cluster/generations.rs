@@ -12,6 +12,9 @@ use super::active_faults::ActiveFault;
 use super::member::{Data, Join, Membership, Restart, Role};
 use super::{Cluster, Control};
 
+/// etcd's default for `--initial-cluster-token`.
+const DEFAULT_TOKEN: &str = "etcd-cluster";
+
 /// The clusters that restores have created.
 #[derive(Debug, Default)]
 pub struct Generations {
@@ -48,10 +51,10 @@ pub(super) struct Origin {
     saved: OpId,
     /// How far the restore has raised the revision.
     bumped: i64,
-    token: Option<String>,
+    token: String,
     initial_cluster: BTreeSet<(String, String)>,
     /// The cluster ID, if a sidecar has done the restore. The token and `initial_cluster` are
-    /// unknown then.
+    /// unknown then, and are left empty.
     cluster: Option<u64>,
 }
 
@@ -67,7 +70,7 @@ impl Origin {
         Origin {
             saved,
             bumped,
-            token: None,
+            token: String::new(),
             initial_cluster: BTreeSet::new(),
             cluster: Some(cluster),
         }
@@ -131,7 +134,7 @@ impl Control<'_> {
         founders.dedup();
         // A bump beyond the range of revisions cannot be represented, and is recorded as none.
         let bumped = i64::try_from(arguments.bumped()).unwrap_or(0);
-        let token = arguments.flag("initial-cluster-token").map(str::to_owned);
+        let token = arguments.flag("initial-cluster-token").unwrap_or(DEFAULT_TOKEN).to_owned();
         let origin = Origin { saved, bumped, token, initial_cluster, cluster: None };
         self.enter_founded(index, origin, &founders);
         self.remember_restored_directory(index);
@@ -228,7 +231,8 @@ impl Control<'_> {
         let generation = if joins {
             self.joined_generation(member, listed)
         } else {
-            self.bootstrapped_generation(member, listed, launch.flag("initial-cluster-token"))
+            let token = launch.flag("initial-cluster-token").unwrap_or(DEFAULT_TOKEN);
+            self.bootstrapped_generation(member, listed, token)
         };
         if generation != self.cluster[member].membership.generation {
             self.enter(member, generation);
@@ -237,12 +241,7 @@ impl Control<'_> {
 
     /// The cluster that a member bootstraps with this `initial-cluster` and token. It is the newest
     /// restored cluster with the same cluster ID, or else the one with which the run began.
-    fn bootstrapped_generation(
-        &self,
-        member: MemberIndex,
-        listed: &str,
-        token: Option<&str>,
-    ) -> usize {
+    fn bootstrapped_generation(&self, member: MemberIndex, listed: &str, token: &str) -> usize {
         // The flags of a sidecar's restore are unknown. Its cluster ID is therefore compared with
         // that of the member's original data directory.
         let mut directories = self.cluster[member].disk.directories.iter();
@@ -251,8 +250,7 @@ impl Control<'_> {
         let has_same_id = |origin: &Origin| match origin.cluster {
             Some(_) => origin.cluster == original_id,
             None => {
-                origin.initial_cluster == initial_cluster_entries(listed)
-                    && origin.token.as_deref() == token
+                origin.initial_cluster == initial_cluster_entries(listed) && origin.token == token
             }
         };
         let restored = self.cluster.generations.origins.iter().rposition(has_same_id);

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{RunRecord, ServerBinary, Situation, Verdict};
+use detsim_record::{Rule, RunRecord, ServerBinary, Situation, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::command;
@@ -111,26 +111,37 @@ pub struct Unmet {
     pub badness: i64,
 }
 
+/// The rules that a performance expectation can violate. No other statement violates them.
+const PERFORMANCE_RULES: [Rule; 6] = [
+    Rule::ExpectLatency,
+    Rule::ExpectOutage,
+    Rule::ExpectErrors,
+    Rule::ExpectThroughput,
+    Rule::ExpectShortfall,
+    Rule::ExpectUnmeasured,
+];
+
 impl Unmet {
     /// The failed expectations of a run, except those that its scenario allows.
     pub fn all(run: &RunRecord) -> Vec<Unmet> {
+        // The runner records one deviation for each measurement that misses its limit, so the two
+        // lists pair up in order.
+        let mut missed = run.execution.performance.iter().filter(|result| !result.holds);
         let mut all = Vec::new();
         for deviation in &run.execution.deviations {
             let finding = deviation.finding();
-            if finding.is_expectation() && run.findings.contains(&finding) {
-                // A record does not link a deviation to its measurement. But the runner ends the
-                // description of the former with the text of the latter.
-                let results = run
-                    .execution
-                    .performance
-                    .iter()
-                    .filter(|result| deviation.what.ends_with(&result.measured));
-                let badness = results.map(|result| result.badness).max().unwrap_or(0);
+            if !finding.is_expectation() {
+                continue;
+            }
+            // An allowed deviation is not listed, but it still uses up its measurement.
+            let is_measured = PERFORMANCE_RULES.iter().any(|rule| finding.rule == rule.name());
+            let measurement = if is_measured { missed.next() } else { None };
+            if run.findings.contains(&finding) {
                 all.push(Unmet {
                     signature: finding.signature(),
                     statement: deviation.statement.clone(),
                     what: finding.explanation,
-                    badness,
+                    badness: measurement.map_or(0, |result| result.badness),
                 });
             }
         }
@@ -399,7 +410,7 @@ pub fn signature(run: &RunRecord) -> String {
 #[cfg(test)]
 mod tests {
     use detsim_record::samples::stale_read;
-    use detsim_record::{MemberIndex, ProcessExit};
+    use detsim_record::{Deviation, MemberIndex, Observed, PerformanceResult, ProcessExit, Time};
 
     use super::*;
 
@@ -412,6 +423,28 @@ mod tests {
         assert!(summary.explanation.starts_with("A linearizable read returned stale data"));
         let text = serde_json::to_string(&summary).unwrap();
         assert_eq!(serde_json::from_str::<RunSummary>(&text).unwrap(), summary);
+    }
+
+    #[test]
+    fn each_failed_expectation_gets_its_own_measurement() {
+        let measured = "the latency was 3ms";
+        let mut run = RunRecord::default();
+        for (holds, badness) in [(false, 1), (true, 9), (false, 2), (false, 3)] {
+            run.execution.performance.push(PerformanceResult {
+                expectation: String::new(),
+                holds,
+                measured: measured.to_owned(),
+                badness,
+            });
+        }
+        for (at, kind) in (0..).zip(["latency", "log", "latency", "shortfall"]) {
+            let event = Observed::Unmet(kind.to_owned());
+            run.execution.deviations.push(Deviation::new(Time(at), event, measured.to_owned()));
+        }
+        // The scenario allows the first deviation.
+        run.findings = run.execution.deviations[1..].iter().map(Deviation::finding).collect();
+        let badness = Vec::from_iter(Unmet::all(&run).iter().map(|unmet| unmet.badness));
+        assert_eq!(badness, [0, 2, 3]);
     }
 
     #[test]

@@ -105,7 +105,8 @@ pub struct Run {
     /// Whether Prometheus' `promtool` evaluated the alerts. Otherwise detsim evaluated them itself.
     #[serde(skip_deserializing)]
     pub is_by_promtool: bool,
-    /// The run's longest outage, if it lasted at least [`Outage::NOTABLE`].
+    /// The run's longest outage, if it lasted at least [`Outage::NOTABLE`] and the run was
+    /// disturbed, as [`Measurement::is_disturbed`] defines that.
     #[serde(skip)]
     pub outage: Option<Outage>,
     /// Whether an outage went on until the run ended.

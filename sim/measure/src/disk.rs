@@ -127,7 +127,7 @@ fn jobs_of_fio(json: &str) -> Result<Vec<Value>, String> {
 /// The times of the one job that has timed small syncs.
 fn sync_times_of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     // Count syncs by `N`, because `sync.total_ios` is 0 under `--fdatasync`. Old versions of fio
-    // lack that field, and get the error below.
+    // lack `N`, and get the error below.
     let count = |job: &&Value| job["sync"]["lat_ns"]["N"].as_u64().unwrap_or(0);
     let small = jobs.iter().filter(|job| count(job) > 0 && job["jobname"] != "large");
     let [job] = Vec::from_iter(small)[..] else {

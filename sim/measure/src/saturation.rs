@@ -79,7 +79,8 @@ pub fn backlog(requests: &[(u64, u64)], period: Range<u64>) -> Backlog {
         means.is_sorted_by(|one, next| one + noise < *next) && last > GROWTH_SINCE_THIRD * third;
     // A fifth of a part's requests already wait in the second part, and the rise lasts to the end.
     let rises_throughout = second > per_part / 5.0 && last > GROWTH_SINCE_FOURTH * fourth;
-    // Far beyond saturation, answers come in a few large batches, and the rise is not steady.
+    // Far beyond saturation, answers come in a few large batches, and the rise is not steady. So a
+    // backlog that ends above a whole part's requests counts as rising even without a steady rise.
     let is_large = least_at_end > per_part;
     let has_grown = least_at_end > second;
     if has_grown && is_large && rises_steadily && rises_throughout {

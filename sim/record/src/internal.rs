@@ -364,7 +364,7 @@ pub struct ResourceSample {
     pub clock_ms: u64,
     /// Its files.
     pub files: FileStats,
-    /// `--max-snapshots` and `--max-wals`.
+    /// `--max-snapshots` and `--max-wals`. A value of 0 means that there is no limit.
     pub files_max: (u64, u64),
     /// Raft messages sent since the process started.
     pub sent: u64,

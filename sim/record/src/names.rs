@@ -50,7 +50,8 @@ impl Names {
             if (DIGITS_MIN..=DIGITS_MAX).contains(&length)
                 && let Ok(identity) = u64::from_str_radix(&text[at..at + length], 16)
                 && let Some((_, name)) = self.0.get(&identity)
-                // The ID is part of a name already: `n1 (8211f1d0f64f3269)`.
+                // An ID that is already part of its name stays: `n1 (8211f1d0f64f3269)`. The range
+                // includes one byte after the ID, for the closing parenthesis.
                 && !text.get(..=at + length).is_some_and(|before| before.ends_with(name))
             {
                 replaced.push_str(&text[done..at]);

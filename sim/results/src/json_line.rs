@@ -84,8 +84,9 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
     serde_json::to_string(&line).expect("a line is plain data")
 }
 
-/// Parses a line that [`json_line`] wrote. Fields that a line lacks, and the times, stay
-/// empty or zero. Returns `None` if the line is not such a result.
+/// Parses a line that [`json_line`] wrote. The times, and the fields that the line lacks, are
+/// those of an empty run. So `command` is meaningful only if the run has failed. Returns `None` if
+/// the line is not such a result.
 pub fn parse(line: &str) -> Option<RunSummary> {
     let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
         return None;

@@ -77,7 +77,8 @@ pub struct Execution {
     pub has_workloads: bool,
     /// Descriptions of the performance limits and recovery deadlines that were met.
     pub met: Vec<String>,
-    /// Each performance expectation that was evaluated, in order.
+    /// Each performance expectation that was evaluated, in order. Each one that does not hold also
+    /// has exactly one entry in `deviations`.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "budgets")]
     pub performance: Vec<PerformanceResult>,
     /// What the run cannot show because of how it was set up, in words.

@@ -1,5 +1,7 @@
 //! Tests that the checkers catch a wrong response. Each test edits one response of a run that has
 //! passed, and checks the run again, both with its Raft log and without.
+//!
+//! Long because each kind of response has its own short test, and they share the helpers here.
 
 use std::time::Duration;
 

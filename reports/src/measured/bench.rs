@@ -294,6 +294,21 @@ mod tests {
     }
 
     #[test]
+    fn a_zone_that_only_the_baseline_measured_leaves_the_verdict_undecided() {
+        let unplaced = subject(1_000, 10);
+        let mut in_one_zone = unplaced.clone();
+        for run in &mut in_one_zone.runs {
+            run.leader_zone = Some("a".to_owned());
+        }
+        let mut in_two_zones = in_one_zone.clone();
+        in_two_zones.runs[0].leader_zone = Some("b".to_owned());
+        let comparison = Comparison::with_baseline(&in_two_zones, &in_one_zone, 0.05);
+        assert_eq!(comparison.verdict(), Some(Verdict::Undecided));
+        assert_eq!(comparison.conclusion(), "B lacks the baseline's figures for the leader in b.");
+        assert_eq!(Comparison::with_baseline(&unplaced, &in_two_zones, 0.05).verdict(), None);
+    }
+
+    #[test]
     fn a_stored_baseline_fails_only_what_is_shown_to_be_worse_than_its_tolerance() {
         let stored = Report { subjects: vec![subject(1_000, 10)], ..Report::default() }.json();
         let then = &read_baseline(&stored).unwrap()[0];

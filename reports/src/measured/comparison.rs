@@ -1,6 +1,8 @@
 //! Compares the figures of two subjects of a benchmark, or of one subject and its stored baseline,
 //! and decides whether there is a regression.
 
+use std::collections::BTreeSet;
+
 use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
 use detsim_measure::statistics::{Difference, Estimate};
 use detsim_record::Verdict;
@@ -21,7 +23,7 @@ pub struct Comparison {
     /// If A is a stored baseline, the fraction by which B's medians may be worse without counting
     /// as a regression.
     tolerance: Option<f64>,
-    /// The names of the figures that the baseline has and B lacks.
+    /// The names of the figures, and of the leader's zones, that the baseline has and B lacks.
     missing: Vec<String>,
     /// If A is a baseline, the changes for each zone in which the leader was placed, each with
     /// its name. The overall medians could hide a regression that affects only one zone.
@@ -45,8 +47,8 @@ impl Comparison {
         let is_missing = |figure: &&Figure| {
             current.estimate(figure.key).is_none() && baseline.estimate(figure.key).is_some()
         };
-        let missing =
-            COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned()).collect();
+        let figures = COMPARED.iter().filter(is_missing).map(|figure| figure.name.to_owned());
+        let missing = figures.chain(missing_zones(baseline, current)).collect();
         Comparison {
             titles,
             changes: compare(baseline, current),
@@ -102,8 +104,8 @@ impl Comparison {
 
     /// The verdict of a comparison with a baseline, or `None` if there is no objection. If the runs
     /// are too few to reveal any regression, the verdict is undecided, so that the benchmark does
-    /// not pass by default. It is also undecided if B lacks a figure of the baseline, or if a
-    /// regression in one zone is possible but not proven.
+    /// not pass by default. It is also undecided if B lacks a figure or a zone of the baseline, or
+    /// if a regression in one zone is possible but not proven.
     pub fn verdict(&self) -> Option<Verdict> {
         let cannot_compare = self.tolerance.is_some() && self.has_too_few_runs();
         if !self.regressions().is_empty() {
@@ -191,9 +193,19 @@ impl Comparison {
     }
 }
 
+/// Names the zones that held the leader in a run of `baseline`, but in no run of `current`. A
+/// regression in such a zone would go unnoticed.
+fn missing_zones(baseline: &Subject, current: &Subject) -> Vec<String> {
+    let [before, after] = [baseline, current].map(|subject| {
+        BTreeSet::from_iter(subject.runs.iter().filter_map(|run| run.leader_zone.clone()))
+    });
+    before.difference(&after).map(|zone| format!("the leader in {zone}")).collect()
+}
+
 /// Compares the runs that had the leader in the same zone, and names each change. The result is
-/// empty if `current` has only one zone, because the overall comparison covers that case. A zone
-/// that only one of the subjects has is not compared.
+/// empty if `current` has only one zone, because no other zone can then hide a regression in its
+/// overall medians. A zone that only one of the subjects has is not compared: see
+/// [`missing_zones`].
 fn changes_in_zones(baseline: &Subject, current: &Subject) -> Vec<(String, Change)> {
     let current_zones = current.by_zone();
     let mut changes = Vec::new();

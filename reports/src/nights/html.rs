@@ -6,7 +6,7 @@ use detsim_record::words::{counted, seconds};
 use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
-use super::news::{explanation, label, title};
+use super::news::{Label, explanation, title};
 use super::trends::{Colour, full_name, largest};
 use crate::cells;
 use crate::measured::show;
@@ -62,7 +62,7 @@ impl Report<'_> {
     fn failure(&self, history: &FailureHistory<'_>) -> Markup {
         let failure = history.failure;
         html! { article.finding.expected[!history.is_red] {
-            h2 { (label(history)) ": " span { (title(history)) } }
+            h2 { (Label::of(history).name()) ": " span { (title(history)) } }
             p.sentence { (prose(&explanation(history))) }
             p.what { (prose(&self.status(history))) }
             (command(&failure.command))

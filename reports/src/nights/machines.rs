@@ -4,7 +4,7 @@
 use detsim_results::nights::{failure_histories, test_title, verdict};
 
 use super::Report;
-use super::news::{label, title};
+use super::news::{Label, title};
 use crate::junit::CaseResult::{Failed, Passed, Skipped};
 use crate::junit::{self, Case};
 
@@ -26,7 +26,7 @@ impl Report<'_> {
         let seen = self
             .failures()
             .into_iter()
-            .map(|history| format!("{}: {}", label(&history), title(&history)));
+            .map(|history| format!("{}: {}", Label::of(&history).name(), title(&history)));
         let text = serde_json::json!({
             "night": self.tonight(),
             "verdict": verdict(self.nights),
@@ -76,7 +76,7 @@ impl Report<'_> {
         let mut text = String::new();
         for history in &self.failures() {
             let kind = if history.is_red { "error" } else { "warning" };
-            let title = escaped(&format!("{} ({})", title(history), label(history)));
+            let title = escaped(&format!("{} ({})", title(history), Label::of(history).name()));
             // In a property, GitHub also gives colons and commas a meaning.
             let title = title.replace(':', "%3A").replace(',', "%2C");
             let message =

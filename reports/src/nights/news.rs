@@ -29,17 +29,39 @@ pub(super) fn title(history: &FailureHistory<'_>) -> String {
     format!("{signature} in {}", test_title(test))
 }
 
-/// All results of [`label`], in the order in which the heading counts them.
-const LABELS: [&str; 5] = ["new", "recurring", "worse", "ongoing", "muted"];
+/// How one of tonight's failures relates to the earlier nightly runs and to the mutes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Label {
+    New,
+    Recurring,
+    Worse,
+    Ongoing,
+    Muted,
+}
 
-/// Classifies one of tonight's failures with one of the [`LABELS`].
-pub(super) fn label(history: &FailureHistory<'_>) -> &'static str {
-    match (history.status, history.lapse) {
-        _ if !history.is_red => "muted",
-        (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => "recurring",
-        (_, Some(Lapse::Further(_) | Lapse::Worse(..))) => "worse",
-        (FailureStatus::New, _) => "new",
-        _ => "ongoing",
+impl Label {
+    /// All labels, in the order in which the heading counts them.
+    const ALL: [Label; 5] =
+        [Label::New, Label::Recurring, Label::Worse, Label::Ongoing, Label::Muted];
+
+    pub fn of(history: &FailureHistory<'_>) -> Label {
+        match (history.status, history.lapse) {
+            _ if !history.is_red => Label::Muted,
+            (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => Label::Recurring,
+            (_, Some(Lapse::Further(_) | Lapse::Worse(..))) => Label::Worse,
+            (FailureStatus::New, _) => Label::New,
+            _ => Label::Ongoing,
+        }
+    }
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Label::New => "new",
+            Label::Recurring => "recurring",
+            Label::Worse => "worse",
+            Label::Ongoing => "ongoing",
+            Label::Muted => "muted",
+        }
     }
 }
 
@@ -92,10 +114,10 @@ impl<'a> Report<'a> {
     pub(super) fn outcome(&self) -> String {
         let failures = self.failures();
         let mut parts = Vec::from_iter(self.tonight().own_problems().map(str::to_owned));
-        for word in LABELS {
-            let count = failures.iter().filter(|history| label(history) == word).count();
+        for label in Label::ALL {
+            let count = failures.iter().filter(|history| Label::of(history) == label).count();
             if count > 0 {
-                parts.push(counted(count, &format!("{word} failures")));
+                parts.push(counted(count, &format!("{} failures", label.name())));
             }
         }
         if parts.is_empty() { "no failure".to_owned() } else { and(parts) }

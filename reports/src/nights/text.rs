@@ -6,7 +6,7 @@ use detsim_results::nights::test_title;
 use detsim_results::tally::HEADING;
 
 use super::Report;
-use super::news::{explanation, label, title};
+use super::news::{Label, explanation, title};
 use super::trends::{Colour, largest};
 use crate::cells;
 use crate::measured::show;
@@ -73,7 +73,7 @@ impl Report<'_> {
         let (red, muted): (Vec<_>, Vec<_>) =
             self.failures().into_iter().partition(|history| history.is_red);
         for history in &red {
-            let mut heading = format!("{} failure: {}", label(history), title(history));
+            let mut heading = format!("{} failure: {}", Label::of(history).name(), title(history));
             // Every label is a word in lowercase ASCII.
             heading[..1].make_ascii_uppercase();
             text += &format.list(&heading, &[explanation(history), self.status(history)]);

@@ -91,12 +91,11 @@ fn warm_up_end(run: &RunRecord) -> Time {
     run.history.load.begins.unwrap_or(Time::ZERO)
 }
 
-/// Whether a request that needs a quorum stalled or failed between the fault and the time `to`.
+/// Whether a request that needs a quorum stalled or failed between the fault and `recovered`.
 ///
 /// Requests to the failed members are ignored, unless all members failed. The normal latency is the
 /// higher of those before and after the fault, because the new quorum may be farther away.
-fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
-    let from = fault.at;
+fn is_interrupted(run: &RunRecord, fault: &Fault, recovered: Time) -> bool {
     let operations = &run.history.operations;
     // A period without a successful write has no usual latency, so only the other period counts.
     // If neither has one, every request that waited at all counts as stalled.
@@ -107,14 +106,16 @@ fn is_interrupted(run: &RunRecord, fault: &Fault, to: Time) -> bool {
             .at(P95)
             .unwrap_or(0)
     };
-    let usual = p95(&|write| write.completed < from).max(p95(&|write| write.invoked >= to));
+    let usual =
+        p95(&|write| write.completed < fault.at).max(p95(&|write| write.invoked >= recovered));
     let hits_all = fault.members.len() == run.history.members.len();
-    let pending =
-        operations.iter().filter(|request| request.invoked < to && request.completed > from);
+    let pending = operations
+        .iter()
+        .filter(|request| request.invoked < recovered && request.completed > fault.at);
     pending.filter(|request| request.call.is_linearizable()).any(|request| {
         let is_relevant = hits_all || !fault.members.contains(&request.member);
-        let waited = request.completed.min(to).0 - request.invoked.max(from).0;
-        let has_failed = request.completed <= to && !request.has_succeeded();
+        let waited = request.completed.min(recovered).0 - request.invoked.max(fault.at).0;
+        let has_failed = request.completed <= recovered && !request.has_succeeded();
         is_relevant && (waited > STALL_FACTOR * usual || has_failed)
     })
 }

@@ -7,7 +7,7 @@ use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
 use super::news::{Label, explanation, title};
-use super::trends::{Colour, full_name, largest};
+use super::trends::{Colour, full_name, largest_finite};
 use crate::cells;
 use crate::measured::show;
 use crate::render::html::{
@@ -103,7 +103,7 @@ impl Report<'_> {
     /// value stands for requests without an answer, and is counted in a note instead.
     fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
         let nights = self.recent();
-        let most = largest(values, 0.0);
+        let most = largest_finite(values, 0.0);
         let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
         let points = values.iter().zip(nights).enumerate().filter_map(|(index, (value, night))| {
             let value = value.filter(|number| number.is_finite())?;

@@ -7,7 +7,7 @@ use detsim_results::tally::HEADING;
 
 use super::Report;
 use super::news::{Label, explanation, title};
-use super::trends::{Colour, largest};
+use super::trends::{Colour, largest_finite};
 use crate::cells;
 use crate::measured::show;
 use crate::render::table::{Table, markdown_text};
@@ -168,7 +168,7 @@ impl Report<'_> {
 /// Draws a bar for each value, and a space for each missing one. Only zero gets the lowest bar.
 fn sparkline(values: &[Option<f64>]) -> String {
     const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-    let most = largest(values, 1.0);
+    let most = largest_finite(values, 1.0);
     // `most` maps to the last bar, at index 7. So does an infinite value, through `min`.
     let bar = |value: f64| BARS[(7.0 * value / most).ceil().min(7.0) as usize];
     values.iter().map(|value| value.map_or(' ', bar)).collect()

@@ -57,7 +57,7 @@ impl Colour {
 }
 
 /// The largest finite value of a series, or `floor` if that is larger.
-pub(super) fn largest(values: &[Option<f64>], floor: f64) -> f64 {
+pub(super) fn largest_finite(values: &[Option<f64>], floor: f64) -> f64 {
     values.iter().flatten().copied().filter(|value| value.is_finite()).fold(floor, f64::max)
 }
 

@@ -48,6 +48,7 @@ pub(super) fn sentences(subject: &Subject) -> Vec<String> {
     }
     sentences.extend(causes::placement(subject));
     sentences.extend(outage(subject));
+    // Compare the medians as they are printed, so that the reader can see the difference.
     if let Some(gets) = subject.median("get.p50_ns")
         && let Some(writes) = subject.median("write.p50_ns")
         && rounded(gets) > rounded(writes)

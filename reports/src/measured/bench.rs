@@ -53,6 +53,7 @@ fn expectations(subject: &Subject) -> Table {
         // A scenario forbids all errors with `< 0%`, which would read as impossible.
         let name = name.replace(" < 0%", " = 0");
         let broken = results.iter().filter(|(_, result)| !result.holds);
+        // Unlike `max_by_key`, this picks the lowest seed among equally bad results.
         let worst = broken.clone().min_by_key(|(_, result)| -result.badness);
         table.row(match worst {
             None => cells![name, Cell::from("held").class("verdict passed"), ""],

@@ -54,7 +54,8 @@ fn write_outage(run: &RunRecord, fault: &Fault) -> Option<u64> {
     if !is_interrupted(run, fault, recovered) {
         return Some(0);
     }
-    // `outages` also returns those after the recovery. Outages are ordered by their lengths.
+    // `outages` returns a list in time order, which continues after the recovery. `max` finds the
+    // longest outage, because `Outage` compares by length.
     let put_outages = outages(puts, &(fault.at..recovered));
     let longest = put_outages.iter().take_while(|outage| outage.from < recovered).max();
     Some(longest.map_or(0, |outage| outage.lasts.as_nanos() as u64))

@@ -40,7 +40,7 @@ pub struct Content {
     pub changes: u64,
     leases: u64,
     version: Option<String>,
-    /// The key prefixes, of which the one with the most keys comes first.
+    /// The [`PREFIXES_MAX`] prefixes with the most keys, in descending order.
     prefixes: Vec<(String, Sums)>,
 }
 
@@ -129,6 +129,7 @@ impl fmt::Display for Content {
 /// The first two path components of a key, such as `/registry/pods/`. A component counts only if a
 /// slash follows it, so the last one, which names the object, is never shown.
 fn prefix(key: &[u8]) -> &[u8] {
+    // A leading slash ends no component, so the search begins after it.
     let ends = (1..key.len()).filter(|at| key[*at] == b'/');
     ends.take(2).last().map_or(&[], |end| &key[..=end])
 }

@@ -343,8 +343,8 @@ pub struct Replay {
 }
 
 impl Row {
-    /// Whether the step's outage shows how the cluster behaves when it works as intended. It does
-    /// not if the step takes the cluster down on purpose, is undecided, or counts as failed.
+    /// Whether the step's outage counts towards the rehearsal's longest outage. It does not if the
+    /// step takes the cluster down on purpose, is undecided, or failed without being allowed to.
     fn has_comparable_outage(&self) -> bool {
         self.limit.is_some() && self.outcome <= Outcome::Warning
     }

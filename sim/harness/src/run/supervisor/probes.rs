@@ -4,7 +4,9 @@
 use std::time::Duration;
 
 use detsim_language::value::Settings;
-use detsim_record::{Call, MemberIndex, OpId, Outcome, Rule, Time, words};
+use detsim_record::{
+    Call, MemberIndex, OpId, Outcome, Rule, Time, is_linearizable_health_check, words,
+};
 
 use crate::cluster::member::Process;
 use crate::run::runner::Runner;
@@ -42,9 +44,7 @@ impl Probe {
         let time =
             |name, default_s| settings.duration(name).unwrap_or(Duration::from_secs(default_s));
         let path = settings.text("path").expect("the parser requires it").to_owned();
-        // By default, `/health` and `/readyz` make a linearizable read, whereas `/livez` does not.
-        let is_of_health = path.starts_with("/health") || path.starts_with("/readyz");
-        let needs_quorum = is_of_health && !path.contains("serializable=true");
+        let needs_quorum = is_linearizable_health_check(&path);
         Probe {
             path,
             is_startup: settings.has("startup"),
@@ -125,4 +125,22 @@ pub fn poll(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
     // The returned `Stop` is dropped, because the scenario continues with the restart.
     runner.unmet(Rule::ExpectProbe, what);
     true
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_language::value::Value;
+
+    use super::*;
+
+    #[test]
+    fn a_probe_of_the_metrics_port_passes_early_unless_it_needs_a_quorum() {
+        let passes_early = |path: &str| {
+            let path = Value::Text(path.to_owned());
+            Probe::of(&Settings::of([("path", path), ("metrics-port", Value::Switch)])).passes_early
+        };
+        assert!(passes_early("/livez"));
+        assert!(passes_early("/readyz?exclude=linearizable_read"));
+        assert!(!passes_early("/readyz"));
+    }
 }

@@ -85,7 +85,7 @@ pub fn reload(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop
 }
 
 /// Reads the manifest of etcd. The kubelet loads every file in the manifest directory that is not
-/// hidden, including backup copies, so two different manifests are an error.
+/// hidden, including backup copies, so two different manifests of etcd are an error.
 fn manifest(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -93,7 +93,16 @@ fn manifest(
 ) -> Result<Option<String>, Stop> {
     let directory = path.rsplit_once('/').map_or("", |(directory, _)| directory);
     let mut files = runner.sidecars()?.read_files(directory, member);
-    files.retain(|(path, text)| is_loaded(path) && text.contains("etcd"));
+    // Other manifests may mention etcd too, as the API server's does, so the reader decides about
+    // them. The search for the word only spares most files from being parsed at every poll. The
+    // file at `path` counts even if the reader refuses it, so that `apply` reports the reason.
+    let runs_etcd = |text: &str| {
+        let texts = BTreeMap::from([(path.to_owned(), text.to_owned())]);
+        runner.supervisors.read_launcher.is_some_and(|read| read(path, &texts).is_ok())
+    };
+    files.retain(|(file, text)| {
+        is_loaded(file) && text.contains("etcd") && (file == path || runs_etcd(text))
+    });
     files.dedup_by(|(_, one), (_, other)| one == other);
     if let [(one, _), (other, _), ..] = &files[..] {
         let what = format!(

@@ -99,6 +99,7 @@ pub fn begin(
     if let (Verb::Stop, Process::Stopping(next)) = (verb, &mut host.process) {
         *next = None;
     }
+    // Even a stop leaves the unit enabled, so the member starts again when its host boots.
     host.restart = Restart::AtBoot;
     let action = match verb {
         Verb::Stop => Action::Stop(targets),

@@ -300,6 +300,7 @@ impl Traffic {
     pub fn unsent(&self, now: Time) -> impl Iterator<Item = (Time, OpId)> {
         let slots = self.workloads.iter().flat_map(|active| &active.slots);
         // In a real-time world, the runner itself may be late with the arrivals of an open loop.
+        // Their offsets are not drawn yet, so each counts as due at the start of its interval.
         let late = self.workloads.iter().filter(|_| !self.is_settling).filter_map(move |active| {
             let mut arrivals = active.open_loop.as_ref()?.arrivals.clone();
             let last = active.slots.iter().find_map(|slot| slot.schedule.last)?;

@@ -318,7 +318,8 @@ impl Contender {
             (Step::Confirm, Some((Body::Range(reply), _))) => {
                 self.confirmed(reply.kvs.first(), config, stream);
             }
-            // A use that fails is not repeated. Only a failed fence ends the session.
+            // A use that fails is not repeated. It ends the session only if it shows that the
+            // contender has lost its key, by a failed fence or by the service's refusal.
             (Step::Hold { left }, _) => {
                 let is_stopped = matches!(body, Some((Body::Txn(reply), _)) if !reply.succeeded)
                     || matches!(outcome, Outcome::Fail(text) if text == ELECTION_NOT_LEADER);

@@ -151,8 +151,7 @@ impl WatchWorkload {
             config: WatcherConfig {
                 open: settings.span("open").expect("every parameter is set"),
                 slow_bytes_per_s: number("slow"),
-                // Settings hold a percentage in parts of 10,000. Fractions of a percent are lost.
-                whole_percent: number("whole") / 100,
+                whole_per_10k: number("whole"),
                 invalid_per_10k: number("invalid") as u32,
                 shared_per_10k: number("shared") as u32,
                 slow_shared_per_10k: number("slow-shared") as u32,

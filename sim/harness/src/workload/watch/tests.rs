@@ -70,6 +70,15 @@ fn every_kind_of_watch_occurs() {
 }
 
 #[test]
+fn a_fraction_of_a_percent_of_the_watches_can_start_at_the_first_revision() {
+    let parameters = [("whole", "0.9%"), ("rate", "1000/s"), ("open", "20ms"), ("watchers", "40")];
+    let history = play("watch", &parameters, 8_000, 0).history;
+    // Early watches can also reach revision 1 by starting around the newest revision.
+    let mut late = history.operations.iter().skip(2_000).filter_map(Operation::watch);
+    assert!(late.any(|watch| watch.start_revision == 1));
+}
+
+#[test]
 fn avoided_options_are_never_used() {
     let met = |avoid| {
         let history = play("watch", &[("avoid", avoid), ("invalid", "20%")], 3_000, 0).history;

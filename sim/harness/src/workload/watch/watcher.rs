@@ -29,8 +29,8 @@ pub struct WatcherConfig {
     pub open: (Duration, Duration),
     /// The read rate of a slow watch.
     pub slow_bytes_per_s: u64,
-    /// The share of new watches that start at revision 1, rounded down to whole percent.
-    pub whole_percent: u64,
+    /// The share of new watches that start at revision 1.
+    pub whole_per_10k: u64,
     /// The share of deliberately invalid watches.
     pub invalid_per_10k: u32,
     /// The share of fast watches on a shared stream.
@@ -65,13 +65,16 @@ enum Start {
 /// The weights of the starts other than `Beginning`.
 const STARTS: [(u64, Start); 3] = [(30, Start::Resumed), (25, Start::Now), (40, Start::Around)];
 
-/// The weights of all starts. `Beginning` gets `whole_percent`, and the others divide the rest of
-/// 100 among them, rounded down.
-fn starts(whole_percent: u64) -> [(u64, Start); 4] {
+/// The weights of all starts. `Beginning` gets `whole_per_10k`, and the others divide the rest of
+/// 10,000 among them. Their weights are rounded down to whole percent, so `Beginning` can be drawn
+/// slightly more often than its share. Another rounding would change how recorded plans replay.
+fn starts(whole_per_10k: u64) -> [(u64, Start); 4] {
     let all: u64 = STARTS.iter().map(|(weight, _)| weight).sum();
-    let left = 100_u64.saturating_sub(whole_percent);
-    let [resumed, now, around] = STARTS.map(|(weight, start)| (weight * left / all, start));
-    [resumed, now, around, (whole_percent, Start::Beginning)]
+    let left = 10_000_u64.saturating_sub(whole_per_10k);
+    let round_down = |per_10k: u64| per_10k - per_10k % 100;
+    let [resumed, now, around] =
+        STARTS.map(|(weight, start)| (round_down(weight * left / all), start));
+    [resumed, now, around, (whole_per_10k, Start::Beginning)]
 }
 
 /// A slot that watches.
@@ -153,7 +156,7 @@ impl Watcher {
             };
         }
         let newest = self.newest.max(1);
-        let start_revision = match stream.weigh(&starts(config.whole_percent)) {
+        let start_revision = match stream.weigh(&starts(config.whole_per_10k)) {
             Start::Resumed if self.delivered.is_some() => return self.resumed(),
             Start::Resumed | Start::Now => 0,
             Start::Around => {

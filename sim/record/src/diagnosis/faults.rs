@@ -177,15 +177,14 @@ fn main_fault<'a>(
 }
 
 /// The grade and the phrase of one of the `fault_events` of `event`, or `None` if it is no fault.
-/// A member that is up again by `now` is described as restarted.
+/// A member that has started again by `now` is described as restarted.
 fn grade<'a>(
     history: &History,
     event: &NemesisEvent,
     change: &'a FaultEvent,
     now: Time,
 ) -> Option<(Grade, FaultPhrase<'a>)> {
-    let is_back =
-        |member| history.facts().processes.starts(member).any(|at| (event.at..=now).contains(&at));
+    let is_back = |member| !history.facts().processes.is_down(member, event.at, now);
     let is_damaged = |member| {
         event
             .faults()

@@ -139,6 +139,16 @@ fn counts_include_the_findings_that_were_not_kept() {
 }
 
 #[test]
+fn a_member_that_is_killed_at_the_instant_of_its_start_has_not_restarted() {
+    let mut history = RecordBuilder::new(1);
+    history.starts(100, &[0], "start n1");
+    history.stops(100, &[0], "kill n1");
+    history.starts(300, &[0], "start n1");
+    let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
+    assert_eq!([200, 400].map(before), [" after n1 went down", " after n1 restarted"]);
+}
+
+#[test]
 fn only_earlier_faults_are_named() {
     let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");

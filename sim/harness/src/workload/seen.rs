@@ -47,30 +47,34 @@ impl Seen {
     pub fn learn(&mut self, call: &Call, outcome: &Outcome) {
         let Outcome::Ok(reply) = outcome else { return };
         match (call, &reply.body) {
-            (Call::Range(range), Body::Range(body)) => self.range(range, body),
-            (Call::Put(put), Body::Put { .. }) => self.put(put, reply.header.revision),
+            (Call::Range(range), Body::Range(body)) => self.learn_range(range, body),
+            (Call::Put(put), Body::Put { .. }) => self.learn_put(put, reply.header.revision),
             (Call::Txn(txn), Body::Txn(body)) => {
-                self.branch(txn.branch(body.succeeded), body);
+                self.learn_branch(txn.branch(body.succeeded), body);
             }
             _ => {}
         }
     }
 
-    fn branch(&mut self, ops: &[TxnOp], body: &TxnReply) {
+    fn learn_branch(&mut self, ops: &[TxnOp], body: &TxnReply) {
         for pair in ops.iter().zip(&body.responses) {
             match pair {
-                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => self.range(range, reply),
-                (TxnOp::Put(put), TxnOpReply::Put { revision, .. }) => self.put(put, *revision),
+                (TxnOp::Range(range), TxnOpReply::Range { reply, .. }) => {
+                    self.learn_range(range, reply);
+                }
+                (TxnOp::Put(put), TxnOpReply::Put { revision, .. }) => {
+                    self.learn_put(put, *revision);
+                }
                 _ => {}
             }
         }
     }
 
-    fn put(&mut self, put: &Put, modified: i64) {
+    fn learn_put(&mut self, put: &Put, modified: i64) {
         self.kvs.insert(put.key.clone(), Version { modified, value: put.value.clone() });
     }
 
-    fn range(&mut self, range: &Range, reply: &RangeReply) {
+    fn learn_range(&mut self, range: &Range, reply: &RangeReply) {
         if range.range_end.is_empty() {
             self.kvs.remove(&range.key);
         }

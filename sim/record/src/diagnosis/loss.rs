@@ -65,7 +65,8 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
         span.contains(&operation.completed)
             && operation.id != later.id
             && is_change(operation)
-            && (finding.is(Rule::RevisionDecreased) || clusters.contains(&cluster_id(operation)))
+            && (finding.is(Rule::RevisionDecreased)
+                || clusters.contains(&header_cluster_id(operation)))
             && operation.revision() > Some(kept)
     };
     let lost = history.operations.iter().filter(is_lost);
@@ -73,8 +74,9 @@ pub fn lost_writes(history: &History, finding: &Finding) -> Option<Lost> {
     Some(Lost { count: revisions.len() as u64, revision: *revisions.iter().max()? })
 }
 
-/// The ID of the cluster that answered an operation, if it succeeded.
-fn cluster_id(operation: &Operation) -> Option<u64> {
+/// The cluster ID in the header of an operation's reply; `None` if it has no reply. Unlike
+/// [`Operation::cluster_id`], this keeps the 0 of an empty header.
+fn header_cluster_id(operation: &Operation) -> Option<u64> {
     Some(operation.reply()?.header.cluster_id)
 }
 
@@ -82,9 +84,10 @@ fn cluster_id(operation: &Operation) -> Option<u64> {
 /// changes the cluster ID, but not the hosts.
 fn related_clusters(history: &History, answered: &Operation) -> BTreeSet<Option<u64>> {
     let all = history.operations.iter();
-    let in_cluster = all.clone().filter(|operation| cluster_id(operation) == cluster_id(answered));
+    let in_cluster =
+        all.clone().filter(|operation| header_cluster_id(operation) == header_cluster_id(answered));
     let hosts = BTreeSet::from_iter(in_cluster.map(|operation| operation.member));
-    all.filter(|operation| hosts.contains(&operation.member)).map(cluster_id).collect()
+    all.filter(|operation| hosts.contains(&operation.member)).map(header_cluster_id).collect()
 }
 
 /// Whether an operation was acknowledged as having changed keys.

@@ -262,7 +262,7 @@ impl Mixed {
 
     /// Adds a lease that may have been granted to `leases`, or removes one that may have been
     /// revoked or that the server did not find.
-    fn note_leases(&mut self, call: &Call, outcome: &Outcome) {
+    fn update_held_leases(&mut self, call: &Call, outcome: &Outcome) {
         let may_be_applied = !matches!(outcome, Outcome::Fail(_));
         let lost = match call {
             Call::LeaseGrant { id, .. } if may_be_applied && !self.leases.contains(id) => {
@@ -327,7 +327,7 @@ impl Workload for Mixed {
     ) {
         let call = &operation.call;
         self.anonymous_writes -= usize::from(is_anonymous(call));
-        self.note_leases(call, outcome);
+        self.update_held_leases(call, outcome);
         let state = &mut self.slots[slot];
         state.is_busy = false;
         state.unopposed = None;

@@ -105,6 +105,7 @@ impl Workload for Scraper {
         _: &Outcome,
         clients: &mut dyn Clients,
     ) {
+        // The interval counts from the invocation, so that slow responses do not stretch it.
         clients.wake(slot, scrape.invoked.after(SCRAPE_INTERVAL).max(clients.now()));
     }
 }

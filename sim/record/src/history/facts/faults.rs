@@ -26,8 +26,8 @@ pub struct LastingFault {
     pub felt_until: Time,
     /// The counts of the fault's effects; empty until it has ended.
     pub effect: Effect,
-    /// Whether a process or a tool was killed at the moment at which the fault ended, as at a crash
-    /// point.
+    /// Whether the nemesis event that ended the fault also ended a process or killed a tool, on any
+    /// host. That happens when a crash point is hit, for example.
     pub ended_in_crash: bool,
 }
 

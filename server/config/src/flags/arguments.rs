@@ -45,7 +45,7 @@ pub fn parse_arguments(
     };
     if let Some(word) = left_over {
         let word = if compat == CompatVersion::V3_5 { format!("'{word}'") } else { quote(word) };
-        return Err(ConfigError::new(FlagStage::Verify, format!("{word} is not a valid flag")));
+        return Err(format!("{word} is not a valid flag").into());
     }
     let version = pairs.iter().rfind(|(name, _)| name == "version");
     if version.is_some_and(|(_, value)| crate::value::parse_bool(value) == Some(true)) {

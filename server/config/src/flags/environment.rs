@@ -40,10 +40,8 @@ pub(super) fn add_from_environment(
             lines.push(line.with("environment-variable", format!("{name}={value}")));
             continue;
         };
-        store_flag(flag, value, &mut settings, &mut features).map_err(|cause| {
-            let text = format!("invalid value {} for {name}: {cause}", quote(value));
-            ConfigError::new(FlagStage::Verify, text)
-        })?;
+        store_flag(flag, value, &mut settings, &mut features)
+            .map_err(|cause| format!("invalid value {} for {name}: {cause}", quote(value)))?;
         // Like etcd, this logs every value, even that of `ETCD_DISCOVERY_PASSWORD`.
         let text = "recognized and used environment variable";
         let line = LogLine::info(text).with("variable-name", name.as_str());

@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json};
 
 use super::derived::Derived;
 use super::keys::{Effect, Key, Shape, file_keys};
-use super::{ConfigError, DefaultHost, Features, FlagStage, Settings, configure, find};
+use super::{ConfigError, DefaultHost, Features, Settings, configure, find};
 use crate::quote::quote;
 use crate::report::LogLine;
 use crate::value::{self, Value, ValueKind};
@@ -53,7 +53,7 @@ pub fn parse_file(
         let line = LogLine::warn("unrecognized key in the configuration file");
         lines.push(line.with("key", key).with("path", path));
     }
-    read.map_err(|text| ConfigError::new(FlagStage::Verify, text).in_file(path, &[]))?;
+    read.map_err(|text| ConfigError::unreadable(path, text))?;
     let entries: Vec<Entry<'_>> = reader.entries.into_values().collect();
     let error = match config(&entries, compat, default_host) {
         Ok(config) => return Ok(config),
@@ -146,10 +146,8 @@ fn config(
     }
     let mut features = Features::defaults(compat);
     for entry in entries {
-        store_entry(entry, compat, &mut settings, &mut features).map_err(|cause| {
-            let text = format!("{} is {}: {cause}", entry.key.path, entry.value);
-            ConfigError::new(FlagStage::Verify, text)
-        })?;
+        store_entry(entry, compat, &mut settings, &mut features)
+            .map_err(|cause| format!("{} is {}: {cause}", entry.key.path, entry.value))?;
     }
     let derived = Derived::of_file(&settings);
     configure(settings, features, derived, compat, default_host)

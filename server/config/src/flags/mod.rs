@@ -75,6 +75,13 @@ enum FlagStage {
     Shadowed,
 }
 
+/// A plain message is a failure of etcd's validation.
+impl<T: Into<String>> From<T> for ConfigError {
+    fn from(text: T) -> ConfigError {
+        ConfigError::new(FlagStage::Verify, text.into())
+    }
+}
+
 impl ConfigError {
     fn new(stage: FlagStage, text: String) -> ConfigError {
         // Go exits with 2 for a bad command line and for a panic.
@@ -84,7 +91,7 @@ impl ConfigError {
 
     /// A configuration file that cannot be read.
     pub fn unreadable(path: &str, text: String) -> ConfigError {
-        ConfigError::new(FlagStage::Verify, text).in_file(path, &[])
+        ConfigError::from(text).in_file(path, &[])
     }
 
     fn in_file(mut self, path: &str, keys: &[&str]) -> ConfigError {
@@ -149,7 +156,7 @@ pub fn parse_on(
     if compat > CompatVersion::V3_5 && settings.text("discovery-fallback") == "proxy" {
         let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                     \"proxy\"";
-        return Err(ConfigError::new(FlagStage::Verify, text.to_owned()));
+        return Err(text.into());
     }
     let derived = Derived::of_flags(&settings);
     configure(settings, features, derived, compat, default_host)
@@ -177,14 +184,11 @@ fn configure(
     compat: CompatVersion,
     default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
-    features
-        .apply_experimental_flags(&settings)
-        .map_err(|text| ConfigError::new(FlagStage::Verify, text))?;
+    features.apply_experimental_flags(&settings)?;
     if compat > CompatVersion::V3_5 {
         settings.store("feature-gates", Value::Text(features.to_string()));
     }
-    verify(&settings, &features, &derived, compat)
-        .map_err(|invalid| ConfigError::new(invalid.stage, invalid.text))?;
+    verify(&settings, &features, &derived, compat)?;
     derived.fill_in(&settings, default_host);
     start::clear_unused_certificates(&mut settings);
     let compaction = start::check_and_parse_compaction(&settings)

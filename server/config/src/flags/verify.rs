@@ -1,23 +1,11 @@
 //! Validation across flags, in etcd's order and with its messages. Source: contract-cluster.md,
 //! section 1.4, and each version's source code where they differ.
 
-use super::{Derived, Features, FlagStage, Settings, Tracing};
+use super::{ConfigError, Derived, Features, FlagStage, Settings, Tracing};
 use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
 use crate::quote::{duration, quote};
 use crate::rotation::Rotation;
 use crate::url::{Url, parse_ip};
-
-/// A validation error, with the way in which etcd reports it.
-pub(super) struct InvalidConfig {
-    pub stage: FlagStage,
-    pub text: String,
-}
-
-impl<T: Into<String>> From<T> for InvalidConfig {
-    fn from(text: T) -> InvalidConfig {
-        InvalidConfig { stage: FlagStage::Verify, text: text.into() }
-    }
-}
 
 /// The longest election timeout, in milliseconds.
 const ELECTION_MAX_MS: u64 = 50_000;
@@ -32,7 +20,7 @@ pub(super) fn verify(
     features: &Features,
     derived: &Derived,
     compat: CompatVersion,
-) -> Result<(), InvalidConfig> {
+) -> Result<(), ConfigError> {
     let unary_warning_flags =
         ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
     if compat == V3_6 && unary_warning_flags.iter().all(|name| settings.nanos(name) != 0) {
@@ -74,7 +62,7 @@ pub(super) fn verify(
     if clients.is_none() {
         let text =
             "--advertise-client-urls is required when --listen-client-urls is set explicitly";
-        return Err(InvalidConfig { stage: FlagStage::Unadvertised, text: text.to_owned() });
+        return Err(ConfigError::new(FlagStage::Unadvertised, text.to_owned()));
     }
     match settings.text("auto-compaction-mode") {
         "periodic" | "revision" => {}
@@ -94,7 +82,7 @@ pub(super) fn verify(
     Ok(())
 }
 
-fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), InvalidConfig> {
+fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), ConfigError> {
     match settings.text("logger") {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".into()),
@@ -125,7 +113,7 @@ fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), Inva
     let is_alias_of_warn = lower == "warning" && compat >= V3_7;
     if !levels.contains(&&*lower) && !is_alias_of_warn {
         let text = format!("unrecognized level: {}", quote(level));
-        return Err(InvalidConfig { stage: FlagStage::Panic, text });
+        return Err(ConfigError::new(FlagStage::Panic, text));
     }
     let format = settings.text("log-format");
     if compat > V3_5 && !["", "json", "console"].contains(&format) {

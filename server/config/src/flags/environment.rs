@@ -1,7 +1,7 @@
 //! Flags from the environment: `ETCD_` and the flag's name in capitals.
 //! Source: contract-cluster.md, section 1.1.
 
-use super::{ConfigError, Features, FlagStage, Settings, TABLE, store_flag};
+use super::{ConfigError, FlagStage, Settings, TABLE, store_flag};
 use crate::CompatVersion;
 use crate::quote::quote;
 use crate::report::LogLine;
@@ -20,9 +20,8 @@ pub(super) fn add_from_environment(
     pairs: &mut Vec<(String, String)>,
     lines: &mut Vec<LogLine>,
 ) -> Result<(), ConfigError> {
-    // These serve only to check each value, so that an error can name its variable.
+    // This serves only to check each value, so that an error can name its variable.
     let mut settings = Settings::defaults(compat);
-    let mut features = Features::defaults(compat);
     for (name, value) in environment.iter().filter(|(name, _)| name.starts_with(PREFIX)) {
         // Container images set it to the release that they contain.
         if name == "ETCD_VERSION" && !value.is_empty() {
@@ -40,7 +39,7 @@ pub(super) fn add_from_environment(
             lines.push(line.with("environment-variable", format!("{name}={value}")));
             continue;
         };
-        store_flag(flag, value, &mut settings, &mut features)
+        store_flag(flag, value, &mut settings)
             .map_err(|cause| format!("invalid value {} for {name}: {cause}", quote(value)))?;
         // Like etcd, this logs every value, even that of `ETCD_DISCOVERY_PASSWORD`.
         let text = "recognized and used environment variable";

@@ -2,7 +2,6 @@
 //! Source: contract-cluster.md, section 1.3.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::IpAddr;
 
 use super::settings::Settings;
@@ -71,10 +70,10 @@ pub(super) fn gate_replacing(flag: &str) -> Option<&'static str> {
 impl Config {
     /// The feature gates of the configured version, as (name, stage, enabled).
     pub fn feature_gates(&self) -> impl Iterator<Item = (&str, &str, bool)> {
-        GATES.iter().filter(|gate| gate.first <= self.compat).map(|gate| {
-            let is_on = gate.stage.is_on_by_default != self.flags.switched.contains(&gate.name);
-            (gate.name, gate.stage.name, is_on)
-        })
+        GATES
+            .iter()
+            .filter(|gate| gate.first <= self.compat)
+            .map(|gate| (gate.name, gate.stage.name, self.flags.has_feature(gate.name)))
     }
 
     /// The source address of connections to peers. With `SetMemberLocalAddr` it is the first
@@ -92,46 +91,31 @@ impl Config {
     }
 }
 
-/// Which features are on. Prints as the gates that were set, in the syntax of the flag.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Features {
-    compat: CompatVersion,
-    given: BTreeMap<&'static str, bool>,
-}
-
-impl fmt::Display for Features {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let pairs: Vec<String> =
-            self.given.iter().map(|(name, on)| format!("{name}={on}")).collect();
-        f.write_str(&pairs.join(","))
-    }
-}
-
-impl Features {
-    /// The defaults.
-    pub fn defaults(compat: CompatVersion) -> Features {
-        Features { compat, given: BTreeMap::new() }
-    }
-
+impl Settings {
     /// Whether a feature is on.
     ///
     /// # Panics
     ///
     /// If no etcd version has a gate of this name.
-    pub fn is_on(&self, name: &str) -> bool {
+    pub(super) fn has_feature(&self, name: &str) -> bool {
         let gate = GATES.iter().find(|gate| gate.name == name).expect("callers name known gates");
-        self.given.get(name).copied().unwrap_or(gate.stage.is_on_by_default)
+        self.gates.get(name).copied().unwrap_or(gate.stage.is_on_by_default)
     }
 
-    /// The gates that differ from their defaults.
-    pub(super) fn switched(&self) -> Vec<&'static str> {
-        let switched =
-            GATES.iter().filter(|gate| self.is_on(gate.name) != gate.stage.is_on_by_default);
-        switched.map(|gate| gate.name).collect()
+    /// Whether a gate differs from its default.
+    pub(super) fn is_switched(&self, name: &str) -> bool {
+        self.has_feature(name) != Settings::default().has_feature(name)
+    }
+
+    /// The gates that were set, in the syntax of the flag.
+    pub(super) fn gates_text(&self) -> String {
+        let pairs: Vec<String> =
+            self.gates.iter().map(|(name, on)| format!("{name}={on}")).collect();
+        pairs.join(",")
     }
 
     /// Applies one `--feature-gates` value. Repeated flags accumulate.
-    pub(super) fn set(&mut self, text: &str) -> Result<(), String> {
+    pub(super) fn set_gates(&mut self, text: &str) -> Result<(), String> {
         let mut requested = BTreeMap::new();
         for item in text.split(',').filter(|item| !item.is_empty()) {
             let Some((name, value)) = item.split_once('=') else {
@@ -148,13 +132,13 @@ impl Features {
         for (name, on) in requested {
             for gate in GATES.iter().filter(|gate| gate.first <= self.compat) {
                 if name == gate.name {
-                    self.given.insert(gate.name, on);
+                    self.gates.insert(gate.name, on);
                 } else if name == gate.stage.all {
-                    self.given.insert(gate.stage.all, on);
-                    self.given.entry(gate.name).or_insert(on);
+                    self.gates.insert(gate.stage.all, on);
+                    self.gates.entry(gate.name).or_insert(on);
                 }
             }
-            if !self.given.contains_key(name) {
+            if !self.gates.contains_key(name) {
                 return Err(format!("unrecognized feature gate: {name}"));
             }
         }
@@ -162,25 +146,24 @@ impl Features {
     }
 
     /// Applies the `experimental-` flags. Setting both a gate and its flag is an error.
-    pub(super) fn apply_experimental_flags(&mut self, settings: &Settings) -> Result<(), String> {
-        let gates = settings.text("feature-gates");
+    pub(super) fn apply_experimental_flags(&mut self) -> Result<(), String> {
         for Gate { name, forerunner, .. } in &GATES {
             let Some(forerunner) = forerunner else { continue };
             // 3.5 has no `--feature-gates`, so there even the flag's default applies.
-            if self.compat != V3_5 && !settings.is_explicit(forerunner) {
+            if self.compat != V3_5 && !self.is_explicit(forerunner) {
                 continue;
             }
-            let on = settings.is_on(forerunner);
+            let on = self.is_on(forerunner);
             // As in etcd, this searches text, so `LeaseCheckpoint` also matches
             // `LeaseCheckpointPersist`.
-            if gates.contains(name) {
-                let gate = format!("--feature-gates={name}={}", self.is_on(name));
+            if self.text("feature-gates").contains(name) {
+                let gate = format!("--feature-gates={name}={}", self.has_feature(name));
                 return Err(format!(
                     "cannot specify both flags: --{forerunner}={on} and {gate} at the same time, \
                      please just use {gate}"
                 ));
             }
-            self.given.insert(name, on);
+            self.gates.insert(name, on);
         }
         Ok(())
     }

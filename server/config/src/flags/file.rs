@@ -13,7 +13,7 @@ use serde_json::{Map, Value as Json};
 
 use super::derived::Derived;
 use super::keys::{Effect, Key, Shape, file_keys};
-use super::{ConfigError, DefaultHost, Features, Settings, configure, find};
+use super::{ConfigError, DefaultHost, Settings, configure, find};
 use crate::quote::quote;
 use crate::report::LogLine;
 use crate::value::{self, Value, ValueKind};
@@ -144,27 +144,21 @@ fn config(
         // Only the flag has a default mode. Without one, a retention in hours is ignored.
         settings.store("auto-compaction-mode", Value::Text(String::new()));
     }
-    let mut features = Features::defaults(compat);
     for entry in entries {
-        store_entry(entry, compat, &mut settings, &mut features)
+        store_entry(entry, &mut settings)
             .map_err(|cause| format!("{} is {}: {cause}", entry.key.path, entry.value))?;
     }
     let derived = Derived::of_file(&settings);
-    configure(settings, features, derived, compat, default_host)
+    configure(settings, derived, default_host)
 }
 
 /// Stores the value of a key. The error is only the cause.
-fn store_entry(
-    entry: &Entry<'_>,
-    compat: CompatVersion,
-    settings: &mut Settings,
-    features: &mut Features,
-) -> Result<(), String> {
+fn store_entry(entry: &Entry<'_>, settings: &mut Settings) -> Result<(), String> {
     let Entry { key, value, is_exact } = *entry;
     // Since 3.6, etcd lists the keys of this section to learn which peer flags are given. It fails
     // if the section is null, which is how YAML reads a section without keys.
     let is_null_peer_section = key.path == "peer-transport-security" && is_exact && value.is_null();
-    if is_null_peer_section && compat > CompatVersion::V3_5 {
+    if is_null_peer_section && settings.compat > CompatVersion::V3_5 {
         return Err("invalid peer-transport-security, expected a map".to_owned());
     }
     let name = match key.effect {
@@ -173,10 +167,10 @@ fn store_entry(
         Effect::Unsupported | Effect::Unused => return Ok(()),
     };
     // A setting without a flag is a list or a boolean. `convert` ignores the kind of a boolean.
-    let kind = find(name, compat).map_or(ValueKind::List, |flag| flag.kind);
+    let kind = find(name, settings.compat).map_or(ValueKind::List, |flag| flag.kind);
     if let Some(value) = convert(name, kind, key.shape, value)? {
         if let (ValueKind::Gates, Value::Text(text)) = (kind, &value) {
-            features.set(text)?;
+            settings.set_gates(text)?;
         }
         settings.store(name, value);
     }

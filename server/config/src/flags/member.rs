@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::{Derived, Features, Settings};
-use crate::{AutoCompaction, ClusterState, CompatVersion, Config};
+use super::{Derived, Settings};
+use crate::{AutoCompaction, ClusterState, Config};
 
 /// The largest message that gRPC can frame. A higher `--max-request-bytes` means the same.
 const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
@@ -12,23 +12,21 @@ const REQUEST_BYTES_MAX: u64 = u32::MAX as u64;
 /// of `start`.
 pub(super) fn config(
     settings: Settings,
-    features: &Features,
     derived: Derived,
     auto_compaction: AutoCompaction,
-    compat: CompatVersion,
 ) -> Config {
-    let mut config = Config { auto_compaction, compat, ..base_config(&settings, derived) };
+    let mut config =
+        Config { auto_compaction, compat: settings.compat, ..base_config(&settings, derived) };
     set_limits(&mut config, &settings);
     set_intervals(&mut config, &settings);
-    config.fast_lease_keep_alive = features.is_on("FastLeaseKeepAlive");
-    config.lease_checkpoint = features.is_on("LeaseCheckpoint");
-    config.lease_checkpoint_persist = features.is_on("LeaseCheckpointPersist");
-    config.initial_corrupt_check = features.is_on("InitialCorruptCheck");
-    config.compact_hash_check = features.is_on("CompactHashCheck");
-    config.stop_grpc_service_on_defrag = features.is_on("StopGRPCServiceOnDefrag");
-    config.set_member_local_addr = features.is_on("SetMemberLocalAddr");
+    config.fast_lease_keep_alive = settings.has_feature("FastLeaseKeepAlive");
+    config.lease_checkpoint = settings.has_feature("LeaseCheckpoint");
+    config.lease_checkpoint_persist = settings.has_feature("LeaseCheckpointPersist");
+    config.initial_corrupt_check = settings.has_feature("InitialCorruptCheck");
+    config.compact_hash_check = settings.has_feature("CompactHashCheck");
+    config.stop_grpc_service_on_defrag = settings.has_feature("StopGRPCServiceOnDefrag");
+    config.set_member_local_addr = settings.has_feature("SetMemberLocalAddr");
     config.flags = settings;
-    config.flags.switched = features.switched();
     config
 }
 

@@ -27,7 +27,6 @@ use std::net::IpAddr;
 use thiserror::Error;
 
 pub use arguments::{Command, parse_arguments};
-pub use features::Features;
 pub use file::parse_file;
 pub use keys::{Effect, Key, Shape, file_keys};
 pub use settings::{Settings, find};
@@ -152,48 +151,42 @@ pub fn parse_on(
     default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
     let compat = compat_version(flags)?;
-    let (settings, features) = read_all(flags, compat)?;
+    let settings = read_all(flags, compat)?;
     if compat > CompatVersion::V3_5 && settings.text("discovery-fallback") == "proxy" {
         let text = "v2 proxy is deprecated, and --discovery-fallback can't be configured as \
                     \"proxy\"";
         return Err(text.into());
     }
     let derived = Derived::of_flags(&settings);
-    configure(settings, features, derived, compat, default_host)
+    configure(settings, derived, default_host)
 }
 
 /// Parses the values of flags. The first invalid one is the error.
-fn read_all(
-    flags: &[(String, String)],
-    compat: CompatVersion,
-) -> Result<(Settings, Features), ConfigError> {
+fn read_all(flags: &[(String, String)], compat: CompatVersion) -> Result<Settings, ConfigError> {
     let mut settings = Settings::defaults(compat);
-    let mut features = Features::defaults(compat);
     for (name, text) in flags {
-        read_flag(name, text, compat, &mut settings, &mut features)
+        read_flag(name, text, &mut settings)
             .map_err(|text| ConfigError::new(FlagStage::Parse, text))?;
     }
-    Ok((settings, features))
+    Ok(settings)
 }
 
 /// Verifies settings of any source and builds the configuration.
 fn configure(
     mut settings: Settings,
-    mut features: Features,
     mut derived: Derived,
-    compat: CompatVersion,
     default_host: DefaultHost,
 ) -> Result<Config, ConfigError> {
-    features.apply_experimental_flags(&settings)?;
-    if compat > CompatVersion::V3_5 {
-        settings.store("feature-gates", Value::Text(features.to_string()));
+    settings.apply_experimental_flags()?;
+    if settings.compat > CompatVersion::V3_5 {
+        settings.store("feature-gates", Value::Text(settings.gates_text()));
     }
-    verify(&settings, &features, &derived, compat)?;
+    verify(&settings, &derived)?;
     derived.fill_in(&settings, default_host);
     start::clear_unused_certificates(&mut settings);
     let compaction = start::check_and_parse_compaction(&settings)
         .map_err(|text| ConfigError::new(FlagStage::Start, text))?;
-    Ok(member::config(settings, &features, derived, compaction, compat))
+    Ok(member::config(settings, derived, compaction))
 }
 
 /// The etcd version whose flags apply. The last `compat-version` wins.
@@ -210,26 +203,15 @@ fn compat_version(flags: &[(String, String)]) -> Result<CompatVersion, ConfigErr
 }
 
 /// Parses and stores a flag by its name. The error is the whole message of Go's `flag` package.
-fn read_flag(
-    name: &str,
-    text: &str,
-    compat: CompatVersion,
-    settings: &mut Settings,
-    features: &mut Features,
-) -> Result<(), String> {
-    let flag = find(name, compat);
+fn read_flag(name: &str, text: &str, settings: &mut Settings) -> Result<(), String> {
+    let flag = find(name, settings.compat);
     let flag = flag.ok_or_else(|| format!("flag provided but not defined: -{name}"))?;
-    store_flag(flag, text, settings, features)
+    store_flag(flag, text, settings)
         .map_err(|cause| invalid_value_message(name, flag.kind, text, &cause))
 }
 
 /// Parses and stores a flag's value. The error is only the cause, without the flag's name.
-fn store_flag(
-    flag: &Flag,
-    text: &str,
-    settings: &mut Settings,
-    features: &mut Features,
-) -> Result<(), String> {
+fn store_flag(flag: &Flag, text: &str, settings: &mut Settings) -> Result<(), String> {
     // `main` converts arguments and variables lossily, so U+FFFD marks bytes that were not UTF-8.
     // A value that really contains U+FFFD looks the same, and is refused too.
     if text.contains(char::REPLACEMENT_CHARACTER) {
@@ -238,8 +220,8 @@ fn store_flag(
     let is_listed = |name| settings.list(name).iter().any(|url| url == text);
     let value = match flag.kind {
         ValueKind::Gates => {
-            features.set(text)?;
-            Some(Value::Text(features.to_string()))
+            settings.set_gates(text)?;
+            Some(Value::Text(settings.gates_text()))
         }
         // As in etcd, a new value replaces the list, unless it is a single URL that the list
         // already contains.

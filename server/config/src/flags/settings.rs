@@ -12,10 +12,12 @@ use crate::value::{Value, ValueKind, parse};
 /// flag has another type. The getters of numbers also panic if this version lacks the flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Settings {
+    /// The etcd version whose flags these are.
+    pub(super) compat: CompatVersion,
     values: BTreeMap<&'static str, Value>,
     explicit: BTreeSet<&'static str>,
-    /// The feature gates that differ from their defaults.
-    pub(super) switched: Vec<&'static str>,
+    /// The feature gates that were set.
+    pub(super) gates: BTreeMap<&'static str, bool>,
 }
 
 /// Looks up a flag of the given etcd version.
@@ -39,7 +41,7 @@ impl Settings {
             };
             values.insert(flag.name, value);
         }
-        Settings { values, ..Settings::default() }
+        Settings { compat, values, ..Settings::default() }
     }
 
     /// Marks a flag as explicitly set.

@@ -30,7 +30,7 @@ impl Config {
             IGNORED.contains(&flag.trim_start_matches("experimental-"))
                 || self.flags.get(flag).is_none()
         };
-        let gates = IGNORED_GATES.into_iter().filter(|gate| self.flags.switched.contains(gate));
+        let gates = IGNORED_GATES.into_iter().filter(|gate| self.flags.is_switched(gate));
         self.flags.explicit().filter(is_idle).chain(gates)
     }
 

@@ -1,7 +1,7 @@
 //! Validation across flags, in etcd's order and with its messages. Source: contract-cluster.md,
 //! section 1.4, and each version's source code where they differ.
 
-use super::{ConfigError, Derived, Features, FlagStage, Settings, Tracing};
+use super::{ConfigError, Derived, FlagStage, Settings, Tracing};
 use crate::CompatVersion::{self, V3_5, V3_6, V3_7};
 use crate::quote::{duration, quote};
 use crate::rotation::Rotation;
@@ -15,12 +15,8 @@ const ELECTION_HEARTBEATS_MIN: u64 = 5;
 
 /// Verifies all settings. In `derived`, the defaults that other flags rule out must be cleared, and
 /// nothing must be filled in yet.
-pub(super) fn verify(
-    settings: &Settings,
-    features: &Features,
-    derived: &Derived,
-    compat: CompatVersion,
-) -> Result<(), ConfigError> {
+pub(super) fn verify(settings: &Settings, derived: &Derived) -> Result<(), ConfigError> {
+    let compat = settings.compat;
     let unary_warning_flags =
         ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
     if compat == V3_6 && unary_warning_flags.iter().all(|name| settings.nanos(name) != 0) {
@@ -40,7 +36,7 @@ pub(super) fn verify(
             .into());
         }
     }
-    verify_logging(settings, compat)?;
+    verify_logging(settings)?;
     for name in
         ["listen-peer-urls", "listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]
     {
@@ -57,7 +53,7 @@ pub(super) fn verify(
     };
     let clients = derived.advertise_client_urls.as_deref();
     verify_reachable("advertise-client-urls", form, clients.unwrap_or(&[]), compat)?;
-    verify_bootstrap(settings, &derived.initial_cluster, compat)?;
+    verify_bootstrap(settings, &derived.initial_cluster)?;
     verify_timing(settings)?;
     if clients.is_none() {
         let text =
@@ -74,7 +70,7 @@ pub(super) fn verify(
     if compat > V3_5 {
         verify_tracing(settings)?;
     }
-    verify_checkpoints_and_hash_checks(settings, features, compat)?;
+    verify_checkpoints_and_hash_checks(settings)?;
     verify_tls(settings)?;
     if compat == V3_5 {
         verify_tracing(settings)?;
@@ -82,7 +78,7 @@ pub(super) fn verify(
     Ok(())
 }
 
-fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), ConfigError> {
+fn verify_logging(settings: &Settings) -> Result<(), ConfigError> {
     match settings.text("logger") {
         "zap" => {}
         "capnslog" => return Err("--logger=capnslog is removed in v3.5".into()),
@@ -110,13 +106,13 @@ fn verify_logging(settings: &Settings, compat: CompatVersion) -> Result<(), Conf
     let level = settings.text("log-level");
     let levels = ["", "debug", "info", "warn", "error", "dpanic", "panic", "fatal"];
     let lower = level.to_ascii_lowercase();
-    let is_alias_of_warn = lower == "warning" && compat >= V3_7;
+    let is_alias_of_warn = lower == "warning" && settings.compat >= V3_7;
     if !levels.contains(&&*lower) && !is_alias_of_warn {
         let text = format!("unrecognized level: {}", quote(level));
         return Err(ConfigError::new(FlagStage::Panic, text));
     }
     let format = settings.text("log-format");
-    if compat > V3_5 && !["", "json", "console"].contains(&format) {
+    if settings.compat > V3_5 && !["", "json", "console"].contains(&format) {
         return Err(format!("unknown log format: {format}, supported values json, console").into());
     }
     Ok(())
@@ -173,11 +169,7 @@ fn host_port(url: &Url) -> Result<(&str, &str), String> {
     url.host_port().ok_or_else(missing)
 }
 
-fn verify_bootstrap(
-    settings: &Settings,
-    initial_cluster: &str,
-    compat: CompatVersion,
-) -> Result<(), String> {
+fn verify_bootstrap(settings: &Settings, initial_cluster: &str) -> Result<(), String> {
     let endpoints = settings.list("discovery-endpoints");
     let ways = [
         !settings.text("discovery").is_empty(),
@@ -186,7 +178,7 @@ fn verify_bootstrap(
         !endpoints.is_empty(),
     ];
     if ways.into_iter().filter(|is_used| *is_used).count() > 1 {
-        let choice = match compat {
+        let choice = match settings.compat {
             V3_5 => "\"initial-cluster\", \"discovery\" or \"discovery-srv\"",
             V3_6 => {
                 "\"initial-cluster\", \"discovery\", \"discovery-endpoints\" or \"discovery-srv\""
@@ -250,13 +242,9 @@ fn verify_tracing(settings: &Settings) -> Result<(), String> {
     Err(format!("distributed tracing configurition is not valid: ({why})"))
 }
 
-fn verify_checkpoints_and_hash_checks(
-    settings: &Settings,
-    features: &Features,
-    compat: CompatVersion,
-) -> Result<(), String> {
-    if features.is_on("LeaseCheckpointPersist") && !features.is_on("LeaseCheckpoint") {
-        return Err(match compat {
+fn verify_checkpoints_and_hash_checks(settings: &Settings) -> Result<(), String> {
+    if settings.has_feature("LeaseCheckpointPersist") && !settings.has_feature("LeaseCheckpoint") {
+        return Err(match settings.compat {
             V3_5 => {
                 "setting experimental-enable-lease-checkpoint-persist requires \
                  experimental-enable-lease-checkpoint"

@@ -111,7 +111,7 @@ fn set_limits(config: &mut Config, settings: &Settings) {
 
 /// Sets the intervals of periodic tasks.
 fn set_intervals(config: &mut Config, settings: &Settings) {
-    let span = |name| non_negative(settings.nanos(settings.effective_flag(name)));
+    let span = |name| settings.duration(settings.effective_flag(name));
     // Zero keeps the default.
     for (name, interval) in [
         ("watch-progress-notify-interval", &mut config.watch_progress_notify_interval),
@@ -133,12 +133,7 @@ fn set_intervals(config: &mut Config, settings: &Settings) {
     // neither flag.
     for name in ["warning-unary-request-duration", "experimental-warning-unary-request-duration"] {
         if settings.get(name).is_some() && settings.nanos(name) != 0 {
-            config.warning_unary_request_duration = non_negative(settings.nanos(name));
+            config.warning_unary_request_duration = settings.duration(name);
         }
     }
-}
-
-/// Clamps a negative duration to zero.
-fn non_negative(nanos: i64) -> Duration {
-    Duration::from_nanos(nanos.max(0).unsigned_abs())
 }

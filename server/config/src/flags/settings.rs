@@ -1,6 +1,7 @@
 //! A server's flag values, explicit or default.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::table::{Flag, TABLE};
 use crate::CompatVersion;
@@ -118,6 +119,11 @@ impl Settings {
             Some(Value::Duration(nanos)) => *nanos,
             other => panic!("flag {name} is not a duration: {other:?}"),
         }
+    }
+
+    /// The value of a duration, or zero if it is negative.
+    pub fn duration(&self, name: &str) -> Duration {
+        Duration::from_nanos(self.nanos(name).max(0).unsigned_abs())
     }
 
     /// Chooses between a flag and its `experimental-` predecessor. The predecessor wins if it was

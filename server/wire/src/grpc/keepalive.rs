@@ -21,10 +21,7 @@ pub struct KeepAlive {
 impl KeepAlive {
     /// Reads the server's flags. Setting either one to zero disables keepalive.
     pub(super) fn of(flags: &Settings) -> Option<KeepAlive> {
-        let span = |name| match flags.nanos(name) {
-            ..=0 => None,
-            nanos => Some(Duration::from_nanos(nanos.unsigned_abs())),
-        };
+        let span = |name| Some(flags.duration(name)).filter(|span| !span.is_zero());
         Some(KeepAlive {
             interval: span("grpc-keepalive-interval")?.max(INTERVAL_MIN),
             timeout: span("grpc-keepalive-timeout")?,

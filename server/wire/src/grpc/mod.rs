@@ -132,9 +132,9 @@ impl GrpcSettings {
                 0 => STREAMS_MAX,
                 streams => streams.min(STREAMS_MAX.into()) as u32,
             },
-            pings_apart: match flags.nanos("grpc-keepalive-min-time") {
-                ..=0 => DEFAULT_PINGS_APART,
-                nanos => Duration::from_nanos(nanos.unsigned_abs()),
+            pings_apart: match flags.duration("grpc-keepalive-min-time") {
+                Duration::ZERO => DEFAULT_PINGS_APART,
+                time => time,
             },
             keep_alive: KeepAlive::of(flags),
             has_traces: Tracing::of(flags).is_some() || flags.text("metrics") == "extensive",

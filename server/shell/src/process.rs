@@ -223,7 +223,7 @@ impl Process {
         address: Option<SocketAddr>,
     ) {
         // The connection counts as plain until `secure` tells the node otherwise.
-        let number = self.node.accept(port, false);
+        let number = self.node.accept(port);
         if let Some(address) = address {
             self.node.set_address(number, address);
         }

@@ -1,5 +1,6 @@
 //! A connection on the client port, in either protocol: gRPC, or HTTP with JSON.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::BytesMut;
@@ -50,6 +51,8 @@ enum Protocol {
 #[derive(Debug)]
 pub struct ClientConnection {
     number: u32,
+    /// The client's address, for traces and the log.
+    pub(crate) address: Option<SocketAddr>,
     settings: ClientSettings,
     role: PortRole,
     is_secure: bool,
@@ -74,6 +77,7 @@ impl ClientConnection {
     ) -> ClientConnection {
         ClientConnection {
             number,
+            address: None,
             settings,
             role,
             is_secure,

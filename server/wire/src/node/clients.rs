@@ -6,15 +6,15 @@ use std::net::SocketAddr;
 use bytes::BytesMut;
 use detcd::api::{CallError, Response};
 use detcd::config::Config;
-use detcd::id::{CallId, RequestId, StreamId};
+use detcd::id::RequestId;
 use detcd::member::Member;
-use detcd::member::io::{Input, PeerResult, StreamItem};
+use detcd::member::io::Input;
 use detcd::time::Monotonic;
 
 use super::metrics::Metrics;
 use super::slow::SlowCall;
 use super::timers::Timers;
-use crate::client::{self, ClientConnection, ClientSettings, MetricsRequest, PortRole};
+use crate::client::{self, ClientConnection, ClientSettings, PortRole};
 use crate::grpc::{Broadcasts, CallLog, Handled, Health, LargeResponses, Traced};
 use crate::ids;
 
@@ -26,14 +26,14 @@ pub struct Clients {
     authenticates_by_name: bool,
     health: Health,
     clients: BTreeMap<u32, ClientConnection>,
+    /// The number of the newest connection.
+    pub last_number: u32,
     /// Connections that may have output.
     pub touched: BTreeSet<u32>,
     /// Timers for deadlines and keepalive.
     timers: Timers,
     /// Responses that are measured or freed over several steps, so that no step takes long.
     large: LargeResponses,
-    /// Client addresses, for traces and the log.
-    addresses: BTreeMap<u32, SocketAddr>,
     /// Trace data of finished calls.
     pub traced: Vec<EndedCall>,
     /// Slow calls that are yet to be logged.
@@ -58,20 +58,24 @@ impl Clients {
             authenticates_by_name: config.flags.is_on("client-cert-auth"),
             health: Health::Serving,
             clients: BTreeMap::new(),
+            last_number: ids::CONNECTIONS,
             touched: BTreeSet::new(),
             timers: Timers::default(),
             large: LargeResponses::new(config.step_keys_max),
-            addresses: BTreeMap::new(),
             traced: Vec::new(),
             slow: Vec::new(),
         }
     }
 
-    /// Adds an accepted connection.
-    pub fn accept(&mut self, number: u32, role: PortRole, is_secure: bool) {
+    /// Adds an accepted connection and returns its number.
+    pub fn accept(&mut self, role: PortRole) -> u32 {
+        let is_taken = |number| self.clients.contains_key(&number);
+        let number = ids::next_connection(&mut self.last_number, is_taken);
+        let is_secure = false;
         let mut client = ClientConnection::new(number, self.settings.clone(), role, is_secure);
         client.set_health(self.health);
         self.clients.insert(number, client);
+        number
     }
 
     /// Sets what the gRPC health service reports on all connections.
@@ -86,45 +90,24 @@ impl Clients {
         }
     }
 
-    /// Records a client's address.
-    pub fn set_address(&mut self, number: u32, address: SocketAddr) {
-        self.addresses.insert(number, address);
-    }
-
     /// The number of connections.
     pub fn count(&self) -> usize {
         self.clients.len()
     }
 
-    /// Whether `number` is a client connection.
-    pub fn has(&self, number: u32) -> bool {
-        self.clients.contains_key(&number)
+    /// A client's connection.
+    pub fn get(&self, number: u32) -> Option<&ClientConnection> {
+        self.clients.get(&number)
     }
 
-    /// Whether more is to be read from a client.
-    pub fn wants_read(&mut self, number: u32) -> bool {
-        let client = self.clients.get_mut(&number);
-        client.is_some_and(ClientConnection::wants_read)
+    /// A client's connection. It is not added to `touched`.
+    pub fn get_mut(&mut self, number: u32) -> Option<&mut ClientConnection> {
+        self.clients.get_mut(&number)
     }
 
     /// Whether the name in a client's certificate is still needed for authentication.
     pub fn needs_common_name(&self, number: u32) -> bool {
-        self.authenticates_by_name
-            && self.clients.get(&number).is_some_and(ClientConnection::is_undetected)
-    }
-
-    /// Records that a client uses TLS.
-    pub fn secured(&mut self, number: u32) {
-        if let Some(client) = self.clients.get_mut(&number) {
-            client.secured();
-        }
-    }
-
-    /// Records the name in a client's certificate.
-    pub fn certified(&mut self, number: u32, name: String) {
-        if let Some(client) = self.clients.get_mut(&number) {
-            client.certified(name);
-        }
+        self.authenticates_by_name && self.get(number).is_some_and(ClientConnection::is_undetected)
     }
 
     /// Updates the access rules that depend on the member's state.
@@ -185,19 +168,8 @@ impl Clients {
     ) -> Option<&mut Vec<u8>> {
         let client = self.clients.get_mut(&number).filter(|client| !client.is_timed_out())?;
         client.drained(now, inputs);
-        let address = || self.addresses.get(&number).copied();
-        drain_calls(client, address, now, metrics, &mut self.traced, &mut self.slow);
+        drain_calls(client, now, metrics, &mut self.traced, &mut self.slow);
         Some(client.output())
-    }
-
-    /// See `ClientConnection::is_encoding`.
-    pub fn is_encoding(&self, number: u32) -> bool {
-        self.clients.get(&number).is_some_and(ClientConnection::is_encoding)
-    }
-
-    /// Whether a connection is to be closed once all is written.
-    pub fn is_over(&self, number: u32) -> bool {
-        self.clients.get(&number).is_some_and(ClientConnection::is_over)
     }
 
     /// Removes a closed connection and cancels its calls.
@@ -211,8 +183,7 @@ impl Clients {
         self.timers.unset(number);
         if let Some(mut client) = self.clients.remove(&number) {
             client.close(inputs);
-            let address = self.addresses.remove(&number);
-            drain_calls(&mut client, || address, now, metrics, &mut self.traced, &mut self.slow);
+            drain_calls(&mut client, now, metrics, &mut self.traced, &mut self.slow);
             metrics.collect(client.tally());
         }
     }
@@ -224,29 +195,8 @@ impl Clients {
         }
     }
 
-    /// Returns a client's pending metrics request, only once.
-    pub fn take_metrics_request(&mut self, number: u32) -> Option<MetricsRequest> {
-        self.clients.get_mut(&number)?.take_metrics_request()
-    }
-
-    /// Answers a client's profile request with a profile or an error.
-    pub fn profiled(&mut self, number: u32, profile: &Result<Vec<u8>, String>) {
-        if let Some(client) = self.clients.get_mut(&number) {
-            client.profiled(profile);
-            self.touched.insert(number);
-        }
-    }
-
-    /// Answers a client's metrics request. The connection is not added to `touched`, because the
-    /// host calls this just before it writes the connection's output.
-    pub fn provide_metrics(&mut self, number: u32, text: &str) {
-        if let Some(client) = self.clients.get_mut(&number) {
-            client.provide_metrics(text);
-        }
-    }
-
     /// The connection that an id belongs to, if it is still open. It is added to `touched`.
-    fn touch_client_of(&mut self, id: u64) -> Option<&mut ClientConnection> {
+    pub fn touch_client_of(&mut self, id: u64) -> Option<&mut ClientConnection> {
         let (number, _) = ids::split(id);
         let client = self.clients.get_mut(&number)?;
         self.touched.insert(number);
@@ -273,20 +223,6 @@ impl Clients {
         }
     }
 
-    /// Answers a client request that is served as a peer call (`/version`).
-    pub fn peer_answer(&mut self, id: CallId, result: &PeerResult) {
-        if let Some(client) = self.touch_client_of(id.0) {
-            client.peer_answer(id, result);
-        }
-    }
-
-    /// Sends a message on a stream.
-    pub fn item(&mut self, id: StreamId, item: StreamItem, bytes: u64, inputs: &mut Vec<Input>) {
-        if let Some(client) = self.touch_client_of(id.0) {
-            client.item(id, item, bytes, inputs);
-        }
-    }
-
     /// Sends the same events on several streams.
     pub fn broadcast(&mut self, broadcasts: &mut Broadcasts, inputs: &mut Vec<Input>) {
         let (recipients, mut shared) = broadcasts.take();
@@ -294,13 +230,6 @@ impl Clients {
             if let Some(client) = self.touch_client_of(to.stream.0) {
                 client.shared_items(to, &mut shared, inputs);
             }
-        }
-    }
-
-    /// Ends a stream.
-    pub fn stream_end(&mut self, id: StreamId, result: &Result<(), CallError>) {
-        if let Some(client) = self.touch_client_of(id.0) {
-            client.stream_end(id, result);
         }
     }
 
@@ -314,10 +243,9 @@ impl Clients {
 }
 
 /// Takes a connection's health checks and calls, counts them in `metrics`, and appends the traced
-/// and the slow calls to `traces` and `slow`. `address` is lazy because most calls are neither.
+/// and the slow calls to `traces` and `slow`.
 fn drain_calls(
     client: &mut ClientConnection,
-    address: impl Fn() -> Option<SocketAddr>,
     now: Monotonic,
     metrics: &mut Metrics,
     traces: &mut Vec<EndedCall>,
@@ -336,9 +264,9 @@ fn drain_calls(
     }
     for (handled, traced) in client.take_traced() {
         metrics.record_latency(handled.path, now.since(traced.began_at));
-        traces.push(EndedCall { handled, traced, ended_at: now, client: address() });
+        traces.push(EndedCall { handled, traced, ended_at: now, client: client.address });
     }
     for call in client.take_slow(now) {
-        slow.push(SlowCall { call, ended_at: now, client: address() });
+        slow.push(SlowCall { call, ended_at: now, client: client.address });
     }
 }

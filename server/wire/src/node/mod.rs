@@ -30,8 +30,7 @@ pub use self::metrics::{Histogram, Page};
 use self::peers::PeerContext;
 pub use self::peers::{EOF, PEER_KEEP_ALIVE, PeerConnections, UNREADABLE};
 pub use self::transport::Wire;
-use crate::client::{MetricsRequest, PortRole};
-use crate::ids;
+use crate::client::{ClientConnection, MetricsRequest, PortRole};
 
 /// The kind of a listening port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,33 +80,29 @@ impl Node {
     }
 
     /// Adds an accepted connection and returns its number.
-    pub fn accept(&mut self, port: Port, is_secure: bool) -> u32 {
+    pub fn accept(&mut self, port: Port) -> u32 {
         match port {
             Port::Peers => {
                 let number = self.wire.peers.next_number();
                 self.wire.peers.accept(number);
                 number
             }
-            Port::Clients(role) => {
-                let number = ids::next_connection(&mut self.wire.last_client, |number| {
-                    self.wire.clients.has(number)
-                });
-                self.wire.clients.accept(number, role, is_secure);
-                number
-            }
+            Port::Clients(role) => self.wire.clients.accept(role),
         }
     }
 
     /// Records a client's address, for traces and the log of slow requests.
     pub fn set_address(&mut self, connection: u32, address: SocketAddr) {
-        if self.is_client(connection) {
-            self.wire.clients.set_address(connection, address);
+        if let Some(client) = self.wire.clients.get_mut(connection) {
+            client.address = Some(address);
         }
     }
 
     /// Records that an accepted connection has turned out to use TLS. Precedes `receive`.
     pub fn secured(&mut self, connection: u32) {
-        self.wire.clients.secured(connection);
+        if let Some(client) = self.wire.clients.get_mut(connection) {
+            client.secured();
+        }
     }
 
     /// Whether the client's certificate name must be passed to `certified` before `receive`.
@@ -117,12 +112,14 @@ impl Node {
 
     /// Records the name in a client's certificate.
     pub fn certified(&mut self, connection: u32, name: String) {
-        self.wire.clients.certified(connection, name);
+        if let Some(client) = self.wire.clients.get_mut(connection) {
+            client.certified(name);
+        }
     }
 
     /// Whether more is to be read from a connection now.
     pub fn wants_read(&mut self, connection: u32) -> bool {
-        self.wire.clients.wants_read(connection)
+        self.wire.clients.get_mut(connection).is_some_and(ClientConnection::wants_read)
             || self.member().is_some() && self.wire.peers.wants_read(connection)
     }
 
@@ -164,17 +161,18 @@ impl Node {
 
     /// Whether a connection is a client's, and not a peer's.
     pub fn is_client(&self, connection: u32) -> bool {
-        self.wire.clients.has(connection)
+        self.wire.clients.get(connection).is_some()
     }
 
     /// Whether a connection's output takes time to encode, so that it should take turns.
     pub fn is_encoding(&self, connection: u32) -> bool {
-        self.wire.clients.is_encoding(connection)
+        self.wire.clients.get(connection).is_some_and(ClientConnection::is_encoding)
     }
 
     /// Whether a connection is to be closed once all is written.
     pub fn is_over(&self, connection: u32) -> bool {
-        self.wire.clients.is_over(connection) || self.wire.peers.is_over(connection)
+        self.wire.clients.get(connection).is_some_and(ClientConnection::is_over)
+            || self.wire.peers.is_over(connection)
     }
 
     /// Handles a connection that closed or could not be established. `why` must be [`EOF`] if the
@@ -191,7 +189,7 @@ impl Node {
 
     /// Returns a client's pending metrics request, only once.
     pub fn take_metrics_request(&mut self, connection: u32) -> Option<MetricsRequest> {
-        self.wire.clients.take_metrics_request(connection)
+        self.wire.clients.get_mut(connection)?.take_metrics_request()
     }
 
     /// Answers a client's metrics request. `process` is the part that the host provides: metrics in
@@ -221,12 +219,18 @@ impl Node {
             MetricsRequest::Variables => variables::text(member, process),
             MetricsRequest::CommandLine | MetricsRequest::Profile(_) => process.to_owned(),
         };
-        self.wire.clients.provide_metrics(connection, &text);
+        // The connection is not touched, because the host is about to write its output.
+        if let Some(client) = self.wire.clients.get_mut(connection) {
+            client.provide_metrics(&text);
+        }
     }
 
     /// Answers a client's profile request with a profile or an error.
     pub fn profiled(&mut self, connection: u32, profile: &Result<Vec<u8>, String>) {
-        self.wire.clients.profiled(connection, profile);
+        if let Some(client) = self.wire.clients.get_mut(connection) {
+            client.profiled(profile);
+            self.wire.clients.touched.insert(connection);
+        }
     }
 
     /// Takes the set of connections that may have new output.

@@ -6,15 +6,15 @@ use detcd::storage::database::SnapshotTask;
 use detcd::time::{Monotonic, Wall};
 
 use super::*;
+use crate::ids;
 
 #[test]
 fn connection_numbers_wrap_around_and_skip_those_in_use() {
     let mut node = Node::new(parse(&[]).unwrap());
-    let accept = |node: &mut Node| {
-        [Port::Peers, Port::Clients(PortRole::All)].map(|port| node.accept(port, false))
-    };
+    let accept =
+        |node: &mut Node| [Port::Peers, Port::Clients(PortRole::All)].map(|port| node.accept(port));
     assert_eq!(accept(&mut node), [1, ids::CONNECTIONS + 1]);
-    (node.wire.peers.last_number, node.wire.last_client) =
+    (node.wire.peers.last_number, node.wire.clients.last_number) =
         (ids::CONNECTIONS - 1, 2 * ids::CONNECTIONS - 1);
     assert_eq!(accept(&mut node), [2, ids::CONNECTIONS]);
     assert_eq!(accept(&mut node), [3, ids::CONNECTIONS + 2]);

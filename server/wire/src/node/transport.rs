@@ -20,8 +20,6 @@ pub struct Wire {
     pub(super) clients: Clients,
     /// The peer connections.
     pub peers: PeerConnections,
-    /// The most recently assigned number of a client connection.
-    pub(super) last_client: u32,
     pub(super) metrics: Metrics,
     pub(super) slow: SlowLog,
     pub(super) traces: Option<Traces>,
@@ -39,7 +37,6 @@ impl Wire {
             clients: Clients::new(config),
             peers: PeerConnections::new(config),
             // The clients' range of numbers begins where that of the peers ends.
-            last_client: ids::CONNECTIONS,
             metrics: Metrics::new(config),
             slow: SlowLog::new(config),
             traces: Traces::of(config),
@@ -92,15 +89,21 @@ impl Transport for Wire {
             }
             Output::StreamItem { id, item, bytes } => {
                 self.flush_broadcasts(node);
-                self.clients.item(id, *item, bytes, &mut node.queues.inputs);
+                if let Some(client) = self.clients.touch_client_of(id.0) {
+                    client.item(id, *item, bytes, &mut node.queues.inputs);
+                }
             }
             Output::StreamEnd { id, result } => {
                 self.flush_broadcasts(node);
-                self.clients.stream_end(id, &result);
+                if let Some(client) = self.clients.touch_client_of(id.0) {
+                    client.stream_end(id, &result);
+                }
             }
             // A client's request for `/version` is served as a peer call too.
             Output::PeerAnswer { id, result } if ids::is_of_client(id.0) => {
-                self.clients.peer_answer(id, &result);
+                if let Some(client) = self.clients.touch_client_of(id.0) {
+                    client.peer_answer(id, &result);
+                }
             }
             Output::PeerAnswer { id, result } => self.peers.peer_answer(id, &result, self.compat),
             output => self.with_peers(node, |peers, context| peers.perform_output(context, output)),

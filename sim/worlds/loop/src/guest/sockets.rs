@@ -24,9 +24,6 @@ pub const CLIENT_LISTENER: u32 = u32::MAX - 1;
 /// The client address that appears in traces and in the member's log.
 const CLIENTS_ADDRESS: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(10, 1, 0, 1)), 40_000);
 
-/// No simulated port performs a TLS handshake.
-const HAS_TLS: bool = false;
-
 /// The reason for closing a connection that the node itself has finished with.
 const CLOSED_BY_NODE: &str = "closed";
 
@@ -113,7 +110,7 @@ impl Sockets {
         };
         match (event, *kernel.token(id)) {
             (Event::Accepted(_), PEER_LISTENER) => {
-                let number = node.accept(Port::Peers, HAS_TLS);
+                let number = node.accept(Port::Peers);
                 self.add(kernel, number, id, BytesMut::new());
             }
             (Event::Accepted(_), _) => {
@@ -182,7 +179,7 @@ impl Sockets {
                 typed.accept(&mut world.testbed.kernel, id);
                 continue;
             }
-            let number = node.accept(port, HAS_TLS);
+            let number = node.accept(port);
             node.set_address(number, CLIENTS_ADDRESS);
             if world.is_secure {
                 node.secured(number);

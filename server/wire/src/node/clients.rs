@@ -15,7 +15,7 @@ use super::metrics::Metrics;
 use super::slow::SlowCall;
 use super::timers::Timers;
 use crate::client::{self, ClientConnection, ClientSettings, PortRole};
-use crate::grpc::{Broadcasts, CallLog, Handled, Health, LargeResponses, Traced};
+use crate::grpc::{Broadcasts, Handled, Health, LargeResponses, Traced};
 use crate::ids;
 
 /// All client connections.
@@ -254,14 +254,7 @@ fn drain_calls(
     if let Some(tally) = client.tally() {
         metrics.take_checks(tally);
     }
-    let CallLog { started, handled } = client.take_calls();
-    // Consecutive calls mostly share a method, so look up each counter once per run.
-    for run in started.chunk_by(PartialEq::eq) {
-        metrics.count_started(run[0], run.len());
-    }
-    for run in handled.chunk_by(PartialEq::eq) {
-        metrics.count_handled(run[0], run.len());
-    }
+    metrics.count_calls(client.take_calls());
     for (handled, traced) in client.take_traced() {
         metrics.record_latency(handled.path, now.since(traced.began_at));
         traces.push(EndedCall { handled, traced, ended_at: now, client: client.address });

@@ -25,7 +25,7 @@ pub use self::transfers::Transfers;
 use self::background::Background;
 use self::page::Kind;
 use self::requests::Requests;
-use crate::grpc::{Handled, method_paths};
+use crate::grpc::{CallLog, Handled, method_paths};
 use crate::tally::{Check, CheckResult, MessageCounts, Tally};
 
 /// Metrics that are updated as events occur.
@@ -210,14 +210,15 @@ impl Metrics {
         }
     }
 
-    /// Counts started calls.
-    pub fn count_started(&mut self, path: &'static str, count: usize) {
-        *self.started.entry(path).or_default() += count as u64;
-    }
-
-    /// Counts finished calls.
-    pub fn count_handled(&mut self, call: Handled, count: usize) {
-        *self.calls.entry(call).or_default() += count as u64;
+    /// Counts started and finished calls.
+    pub fn count_calls(&mut self, CallLog { started, handled }: CallLog) {
+        // Consecutive calls mostly share a method, so look up each counter once per run.
+        for run in started.chunk_by(PartialEq::eq) {
+            *self.started.entry(run[0]).or_default() += run.len() as u64;
+        }
+        for run in handled.chunk_by(PartialEq::eq) {
+            *self.calls.entry(run[0]).or_default() += run.len() as u64;
+        }
     }
 
     /// Records the latency of a call.
@@ -498,10 +499,8 @@ mod tests {
     fn calls_are_labeled_by_method_and_code() {
         let mut metrics = Metrics::default();
         let mut page = Page::default();
-        metrics.count_handled(
-            Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable },
-            1,
-        );
+        let call = Handled { path: "/etcdserverpb.Watch/Watch", code: Code::Unavailable };
+        metrics.count_calls(CallLog { started: Vec::new(), handled: vec![call] });
         metrics.write_calls(&mut page);
         let line = concat!(
             r#"grpc_server_handled_total{grpc_code="Unavailable",grpc_method="Watch","#,

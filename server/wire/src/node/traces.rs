@@ -1,7 +1,6 @@
 //! OpenTelemetry tracing: one span for each sampled gRPC call. Names and attributes match those
 //! observed from etcd 3.6.17.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -30,16 +29,12 @@ const RNG_STREAM: u64 = u64::from_be_bytes(*b"detcd/ot");
 /// The instrumentation scope that collectors expect.
 const SCOPE: &str = "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 
-/// A call that ended.
+/// A sampled call, with the ids of its trace and its span.
 #[derive(Debug)]
-struct Call {
-    handled: Handled,
-    client: Option<SocketAddr>,
+struct SampledCall {
+    call: EndedCall,
     trace: [u8; 16],
     span: [u8; 8],
-    parent: Option<[u8; 8]>,
-    began_at: Monotonic,
-    ended_at: Monotonic,
 }
 
 /// Collects spans.
@@ -51,7 +46,7 @@ pub struct Traces {
     resource_attributes: Vec<(&'static str, String)>,
     /// Generates trace and span ids. `reseed` is called before the first call is served.
     ids: ChaCha8Rng,
-    calls: Vec<Call>,
+    calls: Vec<SampledCall>,
 }
 
 impl Traces {
@@ -79,27 +74,19 @@ impl Traces {
 
     /// Records a finished call if it is sampled.
     pub fn add(&mut self, call: EndedCall) {
-        let EndedCall { handled, traced, ended_at, client } = call;
         let mut trace = [0; 16];
         let mut span = [0; 8];
         self.ids.fill_bytes(&mut trace);
         self.ids.fill_bytes(&mut span);
-        let is_sampled = match traced.parent {
+        let is_sampled = match call.traced.parent {
             Some(parent) => parent.is_sampled,
             None => self.samples(trace),
         };
         if !is_sampled || self.calls.len() == SPANS_MAX {
             return;
         }
-        self.calls.push(Call {
-            handled,
-            client,
-            trace: traced.parent.map_or(trace, |parent| parent.trace),
-            span,
-            parent: traced.parent.map(|parent| parent.span),
-            began_at: traced.began_at,
-            ended_at,
-        });
+        let trace = call.traced.parent.map_or(trace, |parent| parent.trace);
+        self.calls.push(SampledCall { call, trace, span });
     }
 
     /// Samples by trace id, so that all processes decide alike, as in OpenTelemetry's SDKs.
@@ -115,7 +102,7 @@ impl Traces {
         match self.calls.first() {
             None => Monotonic::NEVER,
             Some(_) if self.calls.len() >= BATCH => Monotonic::ZERO,
-            Some(first) => first.ended_at.after(EXPORT_DELAY),
+            Some(first) => first.call.ended_at.after(EXPORT_DELAY),
         }
     }
 
@@ -142,7 +129,8 @@ impl Traces {
     }
 }
 
-fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
+fn span(sampled: &SampledCall, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
+    let SampledCall { call, trace, span } = sampled;
     let Handled { path, code } = call.handled;
     let name = path.trim_start_matches('/');
     let (service, method) = name.split_once('/').expect("a path names a service and a method");
@@ -167,12 +155,12 @@ fn span(call: &Call, unix_nanos: impl Fn(Monotonic) -> u64) -> Span {
         attributes.push(Attribute::number("net.sock.peer.port", client.port().into()));
     }
     Span {
-        trace: call.trace.to_vec(),
-        span: call.span.to_vec(),
-        parent: call.parent.map_or_else(Vec::new, |parent| parent.to_vec()),
+        trace: trace.to_vec(),
+        span: span.to_vec(),
+        parent: call.traced.parent.map_or_else(Vec::new, |parent| parent.span.to_vec()),
         name: name.to_owned(),
         kind: SERVER,
-        began_unix_ns: unix_nanos(call.began_at),
+        began_unix_ns: unix_nanos(call.traced.began_at),
         ended_unix_ns: unix_nanos(call.ended_at),
         attributes,
         status: Some(Status { code: if is_failure { FAILED } else { 0 } }),
@@ -292,6 +280,8 @@ enum Value {
 
 #[cfg(test)]
 mod tests {
+    use std::net::SocketAddr;
+
     use detcd::config::flags::parse;
     use detcd::time::{Monotonic, Wall};
 

@@ -482,57 +482,47 @@ impl PeerConnections {
             Role::Client { purpose, reader, head: Some(head), body, .. }
                 if why == EOF && reader.ends_at_close() =>
             {
-                self.answered(context, purpose, &Message { head, body: body.freeze() });
+                self.request_ended(context, purpose, Ok(&Message { head, body: body.freeze() }));
             }
-            Role::Client { purpose, .. } => match purpose {
-                Purpose::Dial(attempt) => {
-                    self.change(context, |peers, out| peers.dialed(attempt, Dialed::Failed, out));
-                }
-                Purpose::Post(post) => {
-                    self.posted(context, post, Posted::Failed);
-                }
-                Purpose::Probe(probe) => self.probed(context, probe, Err(why)),
-                Purpose::Call(id, ..) => {
-                    let result = Err(PeerCallError::Unreachable(why.to_owned()));
-                    context.inputs.push(Input::PeerCallDone { id, result: Box::new(result) });
-                }
-            },
+            Role::Client { purpose, .. } => self.request_ended(context, purpose, Err(why)),
         }
     }
 
-    /// Handles the end of a post, which may have carried a snapshot.
-    fn posted(&mut self, context: &mut PeerContext<'_>, post: u64, result: Posted) {
-        if result == Posted::Accepted {
-            self.counts.sent_snapshots.complete(post, context.now.monotonic);
-        } else {
-            self.counts.sent_snapshots.abort(post);
-        }
-        // The result of a cancelled post is ignored.
-        self.change(context, |peers, out| peers.posted(post, result, out));
-    }
-
-    /// Handles the response to an outbound request.
-    fn answered(&mut self, context: &mut PeerContext<'_>, purpose: Purpose, message: &Message) {
-        let status = message.head.status();
-        let refusal = peer::read_refusal(status, &message.body);
+    /// Handles the response to an outbound request, or the reason why there is none.
+    fn request_ended(
+        &mut self,
+        context: &mut PeerContext<'_>,
+        purpose: Purpose,
+        answer: Result<&Message, &str>,
+    ) {
+        let read_refusal =
+            |message: &Message| peer::read_refusal(message.head.status(), &message.body);
+        let refusal = answer.ok().and_then(read_refusal);
         match purpose {
             Purpose::Dial(attempt) => {
                 let result = refusal.map_or(Dialed::Failed, Dialed::Refused);
                 self.change(context, |peers, out| peers.dialed(attempt, result, out));
             }
             Purpose::Post(post) => {
-                let result = if status == 204 {
+                // The post may have carried a snapshot.
+                let result = if answer.is_ok_and(|message| message.head.status() == 204) {
+                    self.counts.sent_snapshots.complete(post, context.now.monotonic);
                     Posted::Accepted
                 } else {
+                    self.counts.sent_snapshots.abort(post);
                     refusal.map_or(Posted::Failed, Posted::Refused)
                 };
-                self.posted(context, post, result);
+                // The result of a cancelled post is ignored.
+                self.change(context, |peers, out| peers.posted(post, result, out));
             }
             Purpose::Call(id, call, _) => {
-                let result = Box::new(peer::read_answer(&call, message));
-                context.inputs.push(Input::PeerCallDone { id, result });
+                let result = match answer {
+                    Ok(message) => peer::read_answer(&call, message),
+                    Err(why) => Err(PeerCallError::Unreachable(why.to_owned())),
+                };
+                context.inputs.push(Input::PeerCallDone { id, result: Box::new(result) });
             }
-            Purpose::Probe(probe) => self.probed(context, probe, Ok(message)),
+            Purpose::Probe(probe) => self.probed(context, probe, answer),
         }
     }
 }

@@ -72,7 +72,8 @@ impl PeerConnections {
                         && let Some(Role::Client { purpose, head: Some(head), body, .. }) =
                             self.release(context, number)
                     {
-                        self.answered(context, purpose, &Message { head, body: body.freeze() });
+                        let message = Message { head, body: body.freeze() };
+                        self.request_ended(context, purpose, Ok(&message));
                     }
                     return Ok(());
                 }

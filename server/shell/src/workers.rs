@@ -3,6 +3,7 @@
 //! and DNS checks have threads too. All results reach the event loop through a `Mailbox`.
 #![allow(clippy::disallowed_methods, reason = "this is where the process has its threads")]
 
+use std::fmt::Display;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -102,6 +103,25 @@ impl Mailbox {
         // Sending fails only after the loop has exited.
         if self.sender.send(message).is_ok() {
             let _ = self.waker.wake();
+        }
+    }
+
+    /// Runs `work` on a new thread, and sends the `message` of its result. If the system refuses
+    /// the thread, that error is the result.
+    pub fn send_result<T: 'static, E: Display + 'static>(
+        &self,
+        thread_name: &str,
+        work: impl FnOnce() -> Result<T, E> + Send + 'static,
+        message: impl FnOnce(Result<T, String>) -> Message + Clone + Send + 'static,
+    ) {
+        let thread_mailbox = self.clone();
+        let thread_message = message.clone();
+        let run = move || {
+            let result = work().map_err(|error| error.to_string());
+            thread_mailbox.send(thread_message(result));
+        };
+        if let Err(error) = spawn(thread_name, run) {
+            self.send(message(Err(error.to_string())));
         }
     }
 }
@@ -354,28 +374,19 @@ fn next_task<T>(tasks: &Receiver<T>) -> Option<T> {
 
 /// Takes a CPU profile for a client. The result arrives as `Message::Profile`.
 pub fn profile(connection: u32, time: Duration, mailbox: &Mailbox) {
-    let thread_mailbox = mailbox.clone();
-    let run = move || {
-        let profile = profile::take(time).map_err(|error| error.to_string());
-        thread_mailbox.send(Message::Profile(connection, profile));
-    };
-    if let Err(error) = spawn("profile", run) {
-        mailbox.send(Message::Profile(connection, Err(format!("{error}\n"))));
-    }
+    let take = move || profile::take(time);
+    mailbox.send_result("profile", take, move |taken| {
+        Message::Profile(connection, taken.map_err(|text| text + "\n"))
+    });
 }
 
 /// Runs a connection's DNS check; the result arrives as `Message::CallerChecked`. Each check has
 /// its own thread so that a slow name blocks no other member. Only trusted certificates get this
 /// far.
 pub fn check_caller(connection: u32, lookup: Lookup, mailbox: &Mailbox) {
-    let thread_mailbox = mailbox.clone();
-    let run = move || {
-        let verdict = admission::look_up(&lookup).map_err(|error| error.to_string());
-        thread_mailbox.send(Message::CallerChecked(connection, verdict));
-    };
-    if let Err(error) = spawn("caller", run) {
-        mailbox.send(Message::CallerChecked(connection, Err(error.to_string())));
-    }
+    let check = move || admission::look_up(&lookup);
+    mailbox
+        .send_result("caller", check, move |verdict| Message::CallerChecked(connection, verdict));
 }
 
 /// Spawns a detached thread.

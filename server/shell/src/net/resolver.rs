@@ -10,7 +10,7 @@ use std::time::Duration;
 use detcd::member::bootstrap::{self, Resolution};
 use dns_lookup::{LookupErrorKind, getaddrinfo};
 
-use crate::workers::{self, Mailbox, Message};
+use crate::workers::{Mailbox, Message};
 
 /// Resolves a host and port. May block for a long time.
 type LookUp = fn(&str, &str) -> io::Result<Vec<SocketAddr>>;
@@ -39,14 +39,8 @@ impl bootstrap::Resolver for System {
 
 /// Starts a lookup for the member. The result arrives as `Message::ResolvedForMember`.
 pub fn resolve_for_member(host: String, mailbox: &Mailbox) {
-    let thread_mailbox = mailbox.clone();
-    let ask = move || {
-        thread_mailbox
-            .send(Message::ResolvedForMember(bootstrap::Resolver::resolve(&System, &host)))
-    };
-    if let Err(error) = workers::spawn("resolver", ask) {
-        mailbox.send(Message::ResolvedForMember(Err(error.to_string())));
-    }
+    let ask = move || bootstrap::Resolver::resolve(&System, &host);
+    mailbox.send_result("resolver", ask, Message::ResolvedForMember);
 }
 
 /// A requested outbound connection.
@@ -85,15 +79,9 @@ impl Resolver {
             return;
         }
         let look_up = self.look_up;
-        let thread_mailbox = mailbox.clone();
         let (host, port) = name.clone();
-        let ask = move || {
-            let address = look_up(&host, &port).map_err(|error| error.to_string());
-            thread_mailbox.send(Message::DialResolved((host, port), address));
-        };
-        if let Err(error) = workers::spawn("resolver", ask) {
-            mailbox.send(Message::DialResolved(name, Err(error.to_string())));
-        }
+        let ask = move || look_up(&host, &port);
+        mailbox.send_result("resolver", ask, move |found| Message::DialResolved(name, found));
     }
 
     /// Takes the dials that waited for this host and port.

@@ -19,7 +19,7 @@ const BLOCKLIST: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
 /// Why there is no profile. The text is the body of the response.
 #[derive(Debug, thiserror::Error)]
-#[error("Could not enable CPU profiling: {0}\n")]
+#[error("Could not enable CPU profiling: {0}")]
 pub struct ProfileError(String);
 
 /// Profiles the process, and blocks for `time` meanwhile. Only one profile can run at once.

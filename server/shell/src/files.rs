@@ -1,16 +1,23 @@
 //! The process's access to files: the host's `Disk`, absolute paths, and the limit on open files.
 
+use std::io;
 use std::path::absolute;
 use std::sync::Arc;
 
 use detcd::backup::NamedPath;
-use detcd::storage::disk::Disk;
+use detcd::storage::disk::{Disk, go_error_text};
 use detcd_os::disk::OsDisk;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The host's entire file system.
 pub fn disk() -> Arc<dyn Disk> {
     Arc::new(OsDisk::host())
+}
+
+/// Reads a whole file. The error has Go's text, which names the path.
+pub fn read(path: &str) -> io::Result<Vec<u8>> {
+    std::fs::read(path)
+        .map_err(|error| io::Error::other(format!("open {path}: {}", go_error_text(&error))))
 }
 
 /// Raises the open file limit to the hard limit and returns the limit in effect.

@@ -7,9 +7,9 @@ use std::path::Path;
 use detcd::config::flags::{ConfigError, TABLE, find, parse_file};
 use detcd::config::{CompatVersion, Config};
 use detcd::report::LogLine;
-use detcd::storage::disk::go_error_text;
 use detcd_tls::lacks_ciphers;
 
+use crate::files;
 use crate::net::socket::default_host;
 use crate::security::side::Side;
 
@@ -97,8 +97,7 @@ pub fn from_file(
     lines: &mut Vec<LogLine>,
 ) -> Result<Config, ConfigError> {
     let unreadable = |text| ConfigError::unreadable(path, text);
-    let bytes = std::fs::read(path)
-        .map_err(|error| unreadable(format!("open {path}: {}", go_error_text(&error))))?;
+    let bytes = files::read(path).map_err(|error| unreadable(error.to_string()))?;
     let file = yaml::to_json(&bytes)
         .map_err(|error| unreadable(format!("error converting YAML to JSON: yaml: {error}")))?;
     let config = parse_file(path, &file, compat, default_host, lines)?;

@@ -6,13 +6,13 @@ use std::io;
 use std::sync::{Arc, LazyLock};
 
 use detcd::config::Config;
-use detcd::storage::disk::go_error_text;
 use detcd_tls::{
     CipherPolicy, CredentialError, File, Identity, Names, Revoked, Roots, Session, Trust,
 };
 use detcd_wire::node::Port;
 
 use crate::clock;
+use crate::files;
 use crate::security::self_signed;
 use crate::security::side::{KeyPaths, Side};
 
@@ -212,7 +212,5 @@ impl Tls {
 }
 
 fn read(path: &str) -> io::Result<File> {
-    let content = std::fs::read(path)
-        .map_err(|error| io::Error::other(format!("open {path}: {}", go_error_text(&error))))?;
-    Ok(File { path: path.to_owned(), content })
+    Ok(File { path: path.to_owned(), content: files::read(path)? })
 }

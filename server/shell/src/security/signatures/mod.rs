@@ -15,8 +15,9 @@ use aws_lc_rs::signature::{
 };
 use detcd::config::tokens::{InvalidAuthOptions, Signatures, Signer, TokenKind, parse};
 use detcd::report::LogLine;
-use detcd::storage::disk::go_error_text;
 use detcd_tls::{File, KeyType, RSA_BITS_MAX, RSA_BITS_MIN};
+
+use crate::files;
 
 const MISSING_KEY: &str = "auth: missing key data";
 const KEY_MISMATCH: &str = "auth: public and private keys don't match";
@@ -102,9 +103,7 @@ impl Signatures for Keys {
 ///
 /// If the flag is invalid, or its keys are unreadable or do not suit the signing method.
 pub fn signer(flag: &str, lines: &mut Vec<LogLine>) -> Result<Option<Signer>, SignerError> {
-    let read = |path: &str| {
-        std::fs::read(path).map_err(|error| format!("open {path}: {}", go_error_text(&error)))
-    };
+    let read = |path: &str| files::read(path).map_err(|error| error.to_string());
     let options = match parse(flag, read, lines)? {
         TokenKind::Simple => return Ok(None),
         TokenKind::Disabled => return Ok(Some(Signer::disabled())),

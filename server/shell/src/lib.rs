@@ -103,8 +103,7 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
     let mut log = match Log::of(&config.flags) {
         Ok(log) => log,
         Err(error) => {
-            log_lines
-                .push(LogLine::warn("failed to verify flags").with("error", error.to_string()));
+            log_lines.push(LogLine::warn("failed to verify flags").with("error", error));
             Log::new(LogFormat::Json).write_all(&log_lines);
             return ExitCode::FAILURE;
         }

@@ -442,7 +442,7 @@ impl Process {
             return;
         }
         for url in self.config.flags.list("listen-metrics-urls") {
-            self.log.write(&LogLine::info("serving metrics").with("address", &**url));
+            self.log.write(&LogLine::info("serving metrics").with("address", url));
         }
         self.accept_all();
     }

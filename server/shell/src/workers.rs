@@ -256,7 +256,7 @@ fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
         tries += 1;
         if tries % LOCK_LOG_INTERVAL == 0 {
             let text = "db file is flocked by another process, or taking too long";
-            let line = LogLine::info(text).with("path", &*path);
+            let line = LogLine::info(text).with("path", &path);
             let took = LOCK_RETRY_INTERVAL * tries;
             mailbox.send(Message::LogLine(line.with("took", format!("{took:?}"))));
         }

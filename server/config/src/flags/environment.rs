@@ -26,7 +26,7 @@ pub(super) fn add_from_environment(
         // Container images set it to the release that they contain.
         if name == "ETCD_VERSION" && !value.is_empty() {
             let line = LogLine::warn("cannot set special environment variable");
-            lines.push(line.with("key", name.as_str()).with("value", value.as_str()));
+            lines.push(line.with("key", name).with("value", value));
             continue;
         }
         let flag = TABLE.iter().find(|flag| flag.is_in(compat) && variable(flag.name) == *name);
@@ -43,8 +43,8 @@ pub(super) fn add_from_environment(
             .map_err(|cause| format!("invalid value {} for {name}: {cause}", quote(value)))?;
         // Like etcd, this logs every value, even that of `ETCD_DISCOVERY_PASSWORD`.
         let text = "recognized and used environment variable";
-        let line = LogLine::info(text).with("variable-name", name.as_str());
-        lines.push(line.with("variable-value", value.as_str()));
+        let line = LogLine::info(text).with("variable-name", name);
+        lines.push(line.with("variable-value", value));
         pairs.push((flag.name.to_owned(), value.clone()));
     }
     Ok(())

@@ -62,18 +62,18 @@ pub fn founders(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, Discov
     match registry.join() {
         Ok(all) => {
             let line = LogLine::info("discovery joined cluster successfully");
-            log(registry.with_registry(line).with("cluster", all.as_str()));
+            log(registry.with_registry(line).with("cluster", &all));
             Ok(all)
         }
         Err(cause) => {
             let cause = format!("discovery: {cause}");
             let line = registry.with_registry(LogLine::error("discovery failed to join cluster"));
-            log(line.with("cluster", "").with("error", cause.as_str()));
+            log(line.with("cluster", "").with("error", &cause));
             let error = format!("failed to join discovery cluster ({cause})");
-            log(LogLine::error("bootstrap failed").with("error", error.as_str()));
+            log(LogLine::error("bootstrap failed").with("error", &error));
             // etcd blames the token, whatever the cause is.
             let text = "failed to bootstrap; discovery token was already used";
-            log(registry.with_registry(LogLine::warn(text)).with("error", error.as_str()));
+            log(registry.with_registry(LogLine::warn(text)).with("error", &error));
             let text = "do not reuse discovery token; generate a new one to bootstrap a cluster";
             log(LogLine::warn(text));
             Err(DiscoveryError(error))
@@ -230,7 +230,7 @@ impl<'a> Registry<'a> {
                         // The token may have expired. It is cached because logins are expensive.
                         self.auth_token = None;
                         let line = LogLine::warn("no answer from the discovery service");
-                        let line = line.with("endpoint", endpoint.as_str());
+                        let line = line.with("endpoint", endpoint);
                         (self.log)(line.with("error", error));
                     }
                 }

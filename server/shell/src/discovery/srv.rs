@@ -61,7 +61,7 @@ fn members_by(
         return Err(errors.join("\n"));
     }
     for member in &members {
-        log(LogLine::info("got bootstrap from DNS for etcd-server").with("node", member.as_str()));
+        log(LogLine::info("got bootstrap from DNS for etcd-server").with("node", member));
     }
     let is_own = |member: &String| member.split('=').next() == Some(&config.name);
     if members.iter().any(is_own) {

@@ -114,7 +114,7 @@ impl EventSources {
         for url in config.listen_client_urls.iter().filter(|url| !served.contains(url)) {
             let text = "ignoring a URL without TLS: with --listen-client-http-urls, a gRPC port \
                         cannot serve both schemes";
-            log.write(&LogLine::warn(text).with("client-url", &**url));
+            log.write(&LogLine::warn(text).with("client-url", url));
         }
         listen(Port::Clients(role), &served)?;
         listen(Port::Clients(PortRole::Http), http_urls)?;

@@ -208,7 +208,7 @@ impl Health {
         let status = status.to_string();
         let output = output.strip_suffix('\n').expect("a failure ends with a newline");
         if self.endpoint != Endpoint::Health {
-            let line = LogLine::error("Health check error").with("path", &*self.path);
+            let line = LogLine::error("Health check error").with("path", &self.path);
             return vec![line.with("reason", output).with("status-code", status)];
         }
         let cause = match self.failure().expect("the status is not 200") {

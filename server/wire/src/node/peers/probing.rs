@@ -112,7 +112,7 @@ impl Prober {
                     .with("rtt", round_trip)
             };
             if let Some(error) = &health.error {
-                lines.push(about("prober detected unhealthy status").with("error", &**error));
+                lines.push(about("prober detected unhealthy status").with("error", error));
             }
             if health.drift > DRIFT_MAX {
                 let drift = span(health.drift);

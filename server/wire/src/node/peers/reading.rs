@@ -22,7 +22,7 @@ impl PeerConnections {
     ) {
         if let Err(error) = self.process_input(context, number, input) {
             let error = error.to_string();
-            let line = LogLine::warn(UNREADABLE).with("error", &*error);
+            let line = LogLine::warn(UNREADABLE).with("error", &error);
             context.actions.push(NodeAction::LogLine(line));
             self.lost(context, number, &error);
         }

@@ -17,7 +17,7 @@ const HERTZ: i32 = 100;
 /// Libraries not to sample in: the unwinder uses them and is not reentrant.
 const BLOCKLIST: [&str; 4] = ["libc", "libgcc", "pthread", "vdso"];
 
-/// Why there is no profile. The text is the body of the response.
+/// Why there is no profile. The text is the only line of the response.
 #[derive(Debug, thiserror::Error)]
 #[error("Could not enable CPU profiling: {0}")]
 pub struct ProfileError(String);

@@ -58,6 +58,7 @@ impl Clients {
             authenticates_by_name: config.flags.is_on("client-cert-auth"),
             health: Health::Serving,
             clients: BTreeMap::new(),
+            // The clients' range of numbers begins where that of the peers ends.
             last_number: ids::CONNECTIONS,
             touched: BTreeSet::new(),
             timers: Timers::default(),

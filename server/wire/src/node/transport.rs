@@ -36,7 +36,6 @@ impl Wire {
         Wire {
             clients: Clients::new(config),
             peers: PeerConnections::new(config),
-            // The clients' range of numbers begins where that of the peers ends.
             metrics: Metrics::new(config),
             slow: SlowLog::new(config),
             traces: Traces::of(config),

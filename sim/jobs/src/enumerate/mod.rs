@@ -24,7 +24,7 @@ use detsim_campaign::{
     Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
     run_in,
 };
-use detsim_record::{FaultKind, LastingFault, MemberIndex, RunRecord, Time, Verdict};
+use detsim_record::{FaultKind, LastingFault, MemberIndex, PerMember, RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 
 use self::scripts::ScriptOperations;
@@ -221,13 +221,14 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let reference = Uninterrupted::new(&crash_free);
     let run_and_compare = |point: &Point<'_>| {
         let mut record = run_in(&choice, &point.scenario, seed);
-        compare(&reference, &mut record);
+        compare(&reference, &mut record, point.member);
         record
     };
     let goal = Goal { runs: Some(points.len() as u64), time: options.budget, runs_min: 1 };
     let work = |point| (point, run_and_compare(point));
     campaign.run_each(points.iter(), goal, work, |(point, record)| {
-        done.healed += usize::from(record.verdict != Verdict::Skipped && !has_crashed(&record));
+        let is_healed = record.verdict != Verdict::Skipped && !has_crashed(&record, point.member);
+        done.healed += usize::from(is_healed);
         let command = point.command(context, options, &choice);
         let mut summary = RunSummary { command, ..RunSummary::of(&record) };
         if summary.has_failed() {
@@ -284,23 +285,27 @@ fn save(
     directory.defer_error(directory.keep(&name, record, summary));
 }
 
-/// The crash point that the enumeration has added. It comes before any of the scenario's own.
-fn added_fault(record: &RunRecord) -> Option<&LastingFault> {
-    record.history.facts().faults.of_kind(FaultKind::CrashPoint).next()
+/// The crash point that the enumeration has added to a member. It is that member's first, because
+/// [`with_crash_point`] puts it right after the member's declaration. The scenario may have armed
+/// crash points on other members before that.
+fn added_fault<'a>(record: &'a RunRecord, member: &str) -> Option<&'a LastingFault> {
+    let index = record.history.members.index_where(|name| name.0 == member)?;
+    let mut armed = record.history.facts().faults.of_kind(FaultKind::CrashPoint);
+    armed.find(|point| point.fault.members.contains(&index))
 }
 
-/// Whether the point's crash happened.
-fn has_crashed(record: &RunRecord) -> bool {
-    added_fault(record).is_some_and(|point| point.ended_in_crash)
+/// Whether the crash point that was added to a member has crashed it.
+fn has_crashed(record: &RunRecord, member: &str) -> bool {
+    added_fault(record, member).is_some_and(|point| point.ended_in_crash)
 }
 
-/// Compares a point's run with the crash-free run, and adds any findings.
-fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord) {
+/// Compares the run of a point on `member` with the crash-free run, and adds any findings.
+fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord, member: &str) {
     if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
         return;
     }
     // The two runs are alike until the crash point ends, which it does by its crash or by a `heal`.
-    let until = added_fault(record).map_or(Time::NEVER, |point| point.to);
+    let until = added_fault(record, member).map_or(Time::NEVER, |point| point.to);
     let found = reference.compare(record, until);
     // The comparison counts as a check, even if the script has no `check` line.
     record.is_vacuous = false;

@@ -73,11 +73,11 @@ fn members_crash_and_restart_at_every_point() {
     let mut crashed = 0;
     for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
         let mut record = simulate(&point, 1);
-        compare(&reference, &mut record);
+        compare(&reference, &mut record, "n1");
         assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
         let starts = record.history.facts().processes.starts(detsim_record::MemberIndex(0)).count();
-        assert_eq!(starts, if has_crashed(&record) { 2 } else { 1 }, "{}", point.name);
-        crashed += usize::from(has_crashed(&record));
+        assert_eq!(starts, if has_crashed(&record, "n1") { 2 } else { 1 }, "{}", point.name);
+        crashed += usize::from(has_crashed(&record, "n1"));
     }
     assert!(crashed > 100, "only {crashed} points come before healing");
 }
@@ -93,9 +93,17 @@ fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_
         sample.revision = 1;
     }
     assert_eq!(record.verdict, Verdict::Passed);
-    compare(&Uninterrupted::new(&crash_free), &mut record);
+    compare(&Uninterrupted::new(&crash_free), &mut record, "n1");
     assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
     assert_eq!(record.signature, "uninterrupted/state-differs");
+}
+
+#[test]
+fn a_crash_point_of_the_scenario_is_not_taken_for_the_added_one() {
+    let text = "cluster n1\nkill-at n1 before=sync count=9999\nstart n1\nmember n2\nwait 1s\n";
+    let point = with_crash_point(&scenario(text), "n2", 1, CrashKind::Kill, Duration::from_secs(1));
+    let record = simulate(&point, 1);
+    assert_eq!(added_fault(&record, "n2").unwrap().fault.members, [MemberIndex(1)]);
 }
 
 #[test]

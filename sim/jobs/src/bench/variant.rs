@@ -45,8 +45,8 @@ fn apply(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
         Some(first) if first.contains('=') => {
             // The flags of a single member would override those of the cluster.
             for line in &mut lines {
-                if matches!(line.split_whitespace().next(), Some("member" | "start" | "restart")) {
-                    *line = without_flags(line, variant);
+                if matches!(keyword(line), Some("member" | "flags" | "start" | "restart")) {
+                    *line = with_values_of(line, variant);
                 }
             }
             lines[cluster] = without_flags(&lines[cluster], variant);
@@ -68,6 +68,18 @@ fn apply(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
     Ok(parse(&scenario.name, &file, &(lines.join("\n") + "\n"), scenario.registry)?.0)
 }
 
+/// The word that names a line's statement, or the action that its `at` schedules. The marks of
+/// random choices before it, such as `either` and `20x`, are skipped.
+fn keyword(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace().skip_while(|word| {
+        matches!(*word, "?" | "either" | "or" | "and") || word.starts_with(char::is_numeric)
+    });
+    match words.next() {
+        Some("at") => words.nth(1),
+        first => first,
+    }
+}
+
 /// The flags of a variant, without their leading dashes.
 fn flags_in(variant: &str) -> impl Iterator<Item = &str> {
     variant.split_whitespace().map(|flag| flag.trim_start_matches('-'))
@@ -76,6 +88,16 @@ fn flags_in(variant: &str) -> impl Iterator<Item = &str> {
 /// The full name of the flag that a word like `state=new` sets. `None` if the word has no `=`.
 fn flag_name(word: &str) -> Option<&str> {
     word.split_once('=').map(|(name, _)| flags::long(name))
+}
+
+/// Gives a line's flags the values that `variant` has for them. They are not removed instead,
+/// because a `flags` statement must keep at least one.
+fn with_values_of(line: &str, variant: &str) -> String {
+    let words = line.split(' ').map(|word| {
+        let Some(name) = flag_name(word) else { return word };
+        flags_in(variant).find(|flag| flag_name(flag) == Some(name)).unwrap_or(word)
+    });
+    Vec::from_iter(words).join(" ")
 }
 
 /// Removes a line's comment, and the flags that `variant` sets too.
@@ -95,6 +117,15 @@ mod tests {
     #[test]
     fn a_variant_replaces_a_flag_under_either_of_its_names() {
         assert_eq!(without_flags("start n1 token=a", "--initial-cluster-token=b"), "start n1");
+    }
+
+    #[test]
+    fn no_later_statement_overrides_the_flag_of_a_variant() {
+        let text = "cluster n1\nflags n1 pre-vote=true\nstart all\n\
+                    at 1s restart n1 pre-vote=true\nrun 2s\n";
+        let scenario = parse("x", "x", text, Registry::BUILT_IN).expect("it is legal").0;
+        let varied = benchmark(&scenario, "pre-vote=false").unwrap().text();
+        assert!(!varied.contains("true"), "{varied}");
     }
 
     #[test]

@@ -142,7 +142,8 @@ impl Cluster {
 
         // A missing time would be that of a local link, and so make the cluster look too fast.
         if (!links.is_empty() || places.len() > zones.len())
-            && let Some(ends) = pairs(&places).find(|ends| !links.iter().any(|it| it.joins(*ends)))
+            && let Some(ends) =
+                pairs(&places).find(|ends| !links.iter().any(|link| link.joins(*ends)))
         {
             let pair = ends.map(|place| places[place].name.as_str()).join("-");
             return Err(Usage(format!(

@@ -121,10 +121,11 @@ impl<'a> Plan<'a> {
     /// The parts that all of these servers can run, in order.
     fn parts(&self, servers: &[Server]) -> Vec<(String, Part)> {
         if !self.is_kubernetes {
-            return self.loads().into_iter().map(|(name, it)| (name, Part::Load(it))).collect();
+            return self.loads().into_iter().map(|(name, load)| (name, Part::Load(load))).collect();
         }
-        let streams = servers.iter().all(Server::streams_ranges);
-        let phases = Phase::ALL.into_iter().filter(|(it, _)| streams || *it != Phase::ListStream);
+        let can_stream = servers.iter().all(Server::streams_ranges);
+        let phases =
+            Phase::ALL.into_iter().filter(|(phase, _)| can_stream || *phase != Phase::ListStream);
         phases.map(|(phase, name)| (name.to_owned(), Part::Phase(phase))).collect()
     }
 

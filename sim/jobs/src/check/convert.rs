@@ -62,7 +62,7 @@ pub fn as_shown(history: &objects::History, report: &mut CheckReport) -> (Histor
         ids[*index] = OpId(id);
     }
     let operations: Vec<Operation> =
-        sorted.iter().map(|(index, it)| shown_operation(it, ids[*index], clock)).collect();
+        sorted.iter().map(|(index, op)| shown_operation(op, ids[*index], clock)).collect();
     // An operation that never returned ends at its invocation.
     let end = |op: &Operation| if op.completed == Time::NEVER { op.invoked } else { op.completed };
     for finding in &mut report.findings {

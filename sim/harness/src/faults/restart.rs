@@ -163,9 +163,7 @@ fn start_host(
 ) -> Result<bool, WorldError> {
     let member = &control.cluster[index];
     let stays_up = matches!(member.process, Process::Running | Process::Stopping(Some(_)));
-    let is_off = member.on.is_some_and(|host| control.cluster[host].is_off);
-    let is_unsafe = is_off || !member.may_start(wipe);
-    if stays_up || (control.source == Source::Schedule && is_unsafe) {
+    if stays_up || is_unsafe_scheduled_start(control, index, wipe) {
         return Ok(false);
     }
     // A member keeps its previous flags if a fault took it down, or if systemd starts it.
@@ -187,6 +185,14 @@ fn start_host(
     Ok(true)
 }
 
+/// Whether a start comes from a nemesis or an `at` line, and must be skipped. Such a start may
+/// neither void etcd's guarantees, nor run a sidecar on a host that has no power.
+fn is_unsafe_scheduled_start(control: &Control<'_>, index: MemberIndex, wipe: bool) -> bool {
+    let member = &control.cluster[index];
+    let is_host_off = member.on.is_some_and(|host| control.cluster[host].is_off);
+    control.source == Source::Schedule && (is_host_off || !member.may_start(wipe))
+}
+
 /// Implements the statement `restart TARGETS ...`. A member that is down is just started.
 pub fn restart(action: &mut StartAction) -> Injection<'_> {
     let flags = &action.flags;
@@ -201,7 +207,7 @@ pub fn restart(action: &mut StartAction) -> Injection<'_> {
             member.process = Process::Stopping(Some(again));
             return terminate(control, index);
         }
-        if control.source == Source::Schedule && !member.may_start(wipe) {
+        if is_unsafe_scheduled_start(control, index, wipe) {
             return Ok(false);
         }
         control.start_process(index, again).map(|()| true)

@@ -7,6 +7,8 @@ use detsim::loop_world;
 use detsim::run::{Setup, VOCABULARY, run};
 use detsim_record::{FaultEvent, FaultKind, MemberIndex, RunRecord, Verdict};
 
+use crate::exemptions::simulate;
+
 fn of(faults: &str) -> RunRecord {
     let text = format!(
         "cluster n1 n2 n3\nstart all\nexpect all ready\nput k v\nwait 1s\n\
@@ -140,6 +142,19 @@ fn disk_damage_outlasts_restarts_and_an_io_error_ends_at_exit() {
         "disk n1 write-error\nput k v via=n2; expect any\nexpect n1 exits code=1\nstart n1",
         &[(FaultKind::DiskError, "disk n1 write-error", "n1 exits")],
     );
+}
+
+#[test]
+fn a_recovered_disk_still_loses_an_earlier_lost_write_in_a_power_loss() {
+    let is_damaged = |earlier: &str| {
+        let text = format!(
+            "cluster n1 n2 n3\nstart all\nexpect all ready\n{earlier}put k v\n\
+             disk n1 syncs-lie\ndisk n1 recover\nwait 1s\npower-loss n1\n"
+        );
+        spans(&simulate(&text, 1)).iter().any(|(kind, ..)| *kind == FaultKind::Damage)
+    };
+    assert!(is_damaged("disk n1 lost-write\n"));
+    assert!(!is_damaged(""));
 }
 
 #[test]

@@ -154,7 +154,7 @@ impl Control<'_> {
         let member = &mut self.cluster[index];
         member.restart = Restart::ByScript;
         member.disk.data = Data::Intact;
-        member.disk.is_volatile = false;
+        member.disk.volatile_by.clear();
         member.disk.is_initialized = true;
         member.membership = Membership {
             role: Role::Voter,

@@ -88,8 +88,8 @@ pub struct Disk {
     /// Whether the disk has a data directory. If not, the next start decides which cluster the
     /// member is in.
     pub is_initialized: bool,
-    /// Whether the next power loss will lose data that was reported as synced.
-    pub is_volatile: bool,
+    /// The faults because of which the next power loss may lose data that was reported as synced.
+    pub volatile_by: Vec<DiskFault>,
     /// Whether the disk's content was saved for a later rollback.
     pub has_checkpoint: bool,
     /// The errors that were injected for the current process, including those that have not
@@ -266,7 +266,7 @@ impl Member {
             // A wipe loses acknowledged data, unless the member starts with a new identity.
             let is_new = self.has_new_identity() || self.launch.is_none();
             self.disk.data = if is_new { Data::Intact } else { Data::Lost };
-            self.disk.is_volatile = false;
+            self.disk.volatile_by.clear();
         }
         if self.has_new_identity() {
             self.membership.join = Join::Joining;
@@ -291,7 +291,7 @@ impl Member {
     /// Whether the member counts as permanently failed, because it has lost synced data or will
     /// lose it at the next power loss.
     pub fn has_failed_permanently(&self) -> bool {
-        !self.disk.is_intact() || self.disk.is_volatile
+        !self.disk.is_intact() || !self.disk.volatile_by.is_empty()
     }
 
     /// Whether a nemesis or an `at` line may start the member. A wiped member must have a new ID.

@@ -33,6 +33,7 @@ const REFUSES: ActiveFault = impaired(FaultKind::Disk, &[FaultEffect::OperationR
 const FAKES_SYNCS: ActiveFault = impaired(FaultKind::DiskError, &[FaultEffect::SyncFaked]);
 const FAILS: ActiveFault =
     ActiveFault::lasting(FaultKind::DiskError, &[FaultEffect::OperationFailed]);
+const FAILS_SYNC: ActiveFault = FAILS.with(Detail::Disk(&DiskFault::SyncError));
 /// The file system is mounted read-only.
 pub const READ_ONLY: ActiveFault = REFUSES.with(Detail::Disk(&DiskFault::ReadOnly));
 /// The next write is lost or misdirected at a power loss.
@@ -173,7 +174,7 @@ fn lasting_fault(fault: &DiskFault) -> Option<ActiveFault> {
         ReadOnly => READ_ONLY,
         ReadError => FAILS.with(Detail::Disk(&ReadError)).impairing(Impairs::Nothing),
         WriteError => FAILS.with(Detail::Disk(&WriteError)),
-        SyncError => FAILS.with(Detail::Disk(&SyncError)),
+        SyncError => FAILS_SYNC,
         LostWrite | MisdirectedWrite => LOSES_WRITE,
         SyncsLie => FAKES_SYNCS.with(Detail::Disk(&SyncsLie)),
         NamesLie => FAKES_SYNCS.with(Detail::Disk(&NamesLie)),
@@ -202,7 +203,12 @@ fn inject(
     control.cluster.faults.begin(active, target, before);
     let disk = &mut control.cluster[member].disk;
     // Data whose sync failed may stay readable until a power loss discards it.
-    disk.is_volatile |= fault.loses_synced_data() || *fault == SyncError;
+    let makes_volatile = fault.loses_synced_data() || *fault == SyncError;
+    // An error that is injected again while it is pending still occurs only once.
+    let is_listed = is_pending && disk.volatile_by.contains(fault);
+    if makes_volatile && !is_listed {
+        disk.volatile_by.push(fault.clone());
+    }
     if matches!(fault, Full | ReadOnly | ReadError | WriteError | SyncError) {
         disk.is_healed = false;
         if !is_pending {
@@ -212,17 +218,21 @@ fn inject(
     Ok(true)
 }
 
-/// Cancels the errors that have not occurred, and makes the data of faked syncs durable.
+/// Cancels the errors that have not occurred, and makes the data of faked syncs durable. A lost or
+/// misdirected write, or a sync that has already failed, keeps the disk volatile.
 fn recover(control: &mut Control<'_>, index: MemberIndex) -> Result<(), WorldError> {
+    use DiskFault::{NamesLie, SyncError, SyncsLie};
     let pending = control.pending_disk_errors(index);
     control.world.inject(Fault::Disk(index, DiskFault::Recover))?;
     let member = &mut control.cluster.members[index];
     let faults = &mut control.cluster.faults;
-    let has = |fault| faults.has_any(index, |active| active.with(Detail::None) == fault);
+    member.disk.volatile_by.retain(|fault| !matches!(fault, SyncsLie | NamesLie));
     // A member that still runs has not met its failing sync, because it would have exited.
-    // The flag does not say which fault has set it, so it is cleared for earlier faults too.
-    if has(FAKES_SYNCS) || (has(FAILS) && member.is_up()) {
-        member.disk.is_volatile = false;
+    if member.is_up()
+        && faults.has(index, FAILS_SYNC)
+        && let Some(last) = member.disk.volatile_by.iter().rposition(|fault| *fault == SyncError)
+    {
+        member.disk.volatile_by.remove(last);
     }
     member.disk.forget_errors(&pending);
     faults.end(FaultTarget::Member(index), ends_with_recovery);

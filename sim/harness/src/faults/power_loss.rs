@@ -74,7 +74,8 @@ pub fn note_lost_power(control: &mut Control<'_>, member: MemberIndex) {
     control.end_member_fault(LOSES_WRITE, member);
     control.cluster.faults.record(FaultEvent::PowerLost(member));
     let disk = &mut control.cluster[member].disk;
-    if std::mem::take(&mut disk.is_volatile) {
+    if !disk.volatile_by.is_empty() {
+        disk.volatile_by.clear();
         disk.lose_data();
         control.begin_member_fault(DAMAGED, member);
     }

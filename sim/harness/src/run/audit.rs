@@ -18,7 +18,7 @@ use super::runner::Runner;
 use super::watches;
 
 /// A read at this revision sees the newest one.
-const NEWEST: i64 = 0;
+pub const NEWEST: i64 = 0;
 /// The number of leases, of users and of roles that an audit inspects at most.
 const ITEMS_MAX: usize = 4;
 /// The number of keys that a read returns at most. The response still counts all keys, and hashes
@@ -220,7 +220,7 @@ fn audits_of<'a>(runner: &'a mut Runner<'_>) -> &'a mut Audits {
     runner.audits.as_mut().expect("the run has `option audit`")
 }
 
-/// A read of all keys at a revision, where 0 means the newest. A read of a past revision is
+/// A read of all keys at a revision, which may be [`NEWEST`]. A read of a past revision is
 /// serializable, since it needs no quorum.
 pub fn all_keys(revision: i64) -> Call {
     let all = Range::between(Blob::UNBOUNDED, Blob::UNBOUNDED);

@@ -205,7 +205,7 @@ fn audit_all(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result<(), Sto
         runner.ask(member, Call::AlarmList, timeout)?;
         // With fewer than two leases, nothing was revoked, and the audit has already read the keys.
         if leases.len() > 1 {
-            runner.ask(member, audit::all_keys(0), timeout)?;
+            runner.ask(member, audit::all_keys(audit::NEWEST), timeout)?;
         }
     }
     Ok(())

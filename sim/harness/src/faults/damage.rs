@@ -123,8 +123,9 @@ pub fn damage_files(
             active.kind = FaultKind::BitRot;
         }
         Rot | CorruptLogMiddle if has_hit => disk.data = Data::Damaged(Damage::Log, now),
-        // There was no WAL to damage if the member was killed very early. Such a member may start,
-        // and counts as intact once it serves.
+        // A member may recover from damage to its database or snapshots. Damage to the WAL comes
+        // here only if it found no WAL, because the member was killed very early. In both cases the
+        // member may start, and counts as intact once it serves.
         Rot | CorruptLogMiddle | DiskFault::FileDamage(_) => {
             disk.data = Data::Damaged(Damage::Files, now);
         }

@@ -30,7 +30,8 @@ pub struct Injection<'a> {
     pub finish: fn(&mut Control<'_>, &[MemberIndex]) -> Result<(), WorldError>,
     /// The names of the injected faults with their targets, as [`super::faults_of`] returns them.
     pub names: Vec<(String, Targets)>,
-    /// Whether the cluster must recover from the action. This is false for a repair.
+    /// Whether the action marks the cluster as disturbed. Only a disturbed cluster gets a recovery
+    /// period, which begins when no fault is left.
     pub is_fault: bool,
     /// Whether the statement waits until the members that are stopping have exited.
     pub awaits_exits: bool,

@@ -121,6 +121,7 @@ pub fn answered(
     }
     let follow_up = || PendingRequest { is_lookup: false, ..pending.clone() };
     match &ended.outcome {
+        // Only the lookup for disarming all alarms returns a list of alarms.
         Outcome::Ok(Reply { body: Body::Alarms(active), .. }) => {
             // Without an alarm to disarm, the empty list is the response to the request.
             if active.is_empty() {

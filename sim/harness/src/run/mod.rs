@@ -160,15 +160,16 @@ fn execute(
         let began = runner.world.now();
         runner.schedule.is_heal_next = next == Some(&Statement::Do(Action::Heal(None)));
         let Err(stop) = interpreter.execute(runner, step) else { continue };
+        // The interpreter records the start time only of a statement that succeeds.
         runner.execution.statements.push(began);
         // A retry storm always ends the run, and is not the failure of a statement.
         if matches!(stop, Stop::Failed) && !runner.app_calls.has_stormed {
             match attribute_deviation(runner, script, &steps[..executed], step) {
-                Severity::Allowed => {
+                StepFailure::Allowed => {
                     interpreter.plan.push(step.statement.clone());
                     continue;
                 }
-                Severity::Unmet if unmet < UNMET_MAX && !runner.options.fails_fast() => {
+                StepFailure::Unmet if unmet < UNMET_MAX && !runner.options.fails_fast() => {
                     if unmet == 0 {
                         interpreter.plan.mark_first_failure();
                     }
@@ -176,7 +177,7 @@ fn execute(
                     interpreter.plan.push(step.statement.clone());
                     continue;
                 }
-                Severity::Unmet | Severity::Fatal => {}
+                StepFailure::Unmet | StepFailure::Fatal => {}
             }
         }
         let locate =
@@ -195,7 +196,7 @@ fn execute(
 }
 
 /// What a failed statement means for the rest of the script.
-enum Severity {
+enum StepFailure {
     /// The scenario allows the deviation, so the script continues.
     Allowed,
     /// An expectation has failed, but the later statements do not depend on it.
@@ -210,8 +211,8 @@ fn attribute_deviation(
     script: &Script,
     earlier: &[Step<'_>],
     step: &Step<'_>,
-) -> Severity {
-    let Some(deviation) = runner.execution.deviations.last_mut() else { return Severity::Fatal };
+) -> StepFailure {
+    let Some(deviation) = runner.execution.deviations.last_mut() else { return StepFailure::Fatal };
     deviation.statement = label(earlier, step);
     // The rounds of a `repeat` have the same text, so the message needs the location.
     if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
@@ -219,11 +220,11 @@ fn attribute_deviation(
     }
     let is_allowed = deviation.is_allowed(&policy::of(script, earlier.len(), &runner.options));
     match step.statement {
-        Statement::Operation(_) | Statement::Expect(_) if is_allowed => Severity::Allowed,
+        Statement::Operation(_) | Statement::Expect(_) if is_allowed => StepFailure::Allowed,
         // A request without `; expect` prepares later lines, which need its success.
-        Statement::Operation(request) if request.expect.is_empty() => Severity::Fatal,
-        Statement::Operation(_) | Statement::Expect(_) => Severity::Unmet,
-        _ => Severity::Fatal,
+        Statement::Operation(request) if request.expect.is_empty() => StepFailure::Fatal,
+        Statement::Operation(_) | Statement::Expect(_) => StepFailure::Unmet,
+        _ => StepFailure::Fatal,
     }
 }
 

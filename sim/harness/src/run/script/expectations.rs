@@ -337,7 +337,8 @@ fn expect_same_data(
     }
 }
 
-/// Requires that all members answer at once, and that at least two of them differ.
+/// Reads each member's data once, without retrying. Every member must answer, and at least two of
+/// them must differ.
 fn expect_different_data(
     runner: &mut Runner<'_>,
     members: &[MemberIndex],

@@ -140,7 +140,8 @@ impl Choice {
         // conflict with the options.
         let needs_default = generates || by_scenario.len() < scenarios.len();
         let others = match (of_cluster, by_scenario.values().next()) {
-            (Some(of_cluster), _) => of_cluster.clone(),
+            // The remark concerns only the deployment files. The other scenarios ask for no world.
+            (Some(of_cluster), _) => Choice { replacement: None, ..of_cluster.clone() },
             (None, Some(any)) if !needs_default => any.clone(),
             _ => Choice::new(context)?,
         };
@@ -479,5 +480,36 @@ fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
              each world"
         ))),
         _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use detsim::language::Script;
+    use detsim::run::Registry;
+    use detsim::swarm::Cluster;
+
+    use super::*;
+
+    #[test]
+    fn only_the_deployment_gets_the_remark_that_its_server_was_replaced() {
+        let scenario = |name: &str| Loaded::new(name, Script::default(), Registry::BUILT_IN);
+        let cluster = Cluster {
+            setup: Vec::new(),
+            members: 3,
+            election: Duration::from_secs(1),
+            recovery: Duration::from_secs(10),
+        };
+        let deployment = Loaded {
+            story: vec!["World: sandbox".to_owned(), "Server: etcd 3.6".to_owned()],
+            form: Form::Cluster(Arc::new(cluster)),
+            ..scenario("etcd.yaml")
+        };
+        let context = Context { world: Some(LOOP.to_owned()), ..Context::default() };
+        let choice = Choice::of_each(&[deployment, scenario("a/b")], false, &context).unwrap();
+        assert!(choice.of("etcd.yaml").replacement.is_some());
+        assert_eq!(choice.of("a/b").replacement, None);
     }
 }

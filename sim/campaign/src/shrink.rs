@@ -135,7 +135,8 @@ impl Failure {
 
     /// Whether another run's violation of a different safety rule probably has the same cause. The
     /// runs must share a rule or a checker, and the other run must show no further known bug. An
-    /// assertion is never exchanged for another finding.
+    /// assertion is never exchanged for another finding. Nor is a finding exchanged for one of the
+    /// same rule, because a different detail, such as a crash's message, marks a different failure.
     ///
     /// A finding that cites operations is never exchanged for one that cites none, because a wrong
     /// response is better evidence than a broken invariant that no client sees.

@@ -139,6 +139,7 @@ impl Choice {
         // If every scenario names its own world, the default world is not needed, and might
         // conflict with the options.
         let needs_default = generates || by_scenario.len() < scenarios.len();
+        // This choice serves every scenario that has no entry in `by_scenario`.
         let others = match (of_cluster, by_scenario.values().next()) {
             // The remark concerns only the deployment files. The other scenarios ask for no world.
             (Some(of_cluster), _) => Choice { replacement: None, ..of_cluster.clone() },

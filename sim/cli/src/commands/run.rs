@@ -87,6 +87,7 @@ pub fn run(context: &Context, command: Run) -> Result<u8, Usage> {
 
 /// Implements `detsim` without a command. This runs the four introductory scenarios of [`tour`], or
 /// all scenarios if the user gives seeds or a budget, or has a library without those four.
+/// Without seeds or a budget, only seed 1 runs.
 pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usage> {
     let mut options = run_args.options(Vec::new());
     if options.seeds.is_none() && options.budget.is_none() {

@@ -60,6 +60,7 @@ pub fn damaging_change(
         FileDamage::RotValue => {
             let values = Database::find(bytes)?.values();
             let value = values.get(below(values.len().max(1) as u64) as usize)?;
+            // `values` has no empty value, so this bound is positive.
             let offset = value.start as u64 + below(value.len() as u64);
             Some(Change::Flip { offset, mask: 1 << below(8) })
         }

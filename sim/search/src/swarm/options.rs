@@ -101,8 +101,9 @@ impl Swarm {
             return has_http
                 && streams.stream("swarm/http").chance_per_10k(self.scale.http_per_10k);
         }
-        // Only `production` leaves `wire` unset.
-        all.words("wire").first().is_none_or(|word| word == "bytes")
+        // Only `production` leaves `wire` unset, and it uses bytes. If a profile lists several
+        // values, the run may draw any of them.
+        all.words("wire").iter().all(|word| word == "bytes")
     }
 
     /// The `monitor` workload for a seed whose links carry bytes, if the world supports it.

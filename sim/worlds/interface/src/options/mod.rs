@@ -168,7 +168,7 @@ impl Options {
         let mut settings = given_and_implied(script).with_defaults(OPTIONS);
         for (name, value) in &mut settings.0 {
             match (name.as_str(), &mut *value) {
-                ("wire", Value::Words(words)) if *words == ["drawn"] => {
+                ("wire", Value::Words(words)) if words.iter().any(|word| word == "drawn") => {
                     *words = vec![Options::draw_wire(&Streams::new(seed)).to_owned()];
                 }
                 ("wal-segment", Value::Words(words)) => {
@@ -178,7 +178,7 @@ impl Options {
                     draw_one(name, words, seed);
                 }
                 (
-                    "stored-values" | "follower-reads" | "read-rounds" | "renewals",
+                    "wire" | "stored-values" | "follower-reads" | "read-rounds" | "renewals",
                     Value::Words(words),
                 ) => draw_one(name, words, seed),
                 _ => {}
@@ -349,8 +349,7 @@ impl Options {
         self.settings.number("connections").unwrap_or(1) as usize
     }
 
-    /// Whether peer and client links carry typed messages or bytes. The seed does not choose among
-    /// several values of `option wire`: such a list means messages.
+    /// Whether peer and client links carry typed messages or bytes.
     pub fn wire(&self) -> Wire {
         if self.settings.words("wire") == ["bytes"] { Wire::Bytes } else { Wire::Messages }
     }
@@ -414,5 +413,19 @@ impl Options {
     /// How long recovery may take.
     pub fn recovery(&self) -> Duration {
         self.settings.duration("recovery").expect("it has a default")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_seed_chooses_among_the_listed_wires() {
+        let vocabulary = Vocabulary { options: OPTIONS, ..Vocabulary::default() };
+        let text = "cluster n1 n2 n3\noption wire=messages,bytes\n";
+        let script = detsim_language::parse("test", text, vocabulary).unwrap();
+        let wires: Vec<Wire> = (0..64).map(|seed| Options::of(&script, seed).wire()).collect();
+        assert!(wires.contains(&Wire::Messages) && wires.contains(&Wire::Bytes));
     }
 }

@@ -164,7 +164,7 @@ mod tests {
             let name = link.to_string();
             disk.create(&name).unwrap();
             let inode = disk.metadata(&name).unwrap().inode;
-            disk.with_attributes(inode, |it| it.target = (link + 1).to_string());
+            disk.with_attributes(inode, |attributes| attributes.target = (link + 1).to_string());
         }
         assert_eq!(resolve(&disk, "1/wal"), "41/wal");
         assert_eq!(resolve(&disk, "0/wal"), "40/wal");

@@ -176,7 +176,7 @@ impl Shared {
     fn index_of(&self, asker: MemberIndex, id: MemberId) -> Option<MemberIndex> {
         let (_, cluster) = self.hosts[asker].identity?;
         let expected = Some((id, cluster));
-        let running = self.hosts.index_where(|it| it.runs_member && it.identity == expected);
+        let running = self.hosts.index_where(|host| host.runs_member && host.identity == expected);
         running.or_else(|| self.hosts.index_where(|host| host.identity == expected))
     }
 }

@@ -106,7 +106,8 @@ impl LoopWorld {
         for line in flags::warnings(&config) {
             self.shared.log(index, line);
         }
-        let peers = peer_addresses(index, &config).into_iter().map(|it| (it, PEER_LISTENER));
+        let peers =
+            peer_addresses(index, &config).into_iter().map(|address| (address, PEER_LISTENER));
         for (address, token) in peers.chain([(client_address(index), CLIENT_LISTENER)]) {
             if self.shared.testbed.kernel.listen(host_of(index), &address, token).is_err() {
                 let reason = format!("listen tcp {address}: bind: address already in use");

@@ -95,21 +95,21 @@ impl Hosts for LoopWorld {
     fn status(&mut self, member: MemberIndex) -> MemberStatus {
         let host = &self.shared.hosts[member];
         let detcd = self.detcd(member);
-        let running = detcd.and_then(|detcd| detcd.member());
-        let raft = running.and_then(raft_view);
+        let opened = detcd.and_then(|detcd| detcd.member());
+        let raft = opened.and_then(raft_view);
         // As in etcd's Status response, the numbers are 0 while they are not known.
         MemberStatus {
             // Only the log of a real server is searched for unfinished transfers.
             is_sending_snapshot: false,
             running: detcd.is_some(),
-            ready: detcd.is_some_and(|it| it.is_ready && !it.is_stopping),
-            leader: raft.and_then(|it| self.shared.index_of(member, it.leader)),
-            term: raft.map_or(0, |it| it.term),
-            applied: raft.map_or(0, |it| it.applied),
-            revision: running.and_then(|it| it.revision()).unwrap_or_default(),
+            ready: detcd.is_some_and(|detcd| detcd.is_ready && !detcd.is_stopping),
+            leader: raft.and_then(|raft| self.shared.index_of(member, raft.leader)),
+            term: raft.map_or(0, |raft| raft.term),
+            applied: raft.map_or(0, |raft| raft.applied),
+            revision: opened.and_then(|opened| opened.revision()).unwrap_or_default(),
             is_stale: false,
             exit: self.shared.testbed.hosts[member].exit.clone(),
-            identity: host.identity.map(|(member, _)| member.0),
+            identity: host.identity.map(|(id, _)| id.0),
         }
     }
 
@@ -128,7 +128,7 @@ impl Hosts for LoopWorld {
             .shared
             .hosts
             .iter_mut()
-            .map(|it| std::mem::take(&mut it.log).into_record(super::log::event));
+            .map(|host| std::mem::take(&mut host.log).into_record(super::log::event));
         Evidence { logs: logs.collect(), ..Evidence::default() }
     }
 }

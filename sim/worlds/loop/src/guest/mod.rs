@@ -139,7 +139,7 @@ impl Detcd {
 
     /// Whether another step would make progress without a new event.
     fn has_work(&self) -> bool {
-        let clients = self.node.clients() + self.typed.count();
+        let clients = self.node.clients() + self.typed.connection_count();
         self.node.has_touched() || self.node.core.has_work(clients)
     }
 

@@ -163,7 +163,7 @@ impl Transport for Tap<'_> {
     }
 
     fn clients(&self) -> usize {
-        self.wire.clients() + self.typed.count()
+        self.wire.clients() + self.typed.connection_count()
     }
 
     #[inline]

@@ -51,7 +51,7 @@ impl TypedClients {
         TypedClients { compat, ..TypedClients::default() }
     }
 
-    pub fn count(&self) -> usize {
+    pub fn connection_count(&self) -> usize {
         self.sockets.len()
     }
 

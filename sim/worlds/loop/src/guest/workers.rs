@@ -289,7 +289,7 @@ impl Workers {
 
 /// Whether a file in the snapshot directory is meant to outlast the job that has created it.
 fn is_permanent(name: &str) -> bool {
-    name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|it| name.ends_with(it))
+    name == "db" || [".snap", ".snap.db", ".broken"].iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// The raft index in each of the names that have this suffix, in the order of `names`. The index is

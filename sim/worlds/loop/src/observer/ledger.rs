@@ -274,7 +274,8 @@ impl Ledger {
             return;
         }
         let log = &self.host(seen.member).log;
-        let was_leader = before.is_some_and(|it| it.role == Role::Leader && it.term == view.term);
+        let was_leader =
+            before.is_some_and(|before| before.role == Role::Leader && before.term == view.term);
         let has_advanced = before.is_some_and(|before| view.commit > before.commit);
         let committed = has_advanced.then(|| RaftEvent::Committed {
             term: view.term,

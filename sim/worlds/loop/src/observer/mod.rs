@@ -99,7 +99,9 @@ impl Observer {
     /// discards a committed entry, the time is recorded. The entries that count are those of the
     /// cluster in which the member last ran.
     pub fn forced_new_cluster(&mut self, now: Time, member: MemberIndex, kept: u64) {
-        let Some(last) = self.internals.raft.iter().rfind(|it| it.member == member) else { return };
+        let Some(last) = self.internals.raft.iter().rfind(|state| state.member == member) else {
+            return;
+        };
         // If the member has changed its generation since it last ran, the ledger has forgotten the
         // earlier one. Then all generations count, because a missed loss would cause a false alarm.
         let log_id = self.ledger.log_id(member);

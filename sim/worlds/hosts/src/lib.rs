@@ -96,6 +96,7 @@ pub fn path(dir: &str) -> String {
 
 /// Like [`path`], and follows symbolic links, with which a script may switch data directories. If
 /// the path has more links than Linux would follow, as in a cycle, the result still contains one.
+/// Unlike in Linux, `..` after a link leads to the link's parent, not to its target's.
 pub fn resolve(disk: &Disk, name: &str) -> String {
     /// How many symbolic links Linux follows.
     const LINKS_MAX: usize = 40;

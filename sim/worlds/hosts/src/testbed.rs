@@ -173,8 +173,9 @@ impl Testbed {
         self.kernel.has_process(host_of(member))
     }
 
-    /// The incarnation of a host's latest process as records number it, from 0. The kernel counts
-    /// the processes that were started, and the host must have had one.
+    /// How many processes were started on a host before its latest one. Records call this number
+    /// the incarnation, whereas the kernel numbers incarnations from 1. The host must have had a
+    /// process.
     #[inline]
     pub fn restart_count(&self, member: MemberIndex) -> u32 {
         self.kernel.incarnation(host_of(member)) - 1
@@ -304,11 +305,11 @@ impl Testbed {
         }
     }
 
-    /// If the world uses TLS, changes to `https` each URL in a text that names a simulated host by
-    /// its default address. A URL with a host name or with another address keeps its scheme.
+    /// If the world uses TLS, changes to `https` each URL in a text that has an address in
+    /// 10.0.0.0/16. A URL with a host name or with another address keeps its scheme.
     pub fn with_scheme(&self, text: &str) -> String {
         match self.connections.tls {
-            // The default addresses are in 10.0.0.0/16: see `host_address`.
+            // That network contains the default addresses of all hosts: see `host_address`.
             Some(_) => text.replace("http://10.0.", "https://10.0."),
             None => text.to_owned(),
         }

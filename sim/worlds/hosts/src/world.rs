@@ -70,6 +70,8 @@ macro_rules! implement_world {
             }
             fn branch(&mut self, number: u64, kinds: &[RandomSource]) {
                 self.testbed().kernel.streams().branch(number, kinds);
+                // This source includes election timeouts. A running process draws those from its
+                // own generator, which reseeding the kernel's streams does not reach.
                 if kinds.contains(&RandomSource::Clocks) {
                     for member in MemberIndex::below(self.members().len()) {
                         self.reseed(member);

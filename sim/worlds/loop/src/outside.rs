@@ -57,6 +57,7 @@ impl LoopWorld {
     /// Connects to a member's client port. The program may write at once.
     pub fn dial(&mut self, member: MemberIndex) -> SocketId {
         let kernel = &mut self.shared.testbed.kernel;
+        // The token 0 means nothing, because `Outside` finds its connections by their sockets.
         let socket = kernel.connect(CLIENTS, client_address(member), 0);
         // Its bytes have crossed the other network on their way here.
         kernel.bypass_carrier(socket);

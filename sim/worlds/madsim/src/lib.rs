@@ -71,6 +71,7 @@ impl Simulator for Madsim {
 
     fn config() -> Config {
         let mut config = Config::default();
+        // This equals the default of `option latency`.
         config.net.send_latency = Duration::from_micros(100)..Duration::from_millis(1);
         config
     }

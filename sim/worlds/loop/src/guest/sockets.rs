@@ -18,7 +18,8 @@ use super::typed::TypedClients;
 /// The token of the listener for peers. A connection's token is its number in the node, which is
 /// smaller than either listener's.
 pub const PEER_LISTENER: u32 = u32::MAX;
-/// The token of the listener for clients. A connection keeps this token while it is in the backlog.
+/// The token of the listener for clients. A connection keeps this token while it is in the backlog,
+/// and for good if it goes to `TypedClients`.
 pub const CLIENT_LISTENER: u32 = u32::MAX - 1;
 
 /// The client address that appears in traces and in the member's log.

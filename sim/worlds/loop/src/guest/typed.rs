@@ -24,6 +24,7 @@ struct OpenCall {
 }
 
 impl OpenCall {
+    /// The input that tells the member that the client has given up this call.
     fn cancel(self, op: OpId) -> Input {
         let id = u64::from(op.0);
         if self.is_stream { Input::StreamClose(StreamId(id)) } else { Input::Cancel(RequestId(id)) }
@@ -59,6 +60,7 @@ impl TypedClients {
         self.sockets.contains(&socket)
     }
 
+    /// Takes over a connection from the backlog, and tells its client that the member serves.
     pub fn accept(&mut self, kernel: &mut Kernel, socket: SocketId) {
         self.sockets.insert(socket);
         send(kernel, socket, ServerFrame::Ready);
@@ -165,6 +167,7 @@ impl TypedClients {
         }
     }
 
+    /// Closes a connection that has no open call, if the member is shutting down.
     fn close_if_draining(&mut self, kernel: &mut Kernel, socket: SocketId) {
         if self.is_draining {
             self.sockets.remove(&socket);

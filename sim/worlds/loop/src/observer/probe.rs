@@ -17,8 +17,9 @@ use super::super::Shared;
 use super::meter::Meter;
 use super::{Seen, raft_view, trace};
 
-/// The number of applied entries between full samples of a member's state. A larger state waits for
-/// as many entries as it has keys, or samples would take quadratic time and memory.
+/// The number of applied entries between full samples of a member's state. A sample copies every
+/// key, so a member with more keys than this is sampled less often: about once in as many entries
+/// as it has keys. Otherwise, the samples of a growing store would take quadratic time and memory.
 const SAMPLE_INTERVAL: u64 = 1_024;
 
 /// The least time between two measurements of a process. A shorter one would enlarge the record.

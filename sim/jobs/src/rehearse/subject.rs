@@ -243,15 +243,19 @@ impl<'a> Subject<'a> {
         self.is_older_than(minor, 0).then_some(minor)
     }
 
+    /// Whether the steps other than `backup` can run on the user's backup. Their clients must be
+    /// able to log in, and the backup must be neither from a downgrade nor from a newer release.
+    fn can_serve(&self, backup: &Backup) -> bool {
+        self.can_log_in() && backup.held.downgrade.is_none() && self.newer_backup().is_none()
+    }
+
     /// The user's backup, if a step runs on it.
     pub fn backup_for(&self, step: Step) -> Option<&Backup> {
         let backup = self.backup?;
-        let can_serve =
-            self.can_log_in() && backup.held.downgrade.is_none() && self.newer_backup().is_none();
         let is_used = match step {
             Step::Backup => true,
             Step::FirstStart | Step::Quota | Step::Settings => false,
-            _ if !can_serve || !self.begins_aged(step) => false,
+            _ if !self.can_serve(backup) || !self.begins_aged(step) => false,
             Step::Defragmentation | Step::Change | Step::Upgrade | Step::Downgrade => true,
             _ => backup.content.size_bytes <= SMALL_BACKUP_MAX,
         };
@@ -301,7 +305,7 @@ impl<'a> Subject<'a> {
             Step::Ageing if !self.is_aged => {
                 "The step ageing failed, so the other steps begin with a new cluster.".to_owned()
             }
-            Step::Ageing if self.backup.is_some() && self.backup_for(Step::Upgrade).is_none() => {
+            Step::Ageing if self.backup.is_some_and(|backup| !self.can_serve(backup)) => {
                 "Your backup needs a login or another release, so only the step backup uses it."
                     .to_owned()
             }

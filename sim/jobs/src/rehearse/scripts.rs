@@ -35,6 +35,13 @@ fn program(command: &ScriptCommand) -> &str {
     command.line.split(' ').next().and_then(|path| path.rsplit('/').next()).unwrap_or_default()
 }
 
+/// Whether a command is `snapshot restore` of `etcdctl` or `etcdutl`. Flags may stand between the
+/// two words.
+fn is_restore(command: &ScriptCommand) -> bool {
+    let has = |word: &str| command.line.split(' ').any(|own| own == word);
+    program(command).contains("etcd") && has("snapshot") && has("restore")
+}
+
 /// Whether a line of a script's output suggests that the sandbox lacks a file or a program. Scripts
 /// report such errors only as text, so this is a heuristic. A wrong yes makes the step undecided,
 /// and never passes it.
@@ -86,11 +93,8 @@ impl Scripts {
             .own_exits()
             .filter(|exit| exit.code != 0)
             .find_map(|exit| history.app_on(exit.member));
-        let restore = history.apps.iter().flat_map(|app| &app.commands).rfind(|command| {
-            program(command).contains("etcd")
-                && command.line.contains(" snapshot ")
-                && command.line.contains(" restore")
-        });
+        let restore =
+            history.apps.iter().flat_map(|app| &app.commands).rfind(|command| is_restore(command));
         let last_failed = failed_app.and_then(|app| {
             app.commands.iter().rfind(|command| command.has_failed && !command.error.is_empty())
         });
@@ -205,5 +209,23 @@ impl Scripts {
             _ => ("", "Fix the script."),
         };
         Concern::manual(why, title)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_file_does_not_make_a_command_a_restore() {
+        for (line, expected) in [
+            ("etcdutl snapshot restore saved.db", true),
+            ("/usr/bin/etcdctl snapshot --debug restore saved.db", true),
+            ("etcdutl snapshot status restore.db", false),
+            ("etcdctl snapshot save restore-point.db", false),
+        ] {
+            let command = ScriptCommand { line: line.to_owned(), ..ScriptCommand::default() };
+            assert_eq!(is_restore(&command), expected, "{line}");
+        }
     }
 }

@@ -110,7 +110,7 @@ impl Decisions {
         let earlier_count = self.all.len();
         let mut untried = Vec::new();
         let settles =
-            |name: &&str| steps.iter().any(|step| step.row.name == *name && is_settled(step));
+            |name: &&str| steps.iter().any(|judged| judged.row.name == *name && is_settled(judged));
         for decision in &mut self.all {
             decision.is_fixed = decision.steps.iter().all(settles) && !interrupt::is_requested();
         }

@@ -272,17 +272,17 @@ fn rounds<'a>(
         .into_iter()
         .find(|step| steps.contains(step) && subject.why_skipped(*step).is_none());
     // The failures that the old files share were just excused, so the new files cause the rest.
-    let is_worse = |step: &&Judged| {
-        old.is_some() && !step.step.is_change() && step.row.outcome == Outcome::Failed
+    let is_worse = |judged: &&Judged| {
+        old.is_some() && !judged.step.is_change() && judged.row.outcome == Outcome::Failed
     };
     let worse = Vec::from_iter(before.iter().filter(is_worse).map(|judged| judged.step));
     let rollout = change.map(|step| rollout(&subject, step, &before, &worse));
     let first_start = outcome_of(&before, Step::FirstStart);
     leave_out_guard(&mut before, first_start, subject.deployment);
     let advice = advise(stage, &mut first, old.as_mut(), &before)?;
-    let verdict = |step: &Judged| match step.row.outcome {
+    let verdict = |judged: &Judged| match judged.row.outcome {
         Outcome::Warning if fails_on_warnings(context) => Verdict::Undecided,
-        _ => step.verdict,
+        _ => judged.verdict,
     };
     let worst = before.iter().map(verdict).fold(Verdict::Passed, Verdict::max);
     let has_room = outcome_of(&before, Step::Quota) == Some(Outcome::Passed);
@@ -297,7 +297,7 @@ fn rounds<'a>(
             .into_iter()
             .chain(enumeration_hint(context, &subject, &before, campaign))
             .collect(),
-        rows: before.into_iter().map(|step| step.row).collect(),
+        rows: before.into_iter().map(|judged| judged.row).collect(),
         changes,
         read: subject.deployment.files(),
         backup: subject.backup.map(|backup| backup.content.clone()),
@@ -383,12 +383,12 @@ fn advise<'a>(
         edits = decisions.add(&after, &patched);
     }
     // A step without an unpatched outcome still fails here only if it could not be excused.
-    let is_worse = |step: &&Judged| {
+    let is_worse = |judged: &&Judged| {
         let was_better = matches!(
-            unpatched_outcome(step.step),
+            unpatched_outcome(judged.step),
             None | Some(Outcome::Passed | Outcome::Allowed | Outcome::Warning)
         );
-        step.row.outcome == Outcome::Failed && !step.step.is_change() && was_better
+        judged.row.outcome == Outcome::Failed && !judged.step.is_change() && was_better
     };
     let worse = Vec::from_iter(after.iter().filter(is_worse).map(|judged| judged.step));
     let last = Subject { deployment: &patched, running, ..subject };
@@ -403,10 +403,10 @@ fn advise<'a>(
         decision.is_fixed = unpatched_outcome(Step::Change) == Some(Outcome::Passed);
     }
     // Recommend the patch only if it has fixed something, or may have.
-    let may_help = |step: &Judged| {
+    let may_help = |judged: &Judged| {
         // `Skipped` sorts below `Passed`, but skipping a step that had passed is no improvement.
-        let outcome = step.row.outcome.max(Outcome::Passed);
-        outcome == Outcome::Undecided || unpatched_outcome(step.step) > Some(outcome)
+        let outcome = judged.row.outcome.max(Outcome::Passed);
+        outcome == Outcome::Undecided || unpatched_outcome(judged.step) > Some(outcome)
     };
     let is_advised = edit_count > 0
         && (decisions.iter().any(|decision| decision.is_fixed) || after.iter().any(may_help));
@@ -417,7 +417,7 @@ fn advise<'a>(
         decisions,
         patch: is_advised
             .then(|| write_patch(stage.campaign, subject.deployment, &patched, rollout)),
-        after: after.into_iter().map(|step| step.row).collect(),
+        after: after.into_iter().map(|judged| judged.row).collect(),
         ..Report::default()
     })
 }
@@ -431,7 +431,7 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
     }
     let remedies = steps
         .iter_mut()
-        .flat_map(|step| &mut step.concerns)
+        .flat_map(|judged| &mut judged.concerns)
         .map(|(_, concern)| &mut concern.remedy);
     for remedy in remedies.filter(|remedy| remedy.title == advice::GUARD) {
         let edits = std::mem::take(&mut remedy.edits);
@@ -478,7 +478,7 @@ fn enumeration_hint(
 ) -> Option<String> {
     let row = steps
         .iter()
-        .map(|step| &step.row)
+        .map(|judged| &judged.row)
         .find(|row| row.name == Step::Runbook.name() && row.outcome <= Outcome::Warning)?;
     let scenario = campaign.directory.shown_file(&row.run.as_ref()?.scenario);
     let backup = if subject.runbook.backup_script.is_some() { "second-backup," } else { "" };

@@ -88,10 +88,10 @@ impl Writer<'_> {
             lines!(self: "option simultaneous-starts");
         }
         self.lines.extend(self.deployment.configuration());
-        let server = self.subject.versions(self.step)[0].server;
+        let [initial, _] = self.subject.versions(self.step);
         // A scenario numbers the servers from 1, and uses the first by default.
-        if server > 0 {
-            self.lines.push(format!("flags all server={}", server + 1));
+        if initial.server > 0 {
+            self.lines.push(format!("flags all server={}", initial.server + 1));
         }
         self.lines.extend(self.subject.conditions.statements(&self.names));
     }

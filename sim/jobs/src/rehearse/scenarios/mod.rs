@@ -38,7 +38,8 @@ impl Subject<'_> {
     /// For the step `settings`, which has no run, and for `backup` or `runbook` if the user has
     /// given no backup or no restore script.
     pub fn scenario(&self, step: Step) -> String {
-        let deployment = self.as_run_in(step, self.versions(step)[0].deployment);
+        let [initial, _] = self.versions(step);
+        let deployment = self.as_run_in(step, initial.deployment);
         let mut writer = Writer::new(self, step, &deployment);
         writer.begin();
         match step {

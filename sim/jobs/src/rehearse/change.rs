@@ -134,7 +134,8 @@ impl Change {
         self.before.iter().chain(&self.main).chain(&self.after)
     }
 
-    /// The moves until half of the members have their new files.
+    /// The moves until half of the members have their new files. The half is rounded down, but has
+    /// at least one member, so that a rollback has something to undo.
     pub fn first_half(&self) -> impl DoubleEndedIterator<Item = &Move> {
         self.before.iter().chain(&self.main[..(self.main.len() / 2).max(1)])
     }

@@ -202,7 +202,7 @@ fn replacement_flag(server: &Server, name: &str, value: &str) -> Option<(String,
 }
 
 /// The settings that have an effect on the `current` server and none on the `next`, and those that
-/// only one of the two rejects.
+/// have an effect on neither, but that one of the two ignores and the other rejects.
 pub fn lost_in_upgrade(
     deployment: &Deployment,
     current: &Server,

@@ -254,8 +254,11 @@ impl<'a> Subject<'a> {
         let backup = self.backup?;
         let is_used = match step {
             Step::Backup => true,
+            // The first start creates an empty cluster, a backup may not fit into `SMALL_QUOTA`,
+            // and the step `settings` has no run.
             Step::FirstStart | Step::Quota | Step::Settings => false,
             _ if !self.can_serve(backup) || !self.begins_aged(step) => false,
+            // These steps depend on the data, so they are worth the time that a large backup takes.
             Step::Defragmentation | Step::Change | Step::Upgrade | Step::Downgrade => true,
             _ => backup.content.size_bytes <= SMALL_BACKUP_MAX,
         };

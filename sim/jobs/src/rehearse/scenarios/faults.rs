@@ -19,8 +19,9 @@ impl Writer<'_> {
             self.supervise();
         }
         lines!(self: "kill {first}");
-        // The wait covers the supervisor's delay, with a second for the start, and an election. A
-        // delay beyond `--max-outage` is not waited for, so it fails the step.
+        // The restart and an election happen side by side, so the wait is the longer of the two.
+        // The restart takes the supervisor's delay, and a second for the start. A delay beyond
+        // `--max-outage` is not waited for, so it fails the step.
         let delay =
             launcher.restart_delay.unwrap_or_default().min(self.subject.conditions.max_outage);
         self.wait((delay + Duration::from_secs(1)).max(self.election * 3));
@@ -46,7 +47,8 @@ impl Writer<'_> {
             self.start_after(loss, &host, &member);
         }
         let has_probes = !self.deployment.members[0].launcher.probes.is_empty();
-        // No probe may restart a member that waits alone for the others.
+        // No probe may restart a member that waits alone for the others. Only the first member
+        // waits, so only its probes matter.
         if self.step == Step::FullRestart && has_probes && self.names.len() > 1 {
             let first = &self.names[0];
             lines!(self:

@@ -187,6 +187,8 @@ impl Writer<'_> {
                 Vec::from_iter(self.names.iter().map(|name| format!("{prefix}{name}"))).join(" ");
             lines!(self: "start {all}", "expect {all} exits code=0 within=10m");
         }
+        // The operators' `systemctl start --no-block` returns before etcd has started. The length
+        // of the wait is a chosen margin.
         lines!(self: "wait 15s");
         self.expect_restored();
         // A running member keeps serving even if the script has removed its files, so check again

@@ -25,7 +25,7 @@ use super::io_error;
 use super::small_disk::SmallDisk;
 
 /// A shell reports the end by a signal as this exit code plus the signal's number.
-pub const SIGNALLED: i32 = 128;
+const SIGNALLED: i32 = 128;
 
 /// The name of the member's disk in the host's directory.
 const DISK: &str = "disk";
@@ -328,8 +328,8 @@ impl Host {
         Ok(())
     }
 
-    /// Reaps the process if it has exited, and returns how it ended. Each end is returned once.
-    pub fn reap(&mut self) -> Option<Exit> {
+    /// Reaps the process if it has exited, and sets `exit`. Each status is returned only once.
+    pub fn reap(&mut self) -> Option<ExitStatus> {
         let ended = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let pid = Pid::from_child(self.child.as_ref()?);
         // The result is `None` while the process runs. `NOWAIT` leaves an ended one unreaped.
@@ -339,9 +339,8 @@ impl Host {
         let _ = self.signal(Signal::KILL);
         let status = self.child.take()?.wait().expect("the child has exited");
         self.end_incarnation();
-        let exit = self.exit_from(status);
-        self.exit = Some(exit.clone());
-        Some(exit)
+        self.exit = Some(self.exit_from(status));
+        Some(status)
     }
 
     /// Opens the log at the offset that `from` selects in the last process.

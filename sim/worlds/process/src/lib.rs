@@ -308,12 +308,15 @@ impl ProcessWorld {
     fn reap(&mut self) {
         self.reaped = Instant::now();
         for member in self.members.indices() {
-            let exit = self.members[member].host.reap();
+            let status = self.members[member].host.reap();
             self.read_output(member);
-            if let Some(mut exit) = exit {
-                // An application does not log like etcd, so its reason comes from its output.
-                if let Some(app) = &self.members[member].app
-                    && exit.code < host::SIGNALLED
+            if let Some(status) = status {
+                let Member { host, app, .. } = &self.members[member];
+                let mut exit = host.exit().expect("it has just been reaped").clone();
+                // An application does not log like etcd, so its reason comes from its output,
+                // unless a signal has ended it.
+                if let Some(app) = app
+                    && status.code().is_some()
                 {
                     exit.reason = app.output.last_words();
                 }

@@ -18,16 +18,16 @@ impl Faults for ProcessWorld {
     fn inject(&mut self, fault: Fault) -> Result<(), WorldError> {
         match fault {
             Fault::Kill(member) => {
-                if let Some(host) = self.running(member) {
+                if let Some(host) = self.running_after_reap(member) {
                     host.kill();
                 }
                 self.read_output(member);
                 self.retire_connections(member);
                 Ok(())
             }
-            Fault::Stop(member) => self.running(member).map_or(Ok(()), Host::terminate),
-            Fault::Pause(member) => self.running(member).map_or(Ok(()), Host::pause),
-            Fault::Resume(member) => self.running(member).map_or(Ok(()), Host::resume),
+            Fault::Stop(member) => self.running_after_reap(member).map_or(Ok(()), Host::terminate),
+            Fault::Pause(member) => self.running_after_reap(member).map_or(Ok(()), Host::pause),
+            Fault::Resume(member) => self.running_after_reap(member).map_or(Ok(()), Host::resume),
             Fault::Network(fault) => self.inject_network(&fault),
             Fault::Disk(member, fault) => self.inject_disk(member, &fault),
             Fault::UsualDisk(member, model) => self.members[member]
@@ -72,7 +72,7 @@ pub fn disk_limit_error(error: std::io::Error) -> WorldError {
 impl ProcessWorld {
     /// Reaps the processes that have exited, which queues their `Exited` events. Then returns a
     /// member's host, if its process is still running.
-    fn running(&mut self, member: MemberIndex) -> Option<&mut Host> {
+    fn running_after_reap(&mut self, member: MemberIndex) -> Option<&mut Host> {
         self.reap();
         let host = &mut self.members[member].host;
         host.is_running().then_some(host)

@@ -66,7 +66,7 @@ impl Inputs {
 
     /// A copy that finds the same inputs, and has an empty list of used ones.
     #[must_use]
-    pub fn unused(&self) -> Inputs {
+    pub fn fresh_copy(&self) -> Inputs {
         Inputs { bundle: self.bundle.clone(), ..Inputs::default() }
     }
 

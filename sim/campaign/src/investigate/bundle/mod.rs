@@ -50,7 +50,7 @@ pub fn save(
         choice = choice.hashing_memory();
     }
     // Other runs may share these inputs, and the bundle must list only what this run reads.
-    choice.inputs = Arc::new(choice.inputs.unused());
+    choice.inputs = Arc::new(choice.inputs.fresh_copy());
     let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
     let record = run_in(&choice, &plan, run.seed);
     if interrupt::is_requested() {

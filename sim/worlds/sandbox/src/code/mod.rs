@@ -184,7 +184,7 @@ impl Code {
         symbols: &Symbols,
         source: impl Fn(u64) -> Option<(&'a Arc<str>, u32)>,
     ) {
-        body.drain(..stack_check(&body));
+        body.drain(..stack_check_length(&body));
         // `int3` is only padding.
         body.retain(|instruction| instruction.mnemonic() != Mnemonic::Int3);
         let targets = BTreeSet::from_iter(body.iter().filter_map(target));
@@ -298,7 +298,7 @@ fn outcomes(body: &[Instruction], line_at: &[Location]) -> Vec<(usize, usize)> {
 
 /// How many instructions at a function's entry check its stack. They get no breakpoint, because
 /// the guest kernel moves them when it hooks the function.
-fn stack_check(all: &[Instruction]) -> usize {
+fn stack_check_length(all: &[Instruction]) -> usize {
     // The check compares with the goroutine's stack limit, which is at offset 16 in Go's `g`.
     let is_check = |pair: &[Instruction]| {
         (pair[0].mnemonic(), pair[1].mnemonic()) == (Mnemonic::Cmp, Mnemonic::Jbe)

@@ -176,8 +176,9 @@ fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
     let mut held = BTreeSet::<HeldSync>::new();
     while wanted.strong_count() > 0 {
         // Wait for a new sync, but only until the first held one is due.
-        let left =
-            held.first().map_or(IDLE_POLL, |it| it.due.saturating_duration_since(Instant::now()));
+        let left = held
+            .first()
+            .map_or(IDLE_POLL, |next| next.due.saturating_duration_since(Instant::now()));
         let limit = Timespec::try_from(left.min(IDLE_POLL)).expect("it is short");
         let ready = poll(&mut [PollFd::new(listener, PollFlags::IN)], Some(&limit));
         if ready == Ok(1)

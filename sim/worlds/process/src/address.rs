@@ -43,7 +43,7 @@ pub struct Addresses {
     /// The scheme of all URLs: `http` or `https`.
     pub scheme: &'static str,
     base: u16,
-    /// The addresses that `claim` has accepted. Members may listen at them since.
+    /// The addresses that `claim` has accepted. A listener at one of them may be a member.
     claimed: BTreeSet<SocketAddr>,
     _reservation: UdpSocket,
 }

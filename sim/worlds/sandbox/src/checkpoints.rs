@@ -4,7 +4,8 @@
 //! sends a guest the same batches as an earlier run did, it gets the recorded answers, and no
 //! process runs. At the first new batch, the guest is forked from its latest **checkpoint**: a
 //! process that waits after one of those batches. It catches up from there, and leaves more
-//! checkpoints on the way. None of this changes a run, and scripts play no part in it.
+//! checkpoints on the way. None of this changes a run. Only batches are compared, so the runs need
+//! not have the same scenario.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

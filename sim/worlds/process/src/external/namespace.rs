@@ -70,7 +70,7 @@ pub fn renumber(history: &mut History, own: &BTreeSet<i64>) -> Vec<i64> {
             *revision = 1 + own.partition_point(|change| change <= revision) as i64
         }
         // A bound becomes the new number of the first change at or after it. The first change of
-        // all gets revision 2, so a lower bound excludes nothing, and stays.
+        // all gets revision 2, so a bound below 2 excludes nothing, and stays.
         Field::Since(bound @ 2..) => {
             *bound = 2 + own.partition_point(|change| change < bound) as i64
         }

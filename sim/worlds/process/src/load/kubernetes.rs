@@ -201,6 +201,7 @@ impl ApiServer {
                 self.check_pods(response.count as usize)
             }
             Phase::CatchUp => {
+                // Revision 1 is that of the empty cluster, so the watch replays every write.
                 self.watch("pods", 1);
                 self.await_events(self.pod_writes)
             }

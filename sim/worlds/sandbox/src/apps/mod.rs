@@ -203,6 +203,7 @@ impl<W: OnKernel> WithApps<W> {
                 vec![AppEvent::Refused(what)]
             }
             Report::Synced => return self.find_databases(host),
+            // Only the threads of members are given stalls.
             Report::Stalled(..) => return,
             Report::Exited(status) => {
                 self.testbed_mut().kill(host);
@@ -248,7 +249,7 @@ impl<W: OnKernel> WithApps<W> {
             }
         };
         // Undecodable traffic to another application is reported separately, because it cannot hide
-        // a write to the cluster.
+        // a write to the cluster. `Unread` is always the last event, because it closes the tap.
         if let Some(last @ AppEvent::Unread(_)) = events.last_mut()
             && let Some(callee) = self.between_apps.get(&name)
         {

@@ -159,6 +159,8 @@ impl<W: OnKernel> WithApps<W> {
         let sidecars =
             self.apps.iter().filter(|(_, app)| app.on == Some(member) && app.process.is_some());
         let mut ended: Vec<_> = sidecars.map(|(host, _)| *host).collect();
+        // Neither test alone finds every process of a member: a member of the loop world has no
+        // guest process, and a tool in the sandbox does not make its member count as running.
         if member != crashed
             && (self.inner.status(member).running || self.inner.guest(member).is_some())
         {

@@ -98,7 +98,8 @@ impl Hardware {
         Ok(())
     }
 
-    /// How many syncs have been delayed, and how many requests have passed the limits.
+    /// The number of delayed syncs, plus the number of write requests in the host's cgroup. All
+    /// those requests count, whether or not a limit has held them up.
     pub fn slowed(&self) -> u64 {
         self.syncs.as_ref().map_or(0, SlowSyncs::delayed)
             + self.throttle.as_ref().map_or(0, Throttle::requests)

@@ -378,14 +378,14 @@ impl Tree {
                 let link = self.inputs.command(name, tools.get(name))?;
                 return beside_disk(Source::Machine(link.target.clone()), link);
             }
-            // The commands that detsim provides also appear in directories such as `/usr/bin`. No
-            // tool below `/usr` or `/bin` does, because its link could point to itself.
-            let is_provided = match tools.get(name) {
-                Some(real) => !real.starts_with("/usr") && !real.starts_with("/bin"),
-                None => self.fixed.contains_key(&join(COMMANDS, name)),
-            };
-            if is_provided && layout::SYSTEM_COMMANDS.contains(&directory) {
-                return self.node(&join(COMMANDS, name));
+            // The commands that detsim provides also appear in directories such as `/usr/bin`,
+            // except where the link to a tool would lead back to itself.
+            if layout::SYSTEM_COMMANDS.contains(&directory)
+                && (tools.contains_key(name) || self.fixed.contains_key(&join(COMMANDS, name)))
+                && let Some(command) = self.node(&join(COMMANDS, name))
+                && !self.leads_through(&command.target, path)
+            {
+                return Some(command);
             }
         }
         if let Some(name) = self.input_at(path)
@@ -404,6 +404,23 @@ impl Tree {
             node.status = Status { inode: node.status.inode, ..status };
         }
         Some(node)
+    }
+
+    /// Whether a link's `target`, or a further link of the real machine behind it, names a
+    /// canonical path. `/bin` and `/sbin` count as their namesakes in `/usr`, to which they are
+    /// links on most machines. The empty target of a file that is no link leads nowhere.
+    fn leads_through(&self, target: &str, path: &str) -> bool {
+        let mut name = target.to_owned();
+        for _ in 0..LINKS_MAX {
+            if lexical("", &name).trim_start_matches("usr/") == path.trim_start_matches("usr/") {
+                return true;
+            }
+            match self.inputs.look_up(&name) {
+                Some(link) if !link.target.is_empty() => name = beside(&name, &link.target),
+                _ => break,
+            }
+        }
+        false
     }
 
     /// Fails unless the user has these permissions. A server is taken to have all.
@@ -503,5 +520,28 @@ impl Tree {
         let (path, sum) = self.inputs.open(name).ok_or(EACCES)?;
         self.checksums_read.insert(sum);
         Ok(path)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_kernel::disk::DiskTimes;
+    use detsim_kernel::seed::Streams;
+
+    use super::*;
+
+    #[test]
+    fn a_tool_appears_among_the_system_commands_unless_its_link_would_point_to_itself() {
+        let appears = |installed: &str, path: &str| {
+            let disk = Disk::new(DiskTimes::STEPS, Streams::new(1).stream("disk"));
+            let tools = BTreeMap::from([("tool".to_owned(), PathBuf::from(installed))]);
+            let userland = Userland { tools, ..Userland::default() };
+            let tree = Tree::new(disk, Some(userland), Arc::default());
+            tree.node(path).is_some_and(|node| node.target == installed)
+        };
+        assert!(appears("/usr/local/bin/tool", "usr/bin/tool"));
+        assert!(!appears("/usr/local/bin/tool", "usr/local/bin/tool"));
+        assert!(!appears("/sbin/tool", "sbin/tool"));
+        assert!(!appears("/bin/tool", "usr/bin/tool"));
     }
 }

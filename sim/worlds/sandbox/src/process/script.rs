@@ -91,18 +91,19 @@ fn shown(arguments: &[String]) -> String {
     for word in arguments {
         // A URL with an `@` has a user, and perhaps a password.
         if is_value_of_secret || word.contains('@') {
-            is_value_of_secret = false;
             shown.push("...".to_owned());
         } else if let Some((name, _)) = word.split_once('=')
             && is_secret(name)
         {
             shown.push(format!("{name}=..."));
         } else {
-            // curl takes a user after `-u`, and a header after `-H`.
-            is_value_of_secret =
-                word.starts_with('-') && (is_secret(word) || word == "-u" || word == "-H");
             shown.push(word.clone());
         }
+        // A hidden word counts too, because the option before it may have taken no value.
+        let is_option_without_value = word.starts_with('-') && !word.contains('=');
+        // curl takes a user after `-u`, and a header after `-H`.
+        is_value_of_secret =
+            is_option_without_value && (is_secret(word) || word == "-u" || word == "-H");
     }
     words::cut(&shown.join(" "), LINE_MAX)
 }
@@ -114,4 +115,14 @@ fn error_in(output: &[u8]) -> String {
     let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
     let error = lines.clone().find(|line| line.to_ascii_lowercase().starts_with("error"));
     words::cut(error.or(lines.next_back()).unwrap_or_default(), LINE_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_password_is_hidden_whatever_precedes_its_option() {
+        let shown = |line: &str| super::shown(&Vec::from_iter(line.split(' ').map(str::to_owned)));
+        assert_eq!(shown("--dir=/etc/user --password x get"), "--dir=/etc/user --password ... get");
+        assert_eq!(shown("--no-password --user root:x get"), "--no-password ... ... get");
+    }
 }

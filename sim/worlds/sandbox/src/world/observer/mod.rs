@@ -33,7 +33,7 @@ pub struct Observer {
     logs: BTreeMap<(usize, u64), RaftLog>,
     /// The generations in which a server had a flag of `UNRELIABLE_WAL_FLAGS`.
     unreliable: BTreeSet<usize>,
-    /// The cluster ID of each process, by member and incarnation.
+    /// The cluster ID of each process, by member and incarnation. It is 0 until the WAL names it.
     clusters: BTreeMap<(MemberIndex, u32), u64>,
     /// The observations that go into the record as they are.
     pub seen: Internals,
@@ -105,6 +105,7 @@ impl Observer {
         if !self.served.is_subset(&logging) {
             return Internals::default();
         }
+        // A role is dropped if its process never had a WAL that names its cluster.
         let with_cluster = |state: &RaftState| {
             let cluster = self.clusters.get(&(state.member, state.incarnation));
             Some(RaftState { cluster: *cluster.filter(|id| **id != 0)?, ..*state })

@@ -99,10 +99,14 @@ impl Library {
         Library::from_texts(embedded.collect(), registry)
     }
 
-    /// The scenarios and plans in and below `root`.
+    /// The scenarios and plans in and below `root`. A subdirectory that cannot be listed counts as
+    /// a scenario that cannot be read, so that a command that selects it fails.
     pub fn in_directory(root: &Path, registry: Registry) -> Library {
         let mut entries = Vec::new();
-        collect(root, root, &mut entries);
+        // `Library::matching` tries every name as a directory first, so `root` need not be one.
+        if let Ok(paths) = list(root) {
+            collect(root, paths, &mut entries);
+        }
         Library::from_texts(entries, registry)
     }
 
@@ -233,18 +237,23 @@ impl Library {
     }
 }
 
-/// Adds the scenarios and plans in and below `directory`, each with its path below `root`.
-fn collect(root: &Path, directory: &Path, entries: &mut Vec<(String, Text)>) {
-    // `Library::matching` tries every name as a directory first, so a failure to list is no error.
-    for entry in std::fs::read_dir(directory).into_iter().flatten().flatten() {
-        let path = entry.path();
+/// The paths of a directory's entries.
+fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    std::fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path())).collect()
+}
+
+/// Adds the scenarios and plans that are among or below `paths`, each with its path below `root`.
+fn collect(root: &Path, paths: Vec<PathBuf>, entries: &mut Vec<(String, Text)>) {
+    for path in paths {
         // Output directories contain the scenarios of failed runs, which are not the user's tests.
         if path.ends_with(DEFAULT_OUTPUT) || path.join(SWEEP_LOG).exists() {
             continue;
         }
-        if path.is_dir() {
-            collect(root, &path, entries);
-        } else if has_script_extension(&path) {
+        if let Ok(children) = list(&path) {
+            collect(root, children, entries);
+        } else if has_script_extension(&path) || path.is_dir() {
+            // A directory that cannot be listed may hide scenarios. It becomes an entry, so that
+            // the attempt to load it reports the error.
             let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
             entries.push((name, Text::File(path)));

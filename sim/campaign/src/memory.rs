@@ -35,7 +35,8 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
 /// The lowest memory limit, in bytes, of this process's cgroups and their ancestors.
 fn cgroup_limit(read: impl Fn(&str) -> String) -> Option<u64> {
     let mut limits = Vec::new();
-    for path in read("/proc/self/cgroup").lines().filter_map(|line| line.rsplit(':').next()) {
+    // A line is `ID:CONTROLLERS:PATH`, and the path may contain colons too.
+    for path in read("/proc/self/cgroup").lines().filter_map(|line| line.splitn(3, ':').nth(2)) {
         // A container sees its own group as the root, which is the first of these ancestors.
         let ancestors = path.match_indices('/').map(|(at, _)| &path[..at]);
         for cgroup in ancestors.chain([path]) {
@@ -73,5 +74,15 @@ mod tests {
             let file = format!("/sys/fs/cgroup/{file}");
             assert!(is_short(&file, "1200000000\n") && !is_short(&file, "max\n"), "{file}");
         }
+    }
+
+    #[test]
+    fn the_path_of_a_cgroup_may_contain_colons() {
+        let read = |path: &str| match path {
+            "/proc/self/cgroup" => "0::/pod.slice:cri-containerd:1\n".to_owned(),
+            "/sys/fs/cgroup/pod.slice:cri-containerd:1/memory.max" => "1000\n".to_owned(),
+            _ => String::new(),
+        };
+        assert_eq!(super::cgroup_limit(read), Some(1_000));
     }
 }

@@ -65,9 +65,10 @@ impl Apps {
             let paths = BTreeSet::from_iter(
                 entries.flatten().map(|entry| entry.path().display().to_string()),
             );
+            // A kustomization file configures Kustomize, and is no object for the API server.
             files.extend(paths.into_iter().filter(|path| {
                 [".yaml", ".yml", ".json"].iter().any(|end| path.ends_with(end))
-                    && !path.contains("/kustomization.")
+                    && Path::new(path).file_stem().is_some_and(|stem| stem != "kustomization")
             }));
         }
         if files.is_empty() {

@@ -196,6 +196,13 @@ impl Choice {
         self.by_scenario.get(scenario).unwrap_or(self)
     }
 
+    /// Keeps the choice for a scenario whose name changes from `old` to `new`.
+    pub fn rename(&mut self, old: &str, new: &str) {
+        if let Some(own) = self.by_scenario.remove(old) {
+            self.by_scenario.insert(new.to_owned(), own);
+        }
+    }
+
     /// Names the world for use in the names of failures: `loop`, `etcd`, or `etcd and detcd in the
     /// sandbox world`. It has no path or version, so that a failure keeps its name when those
     /// change.

@@ -73,7 +73,7 @@ impl Suite {
         scenarios.sort_by(|one, other| one.name.cmp(&other.name));
         scenarios.dedup_by(|one, other| one.name == other.name);
         let demands = Demands::of_selection(&context.criteria, &scenarios, &named)?;
-        let choice = context.choose_each(&scenarios, generates)?;
+        let mut choice = context.choose_each(&scenarios, generates)?;
         let swarm = swarm_of(&choice, options)?;
         let mut swarms = BTreeMap::new();
         for profile in scenarios.iter().filter(|scenario| scenario.is_generator()) {
@@ -82,6 +82,7 @@ impl Suite {
         for scenario in &mut scenarios {
             let Some(swarm) = swarms.get(&scenario.name) else { continue };
             if let Some(failure) = try_without_faults(context, scenario, &choice, swarm) {
+                choice.rename(&scenario.name, &failure.name);
                 *scenario = failure;
             }
         }

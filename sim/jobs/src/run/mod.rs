@@ -27,8 +27,8 @@ const DEFAULT_BUDGET: Duration = Duration::from_secs(60);
 /// What to run.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Names, groups or files of scenarios. An empty list selects all scenarios except those with
-    /// planted bugs.
+    /// Names, groups or files of scenarios. An empty list selects all scenarios except the
+    /// profiles and those with planted bugs.
     pub scenarios: Vec<String>,
     /// The seeds. Without seeds or a budget, the first five run for up to a minute. On an external
     /// cluster, only the first runs.

@@ -100,7 +100,7 @@ impl Apps {
         }
         // A command that cannot be split is refused by the parser below.
         let mut words =
-            self.commands.iter().filter_map(|command| split(command)).flat_map(|it| it.words);
+            self.commands.iter().filter_map(|command| split(command)).flat_map(|line| line.words);
         if let Some(word) = words.find(|word| ["&&", "||", "|", ">"].contains(&word.as_str())) {
             return Err(Usage(format!("--app: `{word}` needs a shell: use `bash -c \"...\"`")));
         }

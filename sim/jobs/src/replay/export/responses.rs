@@ -41,6 +41,7 @@ pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> 
         Body::Put { prev_kv } => words.write(revision, 0, prev_kv.as_slice()),
         Body::DeleteRange { deleted, prev_kvs } => words.write(revision, *deleted, prev_kvs),
         Body::Txn(txn) => words.txn(revision, txn),
+        // The remaining TTL depends on the clock, so only the granted one is compared.
         Body::LeaseTimeToLive { granted_ttl_s, keys, .. } if keys.is_empty() => {
             words.field("grantedTTL", granted_ttl_s);
         }
@@ -62,7 +63,9 @@ pub fn summary(history: &History, operation: &Operation) -> Option<Vec<String>> 
         Body::Alarms(alarms) => alarms.iter().for_each(|entry| {
             words.field("alarm", if entry.alarm == Alarm::Corrupt { "CORRUPT" } else { "NOSPACE" });
         }),
+        // This is the response to `Lock`. Only that to `Campaign` has a revision.
         Body::Acquired { key, create_revision: None } => words.bytes("key", key),
+        // The script compares only whether these calls have succeeded.
         Body::Compact | Body::LeaseGrant { .. } | Body::LeaseRevoke | Body::Members { .. } => {}
         Body::Defragment | Body::Auth | Body::Concurrency => {}
         _ => return None,

@@ -188,6 +188,7 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
                 let restore = restore(record, change.host, change.at)?;
                 add(change.at, change.host, &restore, "is restored from the snapshot");
             }
+            // The flags of the next start name a moved directory, and `is_possible` refuses a copy.
             NewData::Moved | NewData::CopiedFrom(_) => {}
         }
     }

@@ -180,7 +180,7 @@ pub(crate) fn in_steps(
 ) -> impl FnMut(&mut dyn World, Time) -> Option<WorldEvent> {
     let mut pause = Time::ZERO.after(STEP);
     move |world, until| loop {
-        if until.0 <= pause.0 {
+        if until <= pause {
             return Some(world.advance(until));
         }
         match world.advance(pause) {

@@ -269,8 +269,9 @@ fn run(
 ) {
     let seeds = options.seeds();
     let shard = options.shard.unwrap_or_default();
-    let done = recorder.results.runs.iter().map(|run| (run.scenario.clone(), run.seed));
-    let done: BTreeSet<(String, u64)> = done.collect();
+    let done = BTreeSet::from_iter(
+        recorder.results.runs.iter().map(|run| (run.scenario.clone(), run.seed)),
+    );
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
     let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
@@ -358,9 +359,10 @@ fn sweep_one(
     let choice = suite.choice.of(&scenario.name);
     // Only a generated script is saved. The criteria are written into it, so that it fails without
     // the sweep's options.
-    let mut script = match scenario.form {
-        Form::Drawn => choice.criteria.apply(&scenario.script).to_string(),
-        _ => String::new(),
+    let mut script = if scenario.is_drawn() {
+        choice.criteria.apply(&scenario.script).to_string()
+    } else {
+        String::new()
     };
     let is_sampled = choice.is_deterministic()
         && Streams::new(seed).stream("check-determinism").chance_per_10k(check_per_10k);

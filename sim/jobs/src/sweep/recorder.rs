@@ -107,9 +107,11 @@ impl SweepRecorder {
             .environment
             .as_ref()
             .and_then(|environment| WorldKind::named(&environment.world).ok());
-        let left_out = self.head.left_out.clone();
-        let caveats = self.head.caveats.clone();
-        CoverageGoals { left_out, caveats, ..coverage(named.unwrap_or(Choice::default().kind())) }
+        CoverageGoals {
+            left_out: self.head.left_out.clone(),
+            caveats: self.head.caveats.clone(),
+            ..coverage(named.unwrap_or(Choice::default().kind()))
+        }
     }
 
     /// Records a finished run, with its record if it failed. Returns its replay command.

@@ -52,7 +52,7 @@ impl SocketCalls<'_> {
     /// Binds an internet socket to an address, and chooses an ephemeral port if the port is 0.
     fn bind_to(&mut self, id: DescriptionId, mut address: Address) -> Outcome {
         if address.port == 0 {
-            address.port = self.sockets.free_port();
+            address.port = self.sockets.free_port()?;
         }
         let socket = self.socket_mut(id);
         socket.local = Name::Ip(address);

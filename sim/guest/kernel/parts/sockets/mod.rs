@@ -47,6 +47,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 /// Each message takes this much of that buffer besides its bytes, so empty ones cannot pile up.
 const MESSAGE_OVERHEAD_BYTES: usize = 256;
 
+/// The size of the range from which `ephemeral` takes its ports.
+const EPHEMERAL_PORTS: u32 = 28_000;
+
 #[derive(Default)]
 pub struct Sockets {
     /// All sockets, indexed by `DescriptionId`.
@@ -235,24 +238,25 @@ impl Sockets {
         *self.all[id].number.insert(number)
     }
 
-    /// An ephemeral port that no socket has. Even socket numbers yield 14,000 ports, and this does
-    /// not return if a guest holds all of them at once.
-    fn free_port(&mut self) -> u16 {
-        loop {
+    /// An ephemeral port that no socket has. Fails if the guest holds all that it can get.
+    fn free_port(&mut self) -> Outcome<u16> {
+        // The guest's socket numbers are even, so they yield only every second port.
+        for _ in 0..EPHEMERAL_PORTS / 2 {
             let port = ephemeral(self.new_number());
             let has_port =
                 |socket: &Socket| matches!(socket.local, Name::Ip(own) if own.port == port);
             if self.all.position(has_port).is_none() {
-                return port;
+                return Ok(port);
             }
         }
+        refuse("use this many ephemeral ports at once", EADDRINUSE)
     }
 }
 
 /// The ephemeral port of the socket with this number. It lies within Linux's default range, from
 /// 32768 to 60999.
 const fn ephemeral(socket: u32) -> u16 {
-    (32_768 + socket % 28_000) as u16
+    (32_768 + socket % EPHEMERAL_PORTS) as u16
 }
 
 /// Opening and closing. The caller owns the reference to a new description.

@@ -161,9 +161,14 @@ impl Kernel {
         while let Some(expiry) = self.timers.expire_next(self.scheduler.clock()) {
             match expiry {
                 Expiry::Readable(id) => self.pollers.changed(&mut self.scheduler, id, POLLIN),
-                Expiry::Signal { process, thread, signal } => {
-                    let thread = thread.and_then(|id| self.scheduler.find(id));
-                    self.signal_calls().raise(process, thread, signal)?;
+                Expiry::Signal { process, thread: None, signal } => {
+                    self.signal_calls().raise(process, None, signal)?;
+                }
+                Expiry::Signal { process, thread: Some(id), signal } => {
+                    // As on Linux, the signal is dropped if its thread has exited.
+                    if let Some(index) = self.scheduler.find(id) {
+                        self.signal_calls().raise(process, Some(index), signal)?;
+                    }
                 }
                 Expiry::Silent => {}
             }

@@ -73,6 +73,7 @@ fn git(root: &Path, arguments: &[&str]) -> Option<String> {
 /// Whether the working tree equals this commit. Documents count too, because tests run their
 /// commands.
 fn is_unchanged_since(root: &Path, commit: &str) -> bool {
+    // Recording a result must not make it stale, even in a repository that does not ignore `PATH`.
     let others = format!(":!{PATH}");
     let untracked = git(root, &["ls-files", "--others", "--exclude-standard", "--", &others]);
     untracked.is_some_and(|files| files.is_empty())

@@ -451,7 +451,8 @@ messages! {
         /// A thread is delayed. `stack` has its code addresses, the innermost first.
         Stalled { thread: u32, span: u64, stack: Vec<u64> } = 9,
         /// Ends a turn. A thread can run at `ready`, or when `CLOCK_MONOTONIC` reads `deadline`.
-        /// `hash` covers all entries of the kernel so far, and `computed` is their CPU time.
+        /// `hash` covers the results and times of the system calls so far, and `computed` is the
+        /// CPU time so far.
         Yield { ready: u64, deadline: u64, hash: u64, computed: u64 } = 10,
         /// The program has ended. `code` is its exit code if `signal` is 0.
         Exit { code: i32, signal: u32 } = 11,

@@ -61,11 +61,13 @@ impl PollCalls<'_> {
         if !is_watched && operation != EPOLL_CTL_ADD {
             return Err(ENOENT.into());
         }
+        // EPOLL_CTL_MOD is a deletion followed by an addition.
         self.pollers.unwatch(epoll, target);
         if operation != EPOLL_CTL_DEL {
             let events = user::read::<u32>(event).into();
             self.pollers.watch(epoll, target, Event { events, data: user::read(event + 4) });
         }
+        // A target that is ready already must be reported without a further change.
         let ready = self.readiness(id);
         self.pollers.changed(self.scheduler, id, ready);
         Ok(0)
@@ -82,6 +84,8 @@ impl PollCalls<'_> {
             return Err(EINVAL.into());
         }
         let mut count = 0;
+        // A level-triggered target goes to the back of the queue again. Only one pass is made, so
+        // that no target is reported twice.
         for _ in 0..self.pollers.queue_length(epoll) {
             if count == room as u64 {
                 break;
@@ -146,6 +150,7 @@ impl PollCalls<'_> {
             Object::Signals { process, set } => {
                 input_if(self.processes.pending_signals(self.scheduler, *process) & set != 0)
             }
+            // inotify watches only read-only files, so it never has an event.
             Object::Watches(_) => 0,
             Object::Epoll => input_if(self.pollers.has_events(id, |target| self.readiness(target))),
             Object::Device(Device::Output(_)) => POLLOUT,

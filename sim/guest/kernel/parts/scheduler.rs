@@ -33,7 +33,7 @@ const WAKE_UP_SPREAD_NS: u64 = 28_000;
 /// changing it changes the run of every seed.
 const YIELD_NS: u64 = 5_000;
 
-/// Linux's default timer slack.
+/// Linux's default timer slack, which is added to each timeout other than 0.
 const SLACK_NS: u64 = 50_000;
 
 /// A timeout that expires between turns may be late by this much, as under a kernel that ticks at
@@ -135,6 +135,7 @@ impl Thread {
             return Ok(self.frame.general[RAX]);
         };
         self.call = Some(Pending::new(restarted, &self.frame.general));
+        // The thread stays runnable, so the kernel's loop goes on to try the restarted call.
         Err(Stop::Blocked)
     }
 }

@@ -68,7 +68,8 @@ fn padded(name: &[u8]) -> [u8; 16] {
 
 impl Process {
     /// Serves `prctl` for one of the process's threads. `value` is a number or an address,
-    /// depending on the operation. `auxiliary` and `room` are needed only by PR_GET_AUXV.
+    /// depending on the operation. Only PR_GET_AUXV needs the `auxiliary` vector, and `room`, which
+    /// is the size in bytes of the buffer at `value`.
     pub fn prctl(
         &mut self,
         thread: &mut Thread,

@@ -22,7 +22,8 @@ impl SocketCalls<'_> {
             name => name?,
         };
         if let Name::Ip(address) = name {
-            // A server may bind any address.
+            // An application may bind only the wildcard or an address of its host, while a server
+            // may bind any address.
             if !(address.ip == 0 || self.is_own(address.ip) || self.program.is_server) {
                 return Err(EADDRNOTAVAIL.into());
             }

@@ -37,7 +37,7 @@ impl SocketCalls<'_> {
         done(self.socket_mut(id).peer = Peer::Listener(VecDeque::new()))
     }
 
-    /// Adds a connection to a listener's backlog.
+    /// Adds a connection to a listener's backlog, and returns the socket that `accept` will give.
     fn enqueue(
         &mut self,
         listener: DescriptionId,
@@ -62,6 +62,7 @@ impl SocketCalls<'_> {
         let Some(listener) = self.sockets.known.get(&listener).copied() else {
             return self.tell(&Call::Close { socket });
         };
+        // The listener is bound already, so this only replaces a wildcard by the host's address.
         let local = self.bind_implicitly(listener, self.program.ip).expect("a listener is bound");
         let remote = Name::Ip(Address { ip: from, port: ephemeral(socket) });
         let id = self.enqueue(listener, Peer::Remote(socket), Name::Ip(local), remote);

@@ -48,7 +48,8 @@ impl GeneratedCode {
         let Some(watched @ Range { start, end }) = watched else { return false };
         // Both the program's write and the patches below need a writable mapping.
         protect(&watched, PROT_RW);
-        // The program is about to execute the mapping, rather than write to it.
+        // An instruction within the mapping means that the program is about to execute it. Code
+        // that writes to its own mapping faults again and again, until the inspections are over.
         if watched.contains(&instruction) {
             let code = user::bytes(start, INSPECTED_BYTES.min(end - start)).to_vec();
             for offset in world.aside(Aside::Inspect { code }) {

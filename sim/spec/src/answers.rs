@@ -63,7 +63,8 @@ impl Model {
     }
 }
 
-/// Whether a request with this reply may have changed the state.
+/// Whether a write with this reply may have changed the state. Only a delete and a transaction
+/// show in their replies that they have changed nothing.
 fn has_effect(body: &Body) -> bool {
     match body {
         Body::DeleteRange { deleted, .. } => *deleted > 0,

@@ -44,7 +44,8 @@ const EARLIER_ERROR: &str = "an earlier write or sync failed";
 /// The exemption that allows an exit, if there is one. The exit's error must match one of its
 /// possible causes, and the first match counts.
 pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
-    // Match whole words only, so that no path or flag is mistaken for an error.
+    // Only whole words match. Slashes and hyphens do not separate words, so neither `member/wal`
+    // nor `--wal-dir` counts as `wal`. A dot does, so the name of a `.wal` file counts.
     let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
     let reason = format!(" {reason} ");
     let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));

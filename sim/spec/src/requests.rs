@@ -58,6 +58,9 @@ pub fn taken(operation: &Operation) -> Taken<'_> {
 }
 
 /// The revision of the store just before an operation took effect, if the operation succeeded.
+///
+/// The result may be too high for a request that is not about keys. For example, the reply to the
+/// revoke of a lease does not show whether it has deleted keys, and so raised the revision.
 pub fn revision_before(operation: &Operation) -> Option<i64> {
     let has_changed = taken(operation).steps.iter().any(Step::is_change);
     Some(operation.revision()? - i64::from(has_changed))

@@ -59,6 +59,7 @@ impl Traces {
             .map(|(key, value)| (key, value.to_owned()))
             .collect();
         Some(Traces {
+            // The check of the flags has refused a negative rate.
             rate: rate.unsigned_abs(),
             resource_attributes,
             ids: ChaCha8Rng::from_seed([0; 32]),

@@ -190,13 +190,15 @@ impl<'a> Health<'a> {
         self.during(from, to).find(delays).map(Window::waiver)
     }
 
-    /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`.
+    /// `BitRot`, if a value in the member's database was corrupt at some time in `from..=to`. A
+    /// bit that was flipped exactly at `to` does not count.
     pub(super) fn bit_rot(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let mut windows = self.rotten.iter().filter(|window| window.scope == Scope::Member(member));
         windows.find(|window| window.from < to && from <= window.until).map(Window::waiver)
     }
 
-    /// The first window in which the operation's connection was lost, at or after its invocation.
+    /// Among the windows in which the clients of the operation's member lose their connections, the
+    /// first to end at or after the invocation. It may begin after the operation has completed.
     pub(super) fn disconnection(&self, operation: &Operation) -> Option<&Window> {
         let own = self.disconnections.at(operation.member)?;
         own.get(own.partition_point(|window| window.until < operation.invoked))

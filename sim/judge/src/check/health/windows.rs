@@ -119,7 +119,8 @@ fn add_lasting_faults(history: &History, windows: &mut Vec<Window>) {
     let mut partitions: Vec<(Time, Time)> = Vec::new();
     for &LastingFault { ref fault, from, to, felt_until, .. } in &history.facts().faults.lasting {
         let (exemption, until) = match fault.kind {
-            // TCP keeps backing off across partitions that overlap, so they count as one.
+            // A bad certificate cuts a link as a partition does. TCP keeps backing off across
+            // partitions that overlap, so they count as one.
             FaultKind::Partition | FaultKind::Certificate => {
                 let overlapping = partitions.iter().filter(|(_, until)| *until >= from);
                 let since = overlapping.map(|(since, _)| *since).fold(from, Time::min);
@@ -190,6 +191,7 @@ fn add_operator_requests(history: &History, windows: &mut Vec<Window>) {
             windows.push(Window { operation: Some(operation.id), ..window });
         };
         match (&operation.call, &operation.outcome) {
+            // A request that has definitely failed had no effect, so it excuses nothing.
             (_, Some(Outcome::Fail(_))) => {}
             (Call::MoveLeader { .. }, _) => {
                 add(Exemption::LeaderTransfer, operation.invoked, operation.invoked);

@@ -63,11 +63,13 @@ pub(in crate::check) fn excuse(health: &Health<'_>, obligation: &Obligation<'_>)
 fn impairment(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let &Obligation { operation, needs, from, until, allowed, .. } = obligation;
     let member = operation.member;
+    // The faults of an external cluster are not recorded, so its health is unknown.
     if is_overdue(health, obligation) || health.history.external.is_some() {
         return None;
     }
     match allowed {
         Some(allowed) if needs == Needs::Leader => health.postponement(operation, allowed, until),
+        // The member was healthy for the whole allowed time before the wait ended.
         Some(allowed) if health.healthy_for(member, needs, from, allowed) < until => None,
         _ => health.excuse(member, needs, from, until),
     }
@@ -181,6 +183,7 @@ fn dead_stream(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waive
         Some(response) => response.at,
         None => operations.iter().find(|it| stream(it) == joined)?.invoked,
     };
+    // A response after the watch had joined shows that the stream was alive.
     if watch.invoked < since {
         return None;
     }
@@ -342,12 +345,14 @@ fn aborted_transfer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<
         return None;
     }
     let member = health.internals?.raft.iter().rfind(|state| state.identity == target)?.member;
+    // The transfer's own window begins a new span at `invoked`, so take the span just before that.
     let span = health.spans_from(member, invoked.before(CLOCK_RESOLUTION)).first()?;
     (span.term.is_err() || invoked < span.reliable_since).then_some(waiver)
 }
 
-/// Excuses a proposal that timed out, if its member installed a snapshot within a raft round of it.
-/// The snapshot may contain the proposal's entry, which the member then never applies.
+/// Excuses a proposal that timed out, if its member installed a snapshot, or loaded its state at a
+/// start, within a raft round after the request. That state may contain the proposal's entry, which
+/// the member then never applies.
 fn overtaken_proposal(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let Operation { ref call, member, invoked, completed, ref outcome, .. } = *obligation.operation;
     let bounds = &health.bounds;
@@ -393,8 +398,8 @@ fn full_database(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Wai
     is_full.then_some(Quota.since(operation.invoked))
 }
 
-/// Excuses a connection error while the member had as many calls open as it allows. detsim's
-/// clients report a refused stream as a refused connection.
+/// Excuses a connection error while the member had more calls open than it allows, counting the
+/// refused one. detsim's clients report a refused stream as a refused connection.
 fn stream_limit(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
     let own = Scope::Member(obligation.operation.member);
     let mut full = health.full_streams().iter().filter(|window| window.scope == own);

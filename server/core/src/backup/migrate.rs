@@ -113,8 +113,9 @@ fn refusal(
     let highest = current.max(target);
     if *highest > newest {
         // A migration moves one minor version at a time, and the message names the first unknown
-        // version on the way.
-        let unknown = if target > current { newest.next_minor() } else { current.clone() };
+        // version on the way. Each step needs the schema of the higher of its two versions.
+        let unknown =
+            if target > current { current.max(&newest).next_minor() } else { current.clone() };
         return plan(format!("version {:?} is not supported", unknown.to_string()));
     }
     if target < current { schema::downgrade_refusal(target, needed) } else { None }
@@ -133,4 +134,20 @@ fn needed_version(disk: &dyn Disk, dir: &NamedPath) -> Result<Option<Version>, B
     }
     let after_snapshot = entries.into_values().filter(|entry| entry.index > last);
     Ok(after_snapshot.filter_map(|entry| Proposal::min_version(&entry)).max())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_refusal_names_the_first_unknown_version_on_the_way() {
+        let version = |minor| Version::new(3, minor, 0);
+        for (current, target, unknown) in [(5, 9, 7), (8, 10, 9), (8, 5, 8)] {
+            let text = refusal(&version(current), &version(target), None, CompatVersion::V3_6);
+            let expected =
+                format!("cannot create migration plan: version \"3.{unknown}.0\" is not supported");
+            assert_eq!(text, Some(expected));
+        }
+    }
 }

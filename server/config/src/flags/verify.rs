@@ -17,24 +17,8 @@ const ELECTION_HEARTBEATS_MIN: u64 = 5;
 /// nothing must be filled in yet.
 pub(super) fn verify(settings: &Settings, derived: &Derived) -> Result<(), ConfigError> {
     let compat = settings.compat;
-    let unary_warning_flags =
-        ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
-    if compat == V3_6 && unary_warning_flags.iter().all(|name| settings.nanos(name) != 0) {
-        return Err("both --experimental-warning-unary-request-duration and \
-                    --warning-unary-request-duration flags are set. \
-                    Use only --warning-unary-request-duration"
-            .into());
-    }
-    // In 3.6, it is an error to set both a flag and the `experimental-` flag that it replaces. The
-    // pair above is exempt, because it conflicts only if both of its values are nonzero.
-    for new in settings.explicit().filter(|name| !unary_warning_flags.contains(name)) {
-        let old = format!("experimental-{new}");
-        if compat == V3_6 && settings.is_explicit(&old) {
-            return Err(format!(
-                "cannot set --{old} and --{new} at the same time, please use --{new} only"
-            )
-            .into());
-        }
+    if compat == V3_6 {
+        verify_renamed_flags(settings)?;
     }
     verify_logging(settings)?;
     for name in
@@ -44,7 +28,7 @@ pub(super) fn verify(settings: &Settings, derived: &Derived) -> Result<(), Confi
     }
     let peers = settings.list("initial-advertise-peer-urls");
     let form = "\"host:port\"";
-    verify_reachable("initial-advertise-peer-urls", form, peers, compat)?;
+    verify_advertised("initial-advertise-peer-urls", form, peers, compat)?;
     let form = match compat {
         V3_5 | V3_6 => form,
         V3_7 => {
@@ -52,7 +36,7 @@ pub(super) fn verify(settings: &Settings, derived: &Derived) -> Result<(), Confi
         }
     };
     let clients = derived.advertise_client_urls.as_deref();
-    verify_reachable("advertise-client-urls", form, clients.unwrap_or(&[]), compat)?;
+    verify_advertised("advertise-client-urls", form, clients.unwrap_or(&[]), compat)?;
     verify_bootstrap(settings, &derived.initial_cluster)?;
     verify_timing(settings)?;
     if clients.is_none() {
@@ -74,6 +58,29 @@ pub(super) fn verify(settings: &Settings, derived: &Derived) -> Result<(), Confi
     verify_tls(settings)?;
     if compat == V3_5 {
         verify_tracing(settings)?;
+    }
+    Ok(())
+}
+
+/// Refuses a flag that is set together with the `experimental-` flag that it replaces. Only 3.6 has
+/// both names.
+fn verify_renamed_flags(settings: &Settings) -> Result<(), String> {
+    // Unlike the other pairs, this one conflicts only if both of its values are nonzero.
+    let unary_warning_flags =
+        ["warning-unary-request-duration", "experimental-warning-unary-request-duration"];
+    if unary_warning_flags.iter().all(|name| settings.nanos(name) != 0) {
+        return Err("both --experimental-warning-unary-request-duration and \
+                    --warning-unary-request-duration flags are set. \
+                    Use only --warning-unary-request-duration"
+            .into());
+    }
+    for new in settings.explicit().filter(|name| !unary_warning_flags.contains(name)) {
+        let old = format!("experimental-{new}");
+        if settings.is_explicit(&old) {
+            return Err(format!(
+                "cannot set --{old} and --{new} at the same time, please use --{new} only"
+            ));
+        }
     }
     Ok(())
 }
@@ -134,7 +141,7 @@ fn verify_bindable(urls: &[String]) -> Result<(), String> {
 }
 
 /// An advertised URL needs a host and a port. `form` is how the error message describes that.
-fn verify_reachable(
+fn verify_advertised(
     name: &str,
     form: &str,
     urls: &[String],

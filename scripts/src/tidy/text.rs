@@ -21,8 +21,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
         if path.ends_with(".rs") {
             check_header(path, source, findings);
         }
-        let is_of_ci = path.starts_with(".ci/") && !path.ends_with(".jsonl");
-        if path.ends_with(".rs") || path.ends_with(".sh") || is_of_ci {
+        if path.ends_with(".rs") || path.ends_with(".sh") || path.starts_with(".ci/") {
             check_width(path, source, findings);
         }
         if path.ends_with(".md") {

@@ -284,14 +284,16 @@ impl Config {
         if self.quota_backend_bytes == 0 { DEFAULT_QUOTA_BYTES } else { self.quota_backend_bytes }
     }
 
-    /// Whether the initial members come from a discovery service.
+    /// Whether the initial members are still to be fetched from a v2 or v3 discovery service.
+    /// Discovery through SRV records does not count.
     pub fn discovers(&self) -> bool {
         !self.discovery.is_empty() || !self.discovery_endpoints.is_empty()
     }
 
     /// Records the result of discovery: the initial members in `initial_cluster` syntax, or the
-    /// reason why the SRV lookup failed. The shared discovery token or URL becomes the cluster
-    /// token.
+    /// reason why the SRV lookup failed. On success, the shared discovery token or URL becomes the
+    /// cluster token, and the discovery settings are cleared, so that the member bootstraps as if
+    /// the members had been given in `--initial-cluster`.
     pub fn discovered(&mut self, founders: Result<String, String>) {
         match founders {
             Ok(founders) => self.initial_cluster = founders,

@@ -37,7 +37,8 @@ pub enum UrlError {
     Scheme(String),
 }
 
-/// A URL without its scheme.
+/// The part of a URL after `://`. A URL without that separator, such as `unix:/path`, is returned
+/// whole.
 pub fn strip_scheme(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest)
 }

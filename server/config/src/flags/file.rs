@@ -206,7 +206,9 @@ fn convert(
         }
         (_, Json::Array(all)) => Some(Value::List(all.iter().map(text).collect())),
         _ => match kind {
+            // A key such as `AllowedCN` holds a single item of a list, which may contain commas.
             ValueKind::List => Some(Value::List(vec![text(value)])),
+            // This is `v2-deprecation`, whose words are checked only by the flag's parser.
             ValueKind::Choices(_) => Some(Value::Text(text(value))),
             ValueKind::Choice(choices) if !choices.contains(&&*text(value)) => {
                 let choices: Vec<String> = choices.iter().map(|choice| quote(choice)).collect();

@@ -9,7 +9,8 @@ use crate::quote::quote;
 use crate::url::{is_secure, strip_scheme};
 use crate::value::{Value, parse_duration};
 
-/// Names of TLS suites up to 1.2 and of 1.3, and two short forms that etcd knows.
+/// The names that `--cipher-suites` accepts. The two that end in `POLY1305` are short forms of
+/// those that end in `POLY1305_SHA256`.
 const SUITES: [&str; 27] = [
     "TLS_AES_128_GCM_SHA256",
     "TLS_AES_256_GCM_SHA384",
@@ -71,6 +72,7 @@ pub(super) fn check_and_parse_compaction(settings: &Settings) -> Result<AutoComp
     if let Some(suite) = suites.iter().find(|suite| !SUITES.contains(&suite.as_str())) {
         return Err(format!("unexpected TLS cipher suite {}", quote(suite)));
     }
+    // As in etcd, either of the two files is enough to pass the checks below.
     let has_certificate = settings.is_on("auto-tls")
         || !settings.text("cert-file").is_empty()
         || !settings.text("key-file").is_empty();

@@ -199,6 +199,7 @@ fn verify_bootstrap(settings: &Settings, initial_cluster: &str) -> Result<(), St
     let v3_flags = ["token", "cert", "key", "cacert", "user", "password"];
     let uses_v3 = !endpoints.is_empty()
         || v3_flags.iter().any(|name| !settings.text(&format!("discovery-{name}")).is_empty());
+    // As in etcd, only `--discovery-proxy` counts as a v2 setting, whatever the message says.
     if uses_v3 && !settings.text("discovery-proxy").is_empty() {
         return Err("both v2 discovery settings (discovery, discovery-proxy) and v3 discovery \
                     settings (discovery-token, discovery-endpoints, discovery-cert, \
@@ -240,6 +241,7 @@ fn verify_timing(settings: &Settings) -> Result<(), String> {
 
 fn verify_tracing(settings: &Settings) -> Result<(), String> {
     let Some(tracing) = Tracing::of(settings) else { return Ok(()) };
+    // The rate is in samples per million. Both bounds are allowed, whatever the messages say.
     let why = match tracing.rate {
         0..=1_000_000 => return Ok(()),
         ..0 => "tracing sampling rate must be positive",

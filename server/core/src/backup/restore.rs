@@ -250,6 +250,7 @@ fn bump(
             .with("bump-amount", by)
             .with("new-latest-revision", bumped),
     );
+    // A member never starts below the revision of its newest row, so an empty row is enough.
     let key = Bytes::copy_from_slice(&Revision::new(bumped, 0).bucket_key());
     changes.push(BucketChange::put(bucket::KEY, key, Bytes::new()));
     if settings.planted.is(Defect::BackupUnmarked) {

@@ -14,7 +14,7 @@ pub struct Saved {
 }
 
 /// Writes a snapshot to a temporary `.part` file, which is renamed on success and removed on
-/// failure.
+/// failure. Only the length shows whether the snapshot ends in a hash. A restore verifies the hash.
 ///
 /// # Errors
 ///

@@ -438,6 +438,10 @@ fn body_length(head: &Head) -> Result<Left, Malformed> {
     if head.values("content-length").any(|other| Some(other) != length) {
         return Err(Malformed::Length);
     }
+    // These responses have no body, even if their headers describe one.
+    if matches!(head.status(), 100..=199 | 204 | 304) {
+        return Ok(Left::Bytes(0));
+    }
     let mut encodings = head.values("transfer-encoding");
     if let Some(encoding) = encodings.next() {
         let is_unambiguous = encoding.eq_ignore_ascii_case("chunked")
@@ -446,7 +450,6 @@ fn body_length(head: &Head) -> Result<Left, Malformed> {
         return if is_unambiguous { Ok(Left::Chunks) } else { Err(Malformed::Length) };
     }
     match (&head.start, length) {
-        (Start::Response { status: 100..=199 | 204 | 304 }, _) => Ok(Left::Bytes(0)),
         (_, Some(length)) if length.bytes().all(|byte| byte.is_ascii_digit()) => {
             length.parse().map(Left::Bytes).map_err(|_| Malformed::Length)
         }
@@ -519,6 +522,16 @@ mod tests {
         assert!(messages[2].head.is_last() && !messages[0].head.is_last());
         response(&mut out, 200, &[], &[b'a'; 21]);
         assert_eq!(all(&mut Reader::of_responses(), &out[..]), Err(Malformed::TooLarge));
+    }
+
+    #[test]
+    fn a_status_without_a_body_overrides_the_transfer_encoding() {
+        let mut out = Vec::new();
+        chunked_response(&mut out, 304, &[]);
+        response(&mut out, 200, &[], b"next");
+        let messages = all(&mut Reader::of_responses(), &out).unwrap();
+        let bodies: Vec<&[u8]> = messages.iter().map(|message| &*message.body).collect();
+        assert_eq!(bodies, [&b""[..], b"next"]);
     }
 
     #[test]

@@ -50,7 +50,8 @@ impl Broadcasts {
         // recipients share.
         let header = response.header.take();
         let events = response.encode_to_vec().into();
-        self.responses.all.push((WatchResponse { header, ..response }, events));
+        response.header = header;
+        self.responses.all.push(SharedResponse { response, events });
     }
 
     /// Takes the batch, leaving it empty.
@@ -59,11 +60,18 @@ impl Broadcasts {
     }
 }
 
-/// Watch responses that lack only their watch ids.
+/// A watch response that lacks only its watch id.
+#[derive(Debug)]
+struct SharedResponse {
+    response: WatchResponse,
+    /// The encoding of the events, and of any other field that follows the header and the watch id.
+    events: Bytes,
+}
+
+/// The responses of a batch, which are the same for all its recipients.
 #[derive(Debug, Default)]
 pub struct SharedResponses {
-    /// Each response with its encoded events.
-    all: Vec<(WatchResponse, Bytes)>,
+    all: Vec<SharedResponse>,
     /// The watch id for which `encoded` was made. Each stream numbers its watches from 0, so many
     /// recipients have the same id.
     encoded_for: Option<i64>,
@@ -79,7 +87,7 @@ impl SharedResponses {
 
     /// The responses and their lengths, for a recipient that cannot use `messages`.
     pub fn items(&self, watch_id: i64) -> impl Iterator<Item = (StreamItem, u64)> {
-        self.all.iter().map(move |(response, _)| {
+        self.all.iter().map(move |SharedResponse { response, .. }| {
             let response = WatchResponse { watch_id, ..response.clone() };
             let bytes = response.encoded_len() as u64;
             (StreamItem::Watch(response), bytes)
@@ -89,7 +97,7 @@ impl SharedResponses {
     /// The responses for a recipient of the JSON gateway, which converts them as its client reads.
     /// The encoded events are shared, not copied.
     pub(crate) fn for_gateway(&self, watch_id: i64) -> impl Iterator<Item = Framed> {
-        self.all.iter().map(move |(response, events)| {
+        self.all.iter().map(move |SharedResponse { response, events }| {
             let mut first = Vec::new();
             write_head(&mut first, response, watch_id, events.len());
             let bytes = events.len();
@@ -108,7 +116,7 @@ impl SharedResponses {
             self.encoded_for = Some(watch_id);
             self.encoded.clear();
             let mut part = Vec::new();
-            for (response, events) in &self.all {
+            for SharedResponse { response, events } in &self.all {
                 write_head(&mut part, response, watch_id, events.len());
                 if events.len() < SHARED_BYTES {
                     part.extend_from_slice(events);

@@ -38,7 +38,8 @@ impl File {
         others.iter().fold(text, |text, other| text.replace(other, label)).into_bytes()
     }
 
-    /// All certificates of a PEM file.
+    /// All certificates of a PEM file, including those under OpenSSL's two other labels, which the
+    /// parser would skip.
     pub(crate) fn certificates(&self) -> Result<Vec<CertificateDer<'static>>, CredentialError> {
         let text = self.relabeled(&["TRUSTED CERTIFICATE", "X509 CERTIFICATE"], "CERTIFICATE");
         CertificateDer::pem_slice_iter(&text).collect::<Result<_, _>>().map_err(|_| {

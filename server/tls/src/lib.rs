@@ -47,7 +47,8 @@ use self::verifier::Verifier;
 const HTTP: &[u8] = b"http/1.1";
 const HTTP2: &[u8] = b"h2";
 
-/// Encryption pauses while this much ciphertext is buffered.
+/// Encryption pauses while this much ciphertext is buffered. A higher value allows larger writes to
+/// the socket, and a lower one holds less memory for a remote end that reads slowly.
 const CIPHERTEXT_MAX: usize = 1 << 18;
 
 /// The plaintext of one record, a little less than TLS allows. `rustls` copies the plaintext to

@@ -103,7 +103,8 @@ impl Backlog {
         bytes <= GROWTH_FACTOR * claim.bytes || unsent <= self.lane(bytes).limit
     }
 
-    /// The stream of a waiting call that has room now.
+    /// The stream of the oldest waiting call in a lane that is within its limit. Small calls go
+    /// before lists.
     pub fn next_ready(&self, unsent: usize) -> Option<u32> {
         let mut open = [&self.small, &self.lists]
             .into_iter()

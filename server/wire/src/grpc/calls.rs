@@ -104,7 +104,7 @@ impl Calls {
         self.calls.iter().filter(|(_, call)| is_watch(call)).map(|(stream, _)| *stream).collect()
     }
 
-    /// Removes any one call.
+    /// Removes the oldest call.
     pub fn pop(&mut self) -> Option<(u32, Box<Call>)> {
         let stream = *self.calls.first_key_value()?.0;
         self.remove(stream).map(|call| (stream, call))

@@ -192,7 +192,9 @@ impl Messages {
         whole.saturating_sub(self.buffer.len())
     }
 
-    /// Whether a message is incomplete. A partial prefix does not count.
+    /// Whether a message has a whole prefix but lacks part of its payload, given that `next` has
+    /// taken all complete ones. A partial prefix does not count, because grpc-go treats a request
+    /// that ends there like one that ends between messages.
     pub fn is_truncated(&self) -> bool {
         self.buffer.len() >= PREFIX_BYTES
     }

@@ -176,7 +176,9 @@ pub struct GrpcConnection {
     /// The bytes that `receive` has decompressed. Beyond `INFLATED_BYTES_MAX`, `receive` pauses
     /// until `tick` resets this count.
     inflated: usize,
-    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them.
+    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them. Events
+    /// that are added while those two run are dropped. Only the health service sends data then, and
+    /// its streams have no window credit to return to the member.
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
     pinged_at: Option<Monotonic>,

@@ -154,8 +154,9 @@ struct Repeated<T> {
     measured: usize,
     /// The encoded size of those elements.
     measured_bytes: usize,
-    /// A shared value that follows the last part, and the rest of its element.
+    /// A large value that is not copied, and is therefore the next part by itself.
     value: Option<Bytes>,
+    /// The fields of that value's element that follow it. They begin the part after the value.
     tail: Vec<u8>,
 }
 

@@ -145,7 +145,9 @@ impl Framing {
         (self.is_last != closes_by_default).then_some(("Connection", token))
     }
 
-    /// Adapts the last response in `out`, which `response` wrote from the offset `start` on.
+    /// Adapts the last response in `out`, which `response` wrote from the offset `start` on. For an
+    /// HTTP/1.0 client, it overwrites the leading `HTTP/1.1`. For a `HEAD` request, it removes the
+    /// body, which follows the first empty line, and keeps the headers that describe it.
     pub fn adapt(self, out: &mut Vec<u8>, start: usize) {
         if self.is_http_1_0 {
             out[start..][..8].copy_from_slice(b"HTTP/1.0");

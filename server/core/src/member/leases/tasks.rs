@@ -113,10 +113,10 @@ pub struct LeaseTasks {
     /// See `Config::step_keys_max`.
     step_keys_max: usize,
     /// Whether a known lease is renewed without waiting for the commit index to be applied. For a
-    /// forwarded renewal, `is_prompt` must be set as well.
+    /// forwarded renewal, `prompt_renewals` must be set as well.
     renews_at_once: bool,
     /// See `Config::prompt_renewals`.
-    is_prompt: bool,
+    prompt_renewals: bool,
     pub counts: LeaseCounts,
 }
 
@@ -145,7 +145,7 @@ impl LeaseTasks {
         let renews_at_once = config.fast_lease_keep_alive && config.compat >= CompatVersion::V3_7;
         LeaseTasks {
             renews_at_once,
-            is_prompt: config.prompt_renewals,
+            prompt_renewals: config.prompt_renewals,
             step_keys_max: config.step_keys_max,
             ..LeaseTasks::default()
         }
@@ -283,7 +283,7 @@ impl LeaseTasks {
             LeaseStage::Pausing(until) if facts.now >= until => LeaseStage::Start,
             // The lease could expire at the new leader before the call to the old one times out.
             LeaseStage::Calling(_, callee)
-                if self.is_prompt
+                if self.prompt_renewals
                     && task.request == LeaseRequest::Renew
                     && facts.leader.is_some_and(|leader| leader != callee) =>
             {
@@ -321,10 +321,11 @@ impl LeaseTasks {
             }
             let is_renewal = task.request == LeaseRequest::Renew;
             // Without `prompt_renewals`, a client's renewal waits for the end of a defragmentation.
-            if is_renewal && view.is_defragmenting && !self.is_prompt && !is_forwarded {
+            if is_renewal && view.is_defragmenting && !self.prompt_renewals && !is_forwarded {
                 return pause;
             }
-            let is_fast = self.renews_at_once && is_renewal && (self.is_prompt || !is_forwarded);
+            let is_fast =
+                self.renews_at_once && is_renewal && (self.prompt_renewals || !is_forwarded);
             if is_fast && view.lessor.exists(task.lease) {
                 return answer_now;
             }

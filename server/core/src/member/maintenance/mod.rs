@@ -32,9 +32,9 @@ const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 pub(super) struct Maintenance {
     pub compactor: Compactor,
     /// The corruption check that compares hashes of the current keys.
-    pub periodic: PeriodicCheck,
+    pub periodic_check: PeriodicCheck,
     /// The corruption check that compares the hashes of past compactions.
-    pub compact: CompactCheck,
+    pub compact_check: CompactCheck,
     pub removal: Removal,
     pub tasks: DatabaseTasks,
     pub exports: Exports,
@@ -53,18 +53,19 @@ impl Maintenance {
         out: &mut Outputs,
     ) -> Maintenance {
         let revision = recovered.state.store.revision();
-        let compact = config.compact_hash_check.then_some(config.compact_hash_check_time);
+        let compact_check_interval =
+            config.compact_hash_check.then_some(config.compact_hash_check_time);
         let maintenance = Maintenance {
             compactor: Compactor::new(config.auto_compaction, revision, now),
-            periodic: PeriodicCheck::new(config.corrupt_check_time, now),
-            compact: CompactCheck::new(compact, now),
+            periodic_check: PeriodicCheck::new(config.corrupt_check_time, now),
+            compact_check: CompactCheck::new(compact_check_interval, now),
             removal: Removal::default(),
             tasks: DatabaseTasks::new(config),
             exports: Exports::default(),
             transfers: Transfers::default(),
             purge_at: None,
         };
-        out.extend_lines(maintenance.periodic.line(identity.member));
+        out.extend_lines(maintenance.periodic_check.startup_line(identity.member));
         maintenance
     }
 

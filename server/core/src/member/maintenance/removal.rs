@@ -23,7 +23,7 @@ pub struct Removal {
     /// The revision and the start of each unfinished compaction.
     begun: VecDeque<(i64, Monotonic)>,
     /// The store's count of removed versions when a compaction last finished.
-    removed: u64,
+    versions_logged: u64,
     /// The clients of physical compactions, with their responses.
     waiting: Vec<(RequestId, Response)>,
     /// Index of the last compaction whose client waits for the physical removal.
@@ -88,8 +88,8 @@ impl Removal {
                 .with("compact-revision", revision)
                 .with("took", span(took));
             // If one batch finishes several compactions, the first is credited with all versions.
-            let keys = store.counts.compacted - self.removed;
-            self.removed = store.counts.compacted;
+            let keys = store.counts.compacted - self.versions_logged;
+            self.versions_logged = store.counts.compacted;
             if facts.compat >= CompatVersion::V3_7 {
                 line = line.with("number-of-keys-compacted", keys);
             }

@@ -68,7 +68,7 @@ impl Server {
         let had_auth = self.state.auth.is_enabled();
         match entry.entry_type {
             EntryType::EntryConfChange => self.apply_conf_change(&entry, now, out),
-            EntryType::EntryNormal if entry.data.is_empty() => self.apply_new_term(now, out),
+            EntryType::EntryNormal if entry.data.is_empty() => self.apply_empty(now, out),
             EntryType::EntryNormal => self.apply_normal(&entry, now, out),
             EntryType::EntryConfChangeV2 => self.panic(
                 "unknown entry type; must be either EntryNormal or EntryConfChange".to_owned(),
@@ -125,7 +125,7 @@ impl Server {
     /// Applies an empty entry. That is usually the first entry of a term, which shows that the
     /// leader's log is committed. A configuration change that raft refused also becomes an empty
     /// entry, and is treated alike.
-    fn apply_new_term(&mut self, now: Now, out: &mut Outputs) {
+    fn apply_empty(&mut self, now: Now, out: &mut Outputs) {
         let action = self.waiting.reads.first_commit_in_term(now.monotonic);
         if action.is_some() {
             out.log(LogLine::info("first commit in current term: resending ReadIndex request"));

@@ -170,10 +170,10 @@ impl Server {
         self.perform_all(actions, now, out);
         let actions = self.maintenance.compactor.timer(self.has_apply_gap(), facts, out);
         self.perform_all(actions, now, out);
-        let actions = self.maintenance.periodic.timer(facts);
+        let actions = self.maintenance.periodic_check.timer(facts);
         self.perform_all(actions, now, out);
         let State { store, membership, .. } = &self.state;
-        self.maintenance.compact.timer(store, facts, membership, &mut self.calls, out);
+        self.maintenance.compact_check.timer(store, facts, membership, &mut self.calls, out);
         if self.removal_deadline().is_some_and(|at| at <= facts.now) && out.has_budget() {
             self.remove_old_versions(facts, now, out);
         }
@@ -236,11 +236,12 @@ impl Server {
         let facts = &self.facts(now);
         let membership = &self.state.membership;
         let calls = &mut self.calls;
-        let alarms = self.maintenance.compact.answered(id, &result, facts, membership, calls, out);
+        let alarms =
+            self.maintenance.compact_check.answered(id, &result, facts, membership, calls, out);
         let action = self
             .cluster
             .answered(id, &result, facts, membership, out)
-            .or_else(|| self.maintenance.periodic.answered(id, &result, calls, out))
+            .or_else(|| self.maintenance.periodic_check.answered(id, &result, calls, out))
             .or_else(|| self.leases.answered(id, result, facts, &self.state.auth, out));
         self.perform_all(alarms.into_iter().chain(action), now, out);
     }

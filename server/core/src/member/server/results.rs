@@ -160,7 +160,7 @@ impl Server {
                 self.perform_all(actions, now, out);
             }
             ReadWaiter::CorruptionCheck => {
-                let action = self.maintenance.periodic.confirmed();
+                let action = self.maintenance.periodic_check.confirmed();
                 self.perform(action, now, out);
             }
         }
@@ -235,7 +235,7 @@ impl Server {
             ReadWaiter::LeaseTask(task) => self.leases.unconfirmed(task),
             // The next scan retries.
             ReadWaiter::LeaseScan => self.expiry.confirmation_failed(),
-            ReadWaiter::CorruptionCheck => self.maintenance.periodic.failed(error, out),
+            ReadWaiter::CorruptionCheck => self.maintenance.periodic_check.failed(error, out),
         }
     }
 
@@ -299,7 +299,7 @@ impl Server {
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
             WorkWaiter::CorruptionCheck => {
                 let facts = &self.facts(now);
-                let check = &mut self.maintenance.periodic;
+                let check = &mut self.maintenance.periodic_check;
                 let actions =
                     check.hashed(result, facts, &self.state.membership, &mut self.calls, out);
                 self.perform_all(actions, now, out);

@@ -54,7 +54,7 @@ impl PeriodicCheck {
     }
 
     /// The line to log at startup, if the check is enabled.
-    pub fn line(&self, member: MemberId) -> Option<LogLine> {
+    pub fn startup_line(&self, member: MemberId) -> Option<LogLine> {
         self.next_at.map(|_| {
             LogLine::info("enabled corruption checking")
                 .with("local-member-id", member)

@@ -23,7 +23,7 @@ pub(super) fn addressed(
     messages: &mut Vec<eraftpb::Message>,
 ) -> impl Iterator<Item = (MemberId, RaftMessage)> {
     messages.drain(..).map(Box::new).map(|mut message| {
-        read_index::unnumber(&mut message);
+        read_index::strip_number(&mut message);
         // etcd's wire format lacks this field, so simulations with typed messages must not use it.
         message.commit_term = 0;
         (MemberId(message.to), RaftMessage(message))

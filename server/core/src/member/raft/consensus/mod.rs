@@ -314,7 +314,7 @@ impl Consensus {
                 return Ok(());
             }
             self.peer_read_count += 1;
-            read_index::number(&mut message, self.peer_read_count);
+            read_index::append_number(&mut message, self.peer_read_count);
             if self.may_answer_directly(message.from) {
                 self.answer_directly(*message);
                 return Ok(());

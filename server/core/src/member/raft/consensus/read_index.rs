@@ -68,14 +68,14 @@ impl Consensus {
 }
 
 /// Appends a unique number to a request's context.
-pub(super) fn number(request: &mut Message, number: u64) {
+pub(super) fn append_number(request: &mut Message, number: u64) {
     if let Some(entry) = request.entries.first_mut() {
         entry.data = [&entry.data[..], &number.to_be_bytes()].concat().into();
     }
 }
 
 /// Strips the number if the message is a read index response.
-pub(super) fn unnumber(message: &mut Message) {
+pub(super) fn strip_number(message: &mut Message) {
     if message.msg_type == MessageType::MsgReadIndexResp
         && let Some(entry) = message.entries.first_mut()
     {

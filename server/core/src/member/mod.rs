@@ -118,10 +118,10 @@ impl Member {
         if config.asks_for_v2_api() {
             out.log(LogLine::warn("--enable-v2 has no effect: detcd does not serve the v2 API"));
         }
-        let mut member = Member { config, seed, phase: Phase::Stopped, database };
         let metadata = disk.log.as_ref().map(|log| &log.metadata[..]);
-        let (bootstrap, actions) = Bootstrap::start(&member.config, metadata, now.monotonic);
-        member.phase = Phase::Booting(Box::new(bootstrap));
+        let (bootstrap, actions) = Bootstrap::start(&config, metadata, now.monotonic);
+        let phase = Phase::Booting(Box::new(bootstrap));
+        let mut member = Member { config, seed, phase, database };
         member.boot(actions, disk.log, now, out);
         member
     }

@@ -274,6 +274,8 @@ impl LeaseTasks {
             LeaseStage::Expiring if !view.lessor.exists(task.lease) => {
                 return self.finish(id, Outcome::Renewed(0), view.auth, out);
             }
+            // This also holds once the lease has expired or the lessor is demoted, and
+            // `answer_locally` handles both cases.
             LeaseStage::Clearing if !view.lessor.is_checkpointed(task.lease, facts.now) => {
                 return self.answer_locally(id, &task, view, out);
             }

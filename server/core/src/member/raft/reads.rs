@@ -3,8 +3,9 @@
 //! One round runs at a time (contract-cluster.md, section 4.7), and readers that arrive meanwhile
 //! form the batch of the next round. A round asks the leader for a read index. It asks again, under
 //! a fresh ID, every 500 ms and after the first commit of a term. Once the index is confirmed and
-//! applied, the batch is served. A change of leader before the confirmation fails the whole batch.
-//! A response counts only if its ID was issued in the current round.
+//! applied, the batch is served. The whole batch fails if a new leader becomes known, or the
+//! request timeout passes, before the confirmation. A response counts only if its ID was issued in
+//! the current round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -329,6 +329,7 @@ impl Server {
         out: &mut Outputs,
     ) {
         match waiter {
+            // `completed` keeps the revision of the answer, and ignores the 0.
             ProposalWaiter::Client(id) => match completed(answer, self.header(0)) {
                 Ok(response @ Response::Compact(_)) => {
                     self.waiting.pending_requests.enter(Some(id), WaitReason::Compaction);

@@ -158,8 +158,10 @@ pub(in crate::member) struct Consensus {
     snapshots: Vec<(MemberId, RaftMessage)>,
     /// Reads that a planted defect confirms without raft.
     unguarded: Stash<Vec<ReadState>>,
-    /// The number of read index requests received from peers.
+    /// The number of peers' read index requests that this member has accepted as the leader. It
+    /// makes their IDs unique, as the module `read_index` explains.
     peer_read_count: u64,
+    /// See `Config::direct_follower_reads`.
     direct_follower_reads: bool,
     /// `None` if every read is confirmed by heartbeats to all followers.
     thrifty: Option<Thrifty>,
@@ -328,11 +330,13 @@ impl Consensus {
         let last_index = self.node.raft.raft_log.last_index();
         let persisted = self.node.raft.raft_log.persisted;
         if message.msg_type == MessageType::MsgTimeoutNow && persisted < last_index {
-            // A member campaigns only once its whole log is durable. The leader retries or aborts
-            // the transfer.
+            // This message starts a campaign at once, and raft-rs asserts that the winner's whole
+            // log is durable. So the message is dropped, and the leader retries or aborts the
+            // transfer.
             return Ok(());
         }
-        // Errors are for messages from unknown or removed peers, which raft drops as well.
+        // An error means that raft has dropped the message, such as a proposal during a leadership
+        // transfer or a response from an unknown peer. To the sender, that is a lost message.
         if message.msg_type == MessageType::MsgPropose {
             let _ = self.step_proposal(*message);
         } else {

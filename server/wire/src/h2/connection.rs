@@ -90,6 +90,9 @@ pub struct Connection {
     pub(super) ended: VecDeque<(u32, Ending)>,
     /// The highest stream id that the client has opened.
     pub(super) newest: u32,
+    /// The stream id in the first GOAWAY frame. A later GOAWAY must not name a higher one (RFC
+    /// 9113, section 6.8), although refused streams still raise `newest`.
+    pub(super) go_away_stream: Option<u32>,
     /// Streams that have output and enough stream window to send.
     pub(super) waiting: VecDeque<u32>,
     /// Body bytes queued on all streams.
@@ -127,6 +130,7 @@ impl Connection {
             streams: BTreeMap::new(),
             ended: VecDeque::new(),
             newest: 0,
+            go_away_stream: None,
             waiting: VecDeque::new(),
             unsent_bytes: 0,
             receive_window: CONNECTION_WINDOW,

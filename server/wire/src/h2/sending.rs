@@ -261,7 +261,8 @@ impl Connection {
     }
 
     fn go_away(&mut self, code: ErrorCode, text: &[u8]) {
-        let payload = [&self.newest.to_be_bytes()[..], &(code as u32).to_be_bytes(), text].concat();
+        let last = *self.go_away_stream.get_or_insert(self.newest);
+        let payload = [&last.to_be_bytes()[..], &(code as u32).to_be_bytes(), text].concat();
         write(&mut self.output, Kind::GoAway, 0, 0, &payload);
     }
 }

@@ -342,3 +342,16 @@ fn a_stream_keeps_its_turn_when_closed_ones_are_swept_from_the_queue() {
     client.frame(Kind::WindowUpdate, 0, 0, &100_u32.to_be_bytes());
     assert_eq!(client.data(), [1, 2]);
 }
+
+#[test]
+fn a_second_goaway_does_not_name_a_later_stream() {
+    let mut client = client();
+    client.open(1);
+    client.server.shut_down(b"");
+    client.open(3);
+    client.frame(Kind::Data, 0, 0, b"a");
+    let gone = client.frames.iter().filter(|(kind, ..)| *kind == Kind::GoAway);
+    let streams: Vec<u32> =
+        gone.map(|(.., payload)| u32::from_be_bytes(*payload.first_chunk().unwrap())).collect();
+    assert_eq!(streams, [1, 1]);
+}

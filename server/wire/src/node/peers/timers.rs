@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
-use detcd::report::LogLine;
 use detcd::time::Monotonic;
 
-use super::{DelayedDial, NodeAction, PeerConnections, PeerContext, Role};
+use super::{DelayedDial, PeerConnections, PeerContext, Role};
 
 /// An idle stream gets this many keep-alives within the reader's timeout, as in etcd.
 const KEEP_ALIVES_PER_TIMEOUT: u32 = 3;
@@ -61,25 +60,18 @@ impl PeerConnections {
             if connection.role.deadline(self.read_timeout) > now {
                 continue;
             }
-            match &mut connection.role {
-                Role::Writer { writer, unsent, last_write, .. } => {
-                    // The timer restarts even if the queue is full, or it would stay due. The
-                    // queued messages then serve as the keep-alive.
-                    *last_write = now;
-                    if unsent.has_capacity(connection.output.len()) {
-                        let mut frame = Vec::new();
-                        writer.keep_alive(&mut frame);
-                        unsent.write(&frame, &mut connection.output);
-                        self.touched.insert(*number);
-                    }
-                }
-                Role::Reader { from, .. } => {
-                    let line = LogLine::warn("lost TCP streaming connection with remote peer");
-                    let line = line.with("remote-peer-id", from);
-                    context.actions.push(NodeAction::LogLine(line));
-                    timed_out.push(*number);
-                }
-                _ => timed_out.push(*number),
+            let Role::Writer { writer, unsent, last_write, .. } = &mut connection.role else {
+                timed_out.push(*number);
+                continue;
+            };
+            // The timer restarts even if the queue is full, or it would stay due. The queued
+            // messages then serve as the keep-alive.
+            *last_write = now;
+            if unsent.has_capacity(connection.output.len()) {
+                let mut frame = Vec::new();
+                writer.keep_alive(&mut frame);
+                unsent.write(&frame, &mut connection.output);
+                self.touched.insert(*number);
             }
         }
         for number in timed_out {

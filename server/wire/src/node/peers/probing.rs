@@ -47,7 +47,7 @@ pub struct Probe {
 
 /// The results of the probes of one round tripper.
 #[derive(Debug, Default)]
-struct Health {
+struct ProbeResults {
     /// The moving average of the round-trip times of successful probes; zero until one succeeds.
     round_trip: Duration,
     /// Why the latest probe failed, if it did.
@@ -64,7 +64,7 @@ pub struct Prober {
     next_at: Monotonic,
     next_warning_at: Monotonic,
     /// The results, by peer and index into `ROUND_TRIPPERS`.
-    health: LiteMap<(MemberId, usize), Health>,
+    health: LiteMap<(MemberId, usize), ProbeResults>,
     /// Samples of the average round-trip time, by peer.
     pub round_trips: LiteMap<MemberId, Histogram>,
 }

@@ -78,8 +78,9 @@ const PROTOCOL: Violation = Violation::Connection(ErrorCode::ProtocolError);
 #[derive(Debug)]
 pub struct Connection {
     limits: Limits,
-    /// Whether the client's preface, and then its first SETTINGS frame, have arrived.
+    /// Whether the client's preface has arrived.
     has_preface: bool,
+    /// Whether the SETTINGS frame that must follow the preface has arrived.
     has_settings: bool,
     decoder: Decoder,
     pub(super) encoder: Encoder,

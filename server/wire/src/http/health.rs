@@ -175,8 +175,9 @@ impl Health {
             });
             return (503, format!(r#"{{"health":"false","reason":{reason}}}"#) + "\n");
         }
-        // Readers take a failed `data_corruption` for an alarm, and a failed `non_learner` for a
-        // role. Without a status neither is known, so the response names neither.
+        // A line that fails `data_corruption` tells the client that an alarm is active, and one
+        // that fails `non_learner` that the member is a learner. Without the member's status
+        // neither is known, so the response blames the status instead of these checks.
         if self.endpoint == Endpoint::Ready
             && let Err(error) = self.status()
         {

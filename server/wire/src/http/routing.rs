@@ -36,7 +36,8 @@ impl HttpConnection {
         self.origin = None;
         // Go's server answers `OPTIONS *` itself, before etcd's access control sees the request.
         if is_client_port && (&**method, &**target) != ("OPTIONS", "*") {
-            // A request without a host passes only if all hosts do. TLS needs no such check.
+            // The whitelist guards against DNS rebinding, which the server's certificate already
+            // prevents with TLS. A request without a host passes only if all hosts do.
             let host = head.field("Host").unwrap_or_default();
             if !self.is_secure
                 && let Some(text) = self.settings.access.host_refusal(host)

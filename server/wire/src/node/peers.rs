@@ -472,7 +472,7 @@ impl PeerConnections {
             },
             Role::Idle { .. } | Role::Closing => {}
             Role::Writer { .. } => {
-                // The duration is the time spent reading, and this member has only written.
+                // Only the reader redials a stream, so `broken` ignores the duration for a writer.
                 self.change(context, |peers, out| peers.broken(number, Duration::ZERO, out));
             }
             Role::Reader { established, .. } => {

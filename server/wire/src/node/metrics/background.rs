@@ -67,6 +67,8 @@ impl Background {
         let Now { monotonic: now, wall } = now;
         match output {
             Output::Send { to, message } if message.kind() == MessageType::MsgHeartbeat => {
+                // The first heartbeat to a peer has no predecessor, so it is never late. As in
+                // etcd, any other is late after two intervals.
                 let last = self.heartbeats.insert(*to, now).unwrap_or(now);
                 let took = now.since(last);
                 let expected = 2 * self.heartbeat_interval;

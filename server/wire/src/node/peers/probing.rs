@@ -16,8 +16,10 @@ use crate::h1::{self, Message};
 use crate::node::NodeAction;
 use crate::node::metrics::Histogram;
 
-/// The intervals for probing and for logging problems.
+/// How often each peer is probed.
 const PROBE_INTERVAL: Duration = Duration::from_secs(4);
+
+/// How often problems are logged, and round-trip times are considered for sampling.
 const LOG_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The round-trip time of a peer that answers is sampled once in this many `LOG_INTERVAL`s. Other

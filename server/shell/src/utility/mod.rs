@@ -291,11 +291,14 @@ fn with_logging(
 
 impl Restore {
     fn run(self, compat: CompatVersion) -> Result<String, Failure> {
-        let data_dir = self.data_dir.unwrap_or_else(|| format!("{}.etcd", self.name));
+        // As in etcdutl, an empty directory name selects the default. Scripts pass one for a
+        // variable that is not set.
+        let given = |dir: Option<String>| dir.filter(|dir| !dir.is_empty());
+        let data_dir = given(self.data_dir).unwrap_or_else(|| format!("{}.etcd", self.name));
         let settings = RestoreSettings {
             snapshot: named_path(usage::snapshot_file("restore", &self.file)?),
             data_dir: named_path(&data_dir),
-            wal_dir: self.wal_dir.as_deref().map(named_path),
+            wal_dir: given(self.wal_dir).as_deref().map(named_path),
             name: self.name,
             initial_cluster: self.initial_cluster,
             token: self.initial_cluster_token,

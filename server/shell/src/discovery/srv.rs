@@ -94,9 +94,12 @@ fn name_hosts(
 ) -> Result<Vec<String>, String> {
     let mut members = Vec::new();
     let mut others = 0;
+    let mut last_error = None;
     for (host, port) in hosts {
-        // A host that does not resolve cannot be joined.
-        let Ok(address) = resolve(&host, &port.to_string()) else { continue };
+        // As in etcd, a host that does not resolve is skipped, and is an error only if none does.
+        let resolved = resolve(&host, &port.to_string())
+            .inspect_err(|error| last_error = Some(format!("lookup {host}: {error}")));
+        let Ok(address) = resolved else { continue };
         let url = format!("{scheme}://{host}:{port}");
         let name = match own.iter().find(|(_, own)| *own == address) {
             Some((expected, _)) if expected != scheme => {
@@ -114,7 +117,10 @@ fn name_hosts(
         };
         members.push(format!("{name}={url}"));
     }
-    Ok(members)
+    match last_error {
+        Some(error) if members.is_empty() => Err(error),
+        _ => Ok(members),
+    }
 }
 
 #[cfg(test)]
@@ -155,6 +161,14 @@ mod tests {
         assert_eq!(find("https://127.0.0.1:2680", &blue).unwrap(), "own=https://localhost:2680");
         let mismatch = find("http://127.0.0.1:2680", &blue).unwrap_err();
         assert!(mismatch.contains("scheme mismatch with expected peer http://"), "{mismatch}");
+    }
+
+    #[test]
+    fn records_of_which_no_host_resolves_are_an_error() {
+        let config = config("http://127.0.0.1:1", &[]);
+        // A name with a NUL byte fails without a query to a name server.
+        let error = members_by(&config, |_| Ok(vec![("a\0".to_owned(), 2380)]), &|_| {});
+        assert!(error.unwrap_err().contains("_etcd-server lookup a\0: "));
     }
 
     #[test]

@@ -293,14 +293,19 @@ impl<'a> Registry<'a> {
             if self.is_v2 {
                 V2_TIMEOUT
             } else {
-                // A socket refuses a timeout of zero.
+                // A socket refuses a timeout of zero, so the shortest one stands in for it.
                 Duration::from_nanos(self.config.flags.nanos(flag).max(1).unsigned_abs())
             }
         };
         let (host, port) =
             url.host_port().ok_or_else(|| io::Error::other("missing port in address"))?;
         let address = resolve(host, port)?;
-        let stream = TcpStream::connect_timeout(&address, timeout("discovery-dial-timeout"))?;
+        // As in etcd's client, a dial timeout that is not positive means no limit.
+        let stream = if self.is_v2 || self.config.flags.nanos("discovery-dial-timeout") > 0 {
+            TcpStream::connect_timeout(&address, timeout("discovery-dial-timeout"))
+        } else {
+            TcpStream::connect(address)
+        }?;
         stream.set_read_timeout(Some(timeout("discovery-request-timeout")))?;
         stream.set_write_timeout(Some(timeout("discovery-request-timeout")))?;
         if url.scheme != "https" {

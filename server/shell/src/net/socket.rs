@@ -211,24 +211,6 @@ impl Stream {
             Stream::Unix(stream) => stream.write(buffer),
         }
     }
-
-    /// Writes until `output` is empty or the socket would block, which clears `may_write`. Returns
-    /// the number of bytes written.
-    fn fill(&mut self, output: &mut Outbox, may_write: &mut bool) -> io::Result<usize> {
-        let mut written = 0;
-        while *may_write && !output.is_empty() {
-            match self.write(output.rest()) {
-                Ok(size) => {
-                    output.advance(size);
-                    written += size;
-                }
-                Err(error) if error.kind() == ErrorKind::WouldBlock => *may_write = false,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(written)
-    }
 }
 
 /// An output buffer. Partial writes advance an offset instead of moving bytes.
@@ -240,17 +222,17 @@ struct Outbox {
 
 impl Outbox {
     /// Whether all bytes are written.
-    pub fn is_empty(&self) -> bool {
+    fn is_empty(&self) -> bool {
         self.written == self.bytes.len()
     }
 
     /// The unwritten bytes.
-    pub fn rest(&self) -> &[u8] {
+    fn rest(&self) -> &[u8] {
         &self.bytes[self.written..]
     }
 
     /// Marks `bytes` bytes as written.
-    pub fn advance(&mut self, bytes: usize) {
+    fn advance(&mut self, bytes: usize) {
         self.written += bytes;
         // A small buffer is reused. A large one is freed, so that an idle connection does not keep
         // the memory of its largest response.
@@ -457,7 +439,24 @@ impl Socket {
                 }
             }
         }
-        self.stream.fill(&mut self.unsent, &mut self.may_write)
+        self.flush()
+    }
+
+    /// Writes until `unsent` is empty or the socket would block. Returns the bytes written.
+    fn flush(&mut self) -> io::Result<usize> {
+        let mut written = 0;
+        while self.may_write && !self.unsent.is_empty() {
+            match self.stream.write(self.unsent.rest()) {
+                Ok(size) => {
+                    self.unsent.advance(size);
+                    written += size;
+                }
+                Err(error) if error.kind() == ErrorKind::WouldBlock => self.may_write = false,
+                Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(written)
     }
 
     /// Whether TLS is still being set up.

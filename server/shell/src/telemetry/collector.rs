@@ -34,11 +34,7 @@ impl Collector {
     /// If the collector is unreachable, times out, refuses the call, or has closed the connection
     /// since the last export. The spans are not sent again, and the next export connects anew.
     pub fn send(&mut self, spans: &[u8]) -> io::Result<()> {
-        let result = self.try_export(spans);
-        if result.is_err() {
-            self.connection = None;
-        }
-        result
+        self.try_export(spans).inspect_err(|_| self.connection = None)
     }
 
     fn try_export(&mut self, spans: &[u8]) -> io::Result<()> {

@@ -145,9 +145,8 @@ impl Tail {
 
     /// Truncates the file after the last record and syncs it.
     pub fn finish(&mut self) -> Result<(), WalError> {
-        let end = self.offset();
         self.write(self.buffer.len())?;
-        self.file.set_len(end).map_err(WalError::io("ftruncate", &self.path))?;
+        self.file.set_len(self.written).map_err(WalError::io("ftruncate", &self.path))?;
         self.file.sync_data().map_err(WalError::io("fdatasync", &self.path))
     }
 

@@ -1,8 +1,8 @@
 //! The programs `detcd`, which runs a member on a real machine, and `detcdutl`, its `etcdutl`.
 //!
-//! One thread owns the sockets and the member, one writes the log, one owns the database, and a few
-//! run slow work. This crate has no etcd logic: `detcd::driver` decides how a member's outputs are
-//! carried out, and `detcd_wire` implements the protocols.
+//! One thread owns the sockets and the member, one writes the write-ahead log, one owns the
+//! database, and a few run slow work. This crate has no etcd logic: `detcd::driver` decides how a
+//! member's outputs are carried out, and `detcd_wire` implements the protocols.
 //!
 //! The library is empty on other systems than Linux, where the programs only print an error.
 #![cfg(target_os = "linux")]

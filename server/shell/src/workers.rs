@@ -1,6 +1,10 @@
-//! Worker threads: one writes the log, one owns the database, and a few for each queue of slow work
-//! that touches neither. The driver decides which jobs they run and in what order. Traces, profiles
-//! and DNS checks have threads too. All results reach the event loop through a `Mailbox`.
+//! Worker threads: one writes the write-ahead log, one owns the database, and a few serve each
+//! queue of slow work that touches neither. The driver decides which jobs they run and in what
+//! order. Traces, profiles and DNS checks have threads too. All results reach the event loop
+//! through a `Mailbox`.
+//!
+//! In this module, "the log" is the write-ahead log. Messages for the operator are "log lines",
+//! which only the event loop writes.
 #![allow(clippy::disallowed_methods, reason = "this is where the process has its threads")]
 
 use std::fmt::Display;

@@ -70,7 +70,7 @@ pub enum LogFormat {
     Console,
 }
 
-/// Writes the lines of at least one level to all outputs, and ignores failures to write.
+/// Writes each line at or above a minimum level to all outputs, and ignores failures to write.
 #[derive(Debug)]
 pub struct Log {
     format: LogFormat,

@@ -122,6 +122,7 @@ impl LogWriter {
         match &mut self.state {
             State::Open(wal) => wal.commit(),
             State::Failed => Err(WalError::Failed),
+            // Writes are numbered from 1, so this receipt covers none.
             State::Missing => Ok(LogReceipt::new(LogNumber(0))),
         }
     }

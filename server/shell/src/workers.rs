@@ -323,13 +323,12 @@ fn run_database(
     let settings = OpenSettings { engine, wal: WalSettings::ETCD, locate };
     wait_for_lock(config, mailbox);
     let mut lines = Vec::new();
-    let opened = match open::open(&metered::disk(files::disk()), config, &settings, &mut lines) {
+    let opened = match open::open(&metered::disk(files::disk()), config, &settings, &mut lines)
+        .and_then(|opened| discover(config, &opened.image, mailbox, &mut lines).map(|()| opened))
+    {
         Ok(opened) => opened,
         Err(error) => return mailbox.send(Message::Opened(Box::new(Err(error)), lines)),
     };
-    if let Err(error) = discover(config, &opened.image, mailbox, &mut lines) {
-        return mailbox.send(Message::Opened(Box::new(Err(error)), lines));
-    }
     lines.extend(upgrade_warning(config, &opened.image));
     let log = opened.log;
     let thread_mailbox = mailbox.clone();

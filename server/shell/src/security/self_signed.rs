@@ -100,11 +100,9 @@ fn make(config: &Config, side: Side, paths: &KeyPaths, log: &mut Log) -> io::Res
         if Path::new(path).exists() {
             rename(path, format!("{path}.old"))?;
         }
-        let mut options = OpenOptions::new();
-        let mut file = options.write(true).create_new(true).mode(0o600).open(path)?;
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
         file.write_all(text.as_bytes())?;
-        let text = format!("created {what} file");
-        log.write(&LogLine::info(text).with("path", path));
+        log.write(&LogLine::info(format!("created {what} file")).with("path", path));
     }
     Ok(())
 }

@@ -276,7 +276,7 @@ pub struct DiskQueue {
 
 impl DiskQueue {
     /// Queues a log write. A write that installs a snapshot also drops the pending commits to the
-    /// database that it replaces, unless a pin is queued.
+    /// database that it replaces, unless a pin or a hash is queued.
     pub fn log(&mut self, write: Staged) {
         let LogNumber(number) = write.number();
         self.log_progress.queue(number);
@@ -285,8 +285,12 @@ impl DiskQueue {
             let members = self.memberships.get(&mark.index);
             let members = members.expect("a snapshot's database arrives before it is installed");
             arrived = Some(Box::new(members.clone()));
-            // The snapshot supersedes the waiting commits, but a pin before it must still see them.
-            if !self.database.iter().any(|job| matches!(job, DatabaseJob::Pin(_))) {
+            // The snapshot supersedes the waiting commits, but a pin or a hash that runs before the
+            // install must still see them.
+            let has_reader = self.database.iter().any(|job| {
+                matches!(job, DatabaseJob::Pin(_) | DatabaseJob::Task(_, DatabaseTask::Hash))
+            });
+            if !has_reader {
                 self.database.retain(|job| !matches!(job, DatabaseJob::Commit(_)));
             }
             self.database.push_back(DatabaseJob::Install(mark.index));

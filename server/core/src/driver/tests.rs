@@ -157,6 +157,17 @@ fn an_install_keeps_the_commits_that_a_waiting_backup_must_see() {
 }
 
 #[test]
+fn an_install_keeps_the_commits_that_a_waiting_hash_must_see() {
+    let mut queue = with_arrived(20);
+    queue.write(write(1));
+    queue.database_task(DatabaseTaskId(1), DatabaseTask::Hash);
+    let mark = SnapshotMark { index: 20, term: 1, conf_state: None };
+    queue.log(Staged::new(LogNumber(1), LogWrite::Snapshot(Box::new(mark)), Vec::new()));
+    let Some(DatabaseJob::Commit(writes)) = queue.next_database() else { panic!("it was dropped") };
+    assert_eq!(writes, [write(1)]);
+}
+
+#[test]
 fn unpinning_cancels_queued_jobs_and_their_events() {
     let mut queue = DiskQueue::default();
     queue.snapshot(SnapshotTask::Pin(PinId(1)));

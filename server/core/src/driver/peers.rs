@@ -449,24 +449,7 @@ impl<C: Copy + PartialEq> Peers<C> {
         if delivered {
             self.reached(id, out);
         } else {
-            let peer = self.peer(id).expect("posting removes no peer");
-            peer.next_url = peer.next_url.wrapping_add(1);
-            // An outage leaves posts behind that started before the peer was last reached. Their
-            // failures must not mark the peer inactive: with the streams already established,
-            // nothing would mark it active again.
-            let is_outdated = peer.is_active && number <= peer.last_number_when_reached;
-            // The member marks a peer inactive at every refusal, so it is not told of an outdated
-            // one. A removal is final, and so is never outdated.
-            if let Posted::Refused(refusal) = result
-                && (!is_outdated || refusal == DialRefusal::Removed)
-            {
-                out.push(deliver(Input::DialRefused { peer: id, refusal }));
-            }
-            if is_outdated {
-                out.push(deliver(Input::MessageLost(id)));
-            } else {
-                self.mark_unreachable(id, out);
-            }
+            self.post_failed(id, number, result, out);
         }
         if post.snapshot.is_some() {
             let line = if delivered {
@@ -476,6 +459,34 @@ impl<C: Copy + PartialEq> Peers<C> {
             };
             out.push(PeerAction::LogLine(line.with("remote-peer-id", id)));
             out.push(deliver(Input::SnapshotStatus { peer: id, delivered }));
+        }
+    }
+
+    /// Moves on to the peer's next URL after a failed post, and tells the member of the loss.
+    fn post_failed(
+        &mut self,
+        id: MemberId,
+        number: u64,
+        result: Posted,
+        out: &mut Vec<PeerAction<C>>,
+    ) {
+        let peer = self.peer(id).expect("only a post to a known peer is handled");
+        peer.next_url = peer.next_url.wrapping_add(1);
+        // An outage leaves posts behind that started before the peer was last reached. Their
+        // failures must not mark the peer inactive: with the streams already established,
+        // nothing would mark it active again.
+        let is_outdated = peer.is_active && number <= peer.last_number_when_reached;
+        // The member marks a peer inactive at every refusal, so it is not told of an outdated
+        // one. A removal is final, and so is never outdated.
+        if let Posted::Refused(refusal) = result
+            && (!is_outdated || refusal == DialRefusal::Removed)
+        {
+            out.push(deliver(Input::DialRefused { peer: id, refusal }));
+        }
+        if is_outdated {
+            out.push(deliver(Input::MessageLost(id)));
+        } else {
+            self.mark_unreachable(id, out);
         }
     }
 

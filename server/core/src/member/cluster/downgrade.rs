@@ -132,7 +132,7 @@ impl DowngradeMonitor {
         membership: &Membership,
         out: &mut Outputs,
     ) -> Option<Action> {
-        if !self.calls.is_empty() || self.reported.is_empty() {
+        if !self.calls.is_empty() {
             return None;
         }
         let reported = std::mem::take(&mut self.reported);

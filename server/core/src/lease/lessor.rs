@@ -210,8 +210,9 @@ impl Lessor {
         Ok(ttl_seconds)
     }
 
-    /// Whether the lease has a checkpoint that a renewal must first clear, by checkpointing 0.
-    pub fn is_checkpointed(&self, id: LeaseId, now: Monotonic) -> bool {
+    /// Whether the lease has a checkpoint that a renewal must first clear, by checkpointing 0. A
+    /// later primary would otherwise start from the TTL that remained before the renewal.
+    pub fn must_clear_checkpoint(&self, id: LeaseId, now: Monotonic) -> bool {
         let Some(lease) = self.leases.get(&id) else { return false };
         let is_alive = lease.deadline.is_some_and(|deadline| deadline.expiry > now);
         self.is_primary && self.config.checkpoint && lease.remaining_seconds > 0 && is_alive

@@ -182,11 +182,13 @@ fn checkpoints_survive_a_change_of_primary() {
     assert_eq!(lessor.next_checkpoint(), Some(at(600)));
     lessor.promote(at(400), Duration::ZERO);
     assert_eq!(left(&lessor, 2, at(400)), Some(700));
-    assert!(lessor.is_checkpointed(2, at(500)) && !lessor.is_checkpointed(2, at(1_100)));
+    assert!(
+        lessor.must_clear_checkpoint(2, at(500)) && !lessor.must_clear_checkpoint(2, at(1_100))
+    );
     assert_eq!(lessor.renew(2, at(500)), Ok(1000));
     lessor.set_checkpoint(2, 0, CheckpointStorage::InDatabase, at(500));
     assert_eq!(left(&lessor, 2, at(500)), Some(1000));
-    assert!(!lessor.is_checkpointed(2, at(500)));
+    assert!(!lessor.must_clear_checkpoint(2, at(500)));
     assert_eq!(lessor.renew(2, at(500)), Ok(1000));
     assert!(lessor.take_due_checkpoints(at(800), 10).len() == 1);
 }

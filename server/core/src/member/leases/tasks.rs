@@ -276,7 +276,7 @@ impl LeaseTasks {
             }
             // This also holds once the lease has expired or the lessor is demoted, and
             // `answer_locally` handles both cases.
-            LeaseStage::Clearing if !view.lessor.is_checkpointed(task.lease, facts.now) => {
+            LeaseStage::Clearing if !view.lessor.must_clear_checkpoint(task.lease, facts.now) => {
                 return self.answer_locally(id, &task, view, out);
             }
             // A deposed leader's proposal may be lost, so the task starts again with the next
@@ -367,7 +367,7 @@ impl LeaseTasks {
         let lease = task.lease;
         let now = view.facts.now;
         let outcome = match task.request {
-            LeaseRequest::Renew if lessor.is_checkpointed(lease, now) => {
+            LeaseRequest::Renew if lessor.must_clear_checkpoint(lease, now) => {
                 self.wait(id, LeaseStage::Clearing);
                 return checkpoint(&[(lease, 0)], view.facts);
             }

@@ -260,6 +260,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     pub fn change(&mut self, change: PeerChange, out: &mut Vec<PeerAction<C>>) {
         match change {
             PeerChange::Add { id, urls } => {
+                // The peer is already known if it was first registered as a `Remote`.
                 match self.peer(id) {
                     Some(peer) => peer.urls = urls,
                     None => self.add(id, urls),
@@ -363,9 +364,9 @@ impl<C: Copy + PartialEq> Peers<C> {
     }
 
     /// Handles a broken stream, and redials it if this member is the reader. `read_for` is how
-    /// long it has read the stream, which counts towards the pause between dials. The first dial
-    /// must not wait: a refused dial may be the only way in which a member learns that it was
-    /// removed.
+    /// long it has read the stream. That time counts towards `REDIAL`, so a stream that has lasted
+    /// longer is redialed at once. This matters because a refused dial may be the only way in which
+    /// a member learns that it was removed.
     pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
         for peer in &mut self.peers {
             let id = peer.id;

@@ -26,7 +26,8 @@ impl<T> Default for Turns<T> {
 }
 
 impl<T> Turns<T> {
-    /// Adds an item for a connection, or for the member itself if `connection` is `None`.
+    /// Adds an item for a connection, or for the member itself if `connection` is `None`. A weight
+    /// of 0 counts as 1, so that every item moves its connection's next turn back.
     pub fn push(&mut self, connection: Option<u32>, weight: u64, item: T) {
         let end = self.ends.entry(connection).or_default();
         let due = self.now.max(*end);

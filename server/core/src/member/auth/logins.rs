@@ -41,7 +41,9 @@ impl Logins {
         self.entropy = entropy;
     }
 
-    /// Records the use of a token, even with auth disabled: it may be enabled before the response.
+    /// Records the use of a token: extends the life of a simple one, or verifies a signed one so
+    /// that `caller` accepts it. This is done even with auth disabled, because auth may be enabled
+    /// before the response.
     pub fn touch(
         &mut self,
         credentials: &Credentials,
@@ -58,7 +60,8 @@ impl Logins {
         }
     }
 
-    /// The caller that a token identifies. Only a signed token carries its own auth revision.
+    /// The caller that a token identifies. A simple token gets the current auth `revision`. A
+    /// signed one carries its own, and is refused unless `touch` has verified it.
     pub fn caller(&self, token: &[u8], revision: u64) -> Result<Caller, ApiError> {
         if let Some(signed) = &self.signed {
             return signed.caller(token);

@@ -58,6 +58,8 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
         Request::Txn(txn) if defect.is(Defect::QuotaBlocksReads) => check::txn_cost(txn).max(1),
         Request::Txn(txn) => check::txn_cost(txn),
         Request::LeaseGrant(_) => check::LEASE_GRANT_COST,
+        // Each of these writes one key. The cost is an estimate that leaves out the lease ID at the
+        // end of a contender's key, and the whole key of a proclamation.
         Request::Lock(lock) => check::version_cost(&lock.name, b""),
         Request::Campaign(campaign) => check::version_cost(&campaign.name, &campaign.value),
         Request::Proclaim(proclaim) => check::version_cost(b"", &proclaim.value),

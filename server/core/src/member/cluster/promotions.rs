@@ -27,7 +27,7 @@ struct Promotion {
     token: Option<Bytes>,
     /// The latest attempt, if there has been a leader to ask.
     call: Option<CallId>,
-    /// `None` while an attempt is in flight.
+    /// When to try again; `None` before the first attempt, and while one is in flight.
     retry_at: Option<Monotonic>,
     /// When the request times out.
     until: Monotonic,

@@ -61,6 +61,7 @@ impl Reconfigure<'_> {
         out: &mut Outputs,
     ) -> Result<Action, ApiError> {
         let member = MemberId(request.id);
+        // Removing an unknown member cannot cost a quorum, so the check does not apply to it.
         if self.config.strict_reconfig_check && self.membership.get(member).is_some() {
             let refusal = self.membership.may_remove(member, self.identity, self.connectivity());
             log_refusal(refusal, out)?;

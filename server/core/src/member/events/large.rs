@@ -11,6 +11,7 @@ pub struct LargeRevision {
     pub(in crate::member) revision: i64,
     pub(in crate::member) watchers: Vec<(Slot, Watcher)>,
     /// Once this many events are built, watchers that match more than one change are skipped.
+    /// They keep waiting at this revision, and a later job serves them.
     pub(in crate::member) events_max: usize,
 }
 
@@ -42,6 +43,7 @@ impl LargeRevision {
         let mut served = Vec::new();
         let mut events_built = 0;
         for (slot, watcher) in self.watchers {
+            // The changes in a range are adjacent in `by_key`, so two binary searches find them.
             let range = &watcher.range;
             let (first_key, _) = range.fields();
             let rest = &by_key[by_key.partition_point(|change| change.key() < first_key)..];

@@ -138,8 +138,9 @@ impl Watcher {
         (self.wants_prev_kv, self.fragment) == (other.wants_prev_kv, other.fragment)
     }
 
-    /// The previous version of a changed key, if the watcher asked for it. It is absent if
-    /// compacted, and for a new key, even one that the same transaction has deleted.
+    /// The previous version of a changed key, if the watcher asked for it and it is not compacted.
+    /// A put that creates its key has none, even if the key existed until the same transaction
+    /// deleted it.
     fn previous<'h>(&self, change: &Change, history: &'h impl Changes) -> Option<Cow<'h, Change>> {
         if !self.wants_prev_kv || change.is_create() {
             return None;

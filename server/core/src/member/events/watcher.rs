@@ -59,10 +59,10 @@ impl Slot {
 pub enum SyncState {
     /// The watcher gets each revision from `next` on as it is applied.
     Synced,
-    /// The watcher is queued to read history. The number is its turn: lower ones go first.
+    /// The watcher is queued to read history. The number is its place: lower ones go first.
     Waiting(u64),
     /// The watcher is behind, and joins the queue once its stream's window opens. The number is
-    /// its turn, as in `Waiting`.
+    /// its place, as in `Waiting`.
     Parked(u64),
 }
 

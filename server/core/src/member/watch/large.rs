@@ -73,12 +73,12 @@ impl WatchHub {
     /// exhausted stays at the revision, and its events are made again later.
     pub(super) fn send_large(&mut self, large: LargeEvents, now: Monotonic, out: &mut Outputs) {
         for WatcherEvents { slot, watcher, events } in large.0 {
-            // Turns are unique. If the slot still waits with this turn, it holds the same watcher
-            // at the same revision.
-            let SyncState::Waiting(turn) = watcher.sync_state else {
+            // No place in the queue is given twice. So if the slot still waits at this place, it
+            // holds the same watcher at the same revision.
+            let SyncState::Waiting(place) = watcher.sync_state else {
                 unreachable!("jobs are for waiting watchers")
             };
-            if !self.waiting.has(turn, slot) {
+            if !self.waiting.has(place, slot) {
                 continue;
             }
             self.detach(slot);

@@ -6,15 +6,11 @@
 //! or a snapshot replaced the store. No events are buffered for it: its position is a single
 //! revision, `Watcher::next`.
 //!
-//! An unsynced watcher is *waiting* in a queue for its *turn* to read history, or *parked* while
-//! its stream's window is exhausted. When the window reopens, the stream *thaws*: its parked
-//! watchers join the queue, a limited number at a time.
-//!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
 //! only after all events up to it. Sources: contract-api.md, section 3.
 //!
-//! Not here: authorization, which the member decides (see `refuse` and `cancel_refused`), and
+//! The member, not the hub, decides about authorization (see `refuse` and `cancel_refused`), and
 //! whether a stream needs a leader.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -178,8 +174,8 @@ pub struct WatchHub {
     waiting: Waiting,
     /// Streams with parked watchers whose window has reopened; some may be closed.
     thawing: VecDeque<StreamId>,
-    /// The last queue position assigned to a watcher.
-    last_turn: u64,
+    /// The last place in the queue that was given to a watcher. No place is given twice.
+    last_place: u64,
     /// When waiting watchers read history.
     sync_at: Option<Monotonic>,
     /// Streams with `progress_notify` watchers, by their next progress tick.
@@ -210,7 +206,7 @@ impl WatchHub {
             matcher_seed,
             waiting: Waiting::default(),
             thawing: VecDeque::new(),
-            last_turn: 0,
+            last_place: 0,
             sync_at: None,
             tickers: BTreeSet::new(),
             ended: Vec::new(),
@@ -496,16 +492,16 @@ impl WatchHub {
             self.synced.insert(&watcher.range, slot);
             return;
         }
-        self.last_turn += 1;
+        self.last_place += 1;
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         stream.unsynced += 1;
         if stream.has_window() {
-            watcher.sync_state = SyncState::Waiting(self.last_turn);
-            self.waiting.insert(self.last_turn, watcher.next, slot);
+            watcher.sync_state = SyncState::Waiting(self.last_place);
+            self.waiting.insert(self.last_place, watcher.next, slot);
             self.schedule(sync_at);
         } else {
-            watcher.sync_state = SyncState::Parked(self.last_turn);
-            stream.parked.insert((self.last_turn, slot));
+            watcher.sync_state = SyncState::Parked(self.last_place);
+            stream.parked.insert((self.last_place, slot));
         }
     }
 
@@ -515,9 +511,9 @@ impl WatchHub {
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         match watcher.sync_state {
             SyncState::Synced => return self.synced.remove(&watcher.range, slot),
-            SyncState::Waiting(turn) => self.waiting.remove(turn, watcher.next, slot),
-            SyncState::Parked(turn) => {
-                let was_parked = stream.parked.remove(&(turn, slot));
+            SyncState::Waiting(place) => self.waiting.remove(place, watcher.next, slot),
+            SyncState::Parked(place) => {
+                let was_parked = stream.parked.remove(&(place, slot));
                 assert!(was_parked, "a parked watcher is in its stream's queue");
             }
         }

@@ -40,7 +40,7 @@ pub struct Stream {
     pub latest_start: i64,
     /// How many watchers are not synced.
     pub unsynced: usize,
-    /// Watchers blocked by the window, in turn order.
+    /// Watchers blocked by the window, by their place in the queue.
     pub parked: BTreeSet<(u64, Slot)>,
     /// Whether the stream is in the hub's `thawing` queue.
     pub is_thawing: bool,

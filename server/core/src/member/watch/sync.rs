@@ -34,33 +34,34 @@ const TURN_CHANGES: u64 = 4_096;
 /// Watchers that wait for a turn.
 #[derive(Debug, Default)]
 pub struct Waiting {
-    /// The watchers by turn number, which is the order in which they lead a turn.
-    by_turn: BTreeSet<(u64, Slot)>,
+    /// The watchers by place in the queue, which is the order in which they lead a turn.
+    by_place: BTreeSet<(u64, Slot)>,
     /// The same watchers by next revision, to find those that can join a turn or are compacted.
     by_next: BTreeSet<(i64, Slot)>,
 }
 
 impl Waiting {
-    /// Adds a watcher with its turn and its next revision.
-    pub fn insert(&mut self, turn: u64, next: i64, slot: Slot) {
-        let is_new = self.by_turn.insert((turn, slot)) && self.by_next.insert((next, slot));
+    /// Adds a watcher with its place and its next revision.
+    pub fn insert(&mut self, place: u64, next: i64, slot: Slot) {
+        let is_new = self.by_place.insert((place, slot)) && self.by_next.insert((next, slot));
         assert!(is_new, "a watcher waits once");
     }
 
     /// Removes a watcher.
-    pub fn remove(&mut self, turn: u64, next: i64, slot: Slot) {
-        let was_waiting = self.by_turn.remove(&(turn, slot)) && self.by_next.remove(&(next, slot));
-        assert!(was_waiting, "a watcher's turn and revision stay the same while it waits");
+    pub fn remove(&mut self, place: u64, next: i64, slot: Slot) {
+        let was_waiting =
+            self.by_place.remove(&(place, slot)) && self.by_next.remove(&(next, slot));
+        assert!(was_waiting, "a watcher's place and revision stay the same while it waits");
     }
 
-    /// Whether a watcher waits with this turn.
-    pub fn has(&self, turn: u64, slot: Slot) -> bool {
-        self.by_turn.contains(&(turn, slot))
+    /// Whether a watcher waits at this place.
+    pub fn has(&self, place: u64, slot: Slot) -> bool {
+        self.by_place.contains(&(place, slot))
     }
 
-    /// The turn and the slot of the watcher at the front of the queue.
+    /// The place and the slot of the watcher at the front of the queue.
     fn first(&self) -> Option<(u64, Slot)> {
-        self.by_turn.first().copied()
+        self.by_place.first().copied()
     }
 
     /// A watcher whose next revision is below `revision`.
@@ -165,8 +166,8 @@ impl WatchHub {
             self.cancel_compacted(slot, history.compact_revision(), out);
             spent += 1;
         }
-        // A watcher with a higher turn number has been requeued after a turn in this slice.
-        let turn_max = self.last_turn;
+        // A watcher with a later place has been requeued after a turn in this slice.
+        let place_max = self.last_place;
         let mut readers = 0;
         // The values that a job has loaded are read first, and are unpinned after that one turn.
         if let JobState::Done(revision, _) = self.job
@@ -182,8 +183,8 @@ impl WatchHub {
         while spent < budget
             && !self.job.is_pending()
             && readers < self.settings.sync_watchers_max
-            && let Some((turn, slot)) = self.waiting.first()
-            && turn <= turn_max
+            && let Some((place, slot)) = self.waiting.first()
+            && place <= place_max
         {
             let cost = self.take_turn(slot, history, now, budget - spent, out);
             spent += cost.units;

@@ -406,7 +406,7 @@ impl Member {
     /// Stops the member if the last step requested it.
     fn stop_if_requested(&mut self, out: &mut Outputs) {
         if let Phase::Running(running) = &mut self.phase
-            && let Some(stop) = running.shutdown.take()
+            && let Some(stop) = running.shutdown.take_stop_reason()
         {
             self.stop(stop, out);
         }

@@ -33,8 +33,13 @@ impl Shutdown {
         self.stop.as_ref()
     }
 
+    /// Whether the member stops at the end of this step.
+    pub fn is_stopping(&self) -> bool {
+        self.stop.is_some()
+    }
+
     /// Takes the stop reason.
-    pub fn take(&mut self) -> Option<Stop> {
+    pub fn take_stop_reason(&mut self) -> Option<Stop> {
         self.stop.take()
     }
 
@@ -58,6 +63,11 @@ impl Shutdown {
         self.leaves_by = Some(at);
     }
 
+    /// Whether a graceful shutdown was requested. It may last for many steps.
+    pub fn is_leaving(&self) -> bool {
+        self.leaves_by.is_some()
+    }
+
     /// The deadline of the graceful shutdown, if one was requested.
     pub fn leaves_by(&self) -> Option<Monotonic> {
         self.leaves_by
@@ -75,7 +85,7 @@ mod tests {
             for exit_code in exit_codes {
                 shutdown.stop(Stop { exit_code, reason: String::new() });
             }
-            assert_eq!(shutdown.take().map(|stop| stop.exit_code), Some(2));
+            assert_eq!(shutdown.take_stop_reason().map(|stop| stop.exit_code), Some(2));
         }
     }
 }

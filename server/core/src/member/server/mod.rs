@@ -190,7 +190,7 @@ impl Server {
             self.start_reads(now, out);
             self.settle(now, out);
         }
-        if self.shutdown.stop_reason().is_none() {
+        if !self.shutdown.is_stopping() {
             self.process(now, input, out);
         }
     }
@@ -218,9 +218,7 @@ impl Server {
         } else {
             self.accept(now, input, out);
         }
-        if self.schedule.is_gathering
-            && self.shutdown.stop_reason().is_none()
-            && !self.consensus.has_ready()
+        if self.schedule.is_gathering && !self.shutdown.is_stopping() && !self.consensus.has_ready()
         {
             // The step that ends the gathering is due at once, and settles the whole batch.
             return;
@@ -344,7 +342,7 @@ impl Server {
     /// left or the step's budget is spent.
     fn settle(&mut self, now: Now, out: &mut Outputs) {
         let mut entries_left = APPLY_SLICE;
-        while self.shutdown.stop_reason().is_none() {
+        while !self.shutdown.is_stopping() {
             self.pump(now, out);
             if self.consensus.has_ready() {
                 // Serving readers started another round, whose request must not wait for a tick.
@@ -360,8 +358,8 @@ impl Server {
             }
             entries_left -= self.apply_slice(entries_left, now, out);
         }
-        if self.shutdown.stop_reason().is_none() {
-            self.take_snapshots(now, out);
+        if !self.shutdown.is_stopping() {
+            self.snapshot_and_compact(now, out);
             if self.persistence.poll_due(now.monotonic) {
                 self.persistence.write_changes(&self.consensus, out);
             }
@@ -410,8 +408,8 @@ impl Server {
             self.streams.remove(id);
         }
         if let Some(stop) = self.shutdown.stop_reason() {
-            let is_graceful = stop.exit_code == 0;
-            if is_graceful {
+            let is_clean = stop.exit_code == 0;
+            if is_clean {
                 self.persistence.write_changes(&self.consensus, out);
             }
             self.fail_all_waiters(ApiError::Stopped, now, out);
@@ -424,7 +422,7 @@ impl Server {
         let mut count = 0;
         while count < limit
             && out.has_budget()
-            && self.shutdown.stop_reason().is_none()
+            && !self.shutdown.is_stopping()
             && !self.awaits_large_entry()
             && !self.awaits_removal()
             && let Some(entry) = self.consensus.next_to_apply()

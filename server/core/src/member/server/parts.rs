@@ -375,7 +375,7 @@ impl Server {
 
     /// Stops gracefully. A leader hands over its leadership first.
     pub(super) fn begin_shutdown(&mut self, now: Now, out: &mut Outputs) {
-        if self.shutdown.leaves_by().is_some() {
+        if self.shutdown.is_leaving() {
             return;
         }
         let facts = &self.facts(now);

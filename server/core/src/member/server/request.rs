@@ -48,7 +48,7 @@ impl Server {
         // Checking a transaction and listing all leases cannot be split across steps, so their cost
         // is exempt from the step's budget. It is spent up front, even if the request is refused.
         let units = match &request {
-            Request::LeaseLeases(_) => self.state.lessor.key_sets().len() as u64,
+            Request::LeaseLeases(_) => self.state.lessor.lease_count() as u64,
             Request::Txn(txn) => OPERATION_CHECK_UNITS * check::operations(txn),
             _ => 0,
         };
@@ -71,7 +71,7 @@ impl Server {
 
     /// Refuses a request that the member cannot serve in its current state.
     fn admit(&self, request: &Request, options: &CallOptions) -> Result<(), ApiError> {
-        if self.shutdown.leaves_by().is_some() {
+        if self.shutdown.is_leaving() {
             return Err(ApiError::Stopped);
         }
         // The remaining checks apply only to clients. A health check must also work on a learner.

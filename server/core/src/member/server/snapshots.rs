@@ -122,13 +122,13 @@ impl Snapshots {
 
 impl Server {
     /// Takes a snapshot if enough entries were applied since the last one, and compacts the log.
-    pub(super) fn take_snapshots(&mut self, now: Now, out: &mut Outputs) {
+    pub(super) fn snapshot_and_compact(&mut self, now: Now, out: &mut Outputs) {
         // After a restart or an install, the database may be ahead of the applied index. A snapshot
         // would then pair that index with the membership of a later one.
         let is_replaying = self.applied.index() < self.persistence.consistent_index();
-        let since = self.applied.index().saturating_sub(self.snapshots.saved);
+        let unsaved = self.applied.index().saturating_sub(self.snapshots.saved);
         let is_enough =
-            since > self.config.snapshot_count || (self.snapshots.is_forced && since > 0);
+            unsaved > self.config.snapshot_count || (self.snapshots.is_forced && unsaved > 0);
         if is_enough && !is_replaying && self.snapshots.saving.is_none() {
             self.begin_saving(out);
         }
@@ -243,7 +243,7 @@ impl Server {
                 self.pin_for_peer(to, now, out);
             }
         }
-        for (to, mut message) in self.consensus.take_snapshots() {
+        for (to, mut message) in self.consensus.take_snapshot_messages() {
             let Some((&id, pin)) = self.snapshots.pins.iter_mut().find(|(_, pin)| pin.to == to)
             else {
                 // The pin has timed out since raft took the offer.
@@ -340,7 +340,7 @@ impl Server {
         &mut self,
         from: MemberId,
         message: RaftMessage,
-        state: Recovered,
+        recovered: Recovered,
         now: Now,
         out: &mut Outputs,
     ) {
@@ -359,11 +359,11 @@ impl Server {
         let installs_old = is_old && self.config.planted.is(Defect::RaftOldSnapshot);
         // The database records its own index, which may be later than the snapshot's but not
         // earlier.
-        if (!is_old || installs_old) && state.mark.index < snapshot.index {
+        if (!is_old || installs_old) && recovered.mark.index < snapshot.index {
             let text = "database snapshot is older than its message";
             return out.log(
                 LogLine::error(text)
-                    .with("consistent-index", state.mark.index)
+                    .with("consistent-index", recovered.mark.index)
                     .with("snapshot-index", snapshot.index),
             );
         }
@@ -374,10 +374,10 @@ impl Server {
         self.pump(now, out);
         if let Some(mark) = self.consensus.take_accepted() {
             assert!(mark.index >= self.applied.index(), "an install undoes no applied entry");
-            assert!(state.mark.index >= mark.index, "a snapshot's database covers its index");
-            self.install(&mark, state, now, out);
+            assert!(recovered.mark.index >= mark.index, "a snapshot's database covers its index");
+            self.install(&mark, recovered, now, out);
         } else if installs_old {
-            self.install_old(&snapshot, state, now, out);
+            self.install_old(&snapshot, recovered, now, out);
         }
     }
 

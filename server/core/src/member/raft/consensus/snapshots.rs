@@ -106,7 +106,7 @@ impl Consensus {
     }
 
     /// Messages with snapshots, which are sent together with a database.
-    pub fn take_snapshots(&mut self) -> Vec<(MemberId, RaftMessage)> {
+    pub fn take_snapshot_messages(&mut self) -> Vec<(MemberId, RaftMessage)> {
         std::mem::take(&mut self.snapshots)
     }
 

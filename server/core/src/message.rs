@@ -195,6 +195,7 @@ impl RaftMessage {
         result.reject = message.reject();
         result.reject_hint = message.reject_hint();
         result.context = message.context.unwrap_or_default();
+        // A message without a snapshot may carry an empty one, as `to_raftpb` writes it.
         if let Some(snapshot) = message.snapshot
             && snapshot.metadata.as_ref().is_some_and(|metadata| metadata.index() > 0)
         {

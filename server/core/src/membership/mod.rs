@@ -240,7 +240,8 @@ impl Membership {
         if used { Err(MembershipError::PeerUrlExists) } else { Ok(()) }
     }
 
-    /// Applies a change that passed `validate`, and returns a line to log.
+    /// Applies a change, and returns a line to log. An addition or an update must have passed
+    /// `validate`. A promotion or a removal may name an ID that is not a member.
     ///
     /// # Panics
     ///
@@ -258,7 +259,7 @@ impl Membership {
                 line
             }
             MemberChange::Promote(id) => {
-                // A repair promotes all of raft's voters, whether or not they are listed.
+                // `state::repair` promotes each of raft's voters, even one that is not listed here.
                 if let Some(member) = self.members.get_mut(&id) {
                     member.is_learner = false;
                 }

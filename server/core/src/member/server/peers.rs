@@ -69,6 +69,7 @@ impl Server {
         }
     }
 
+    /// Hands a peer's message to raft, unless it is misaddressed or its sender was removed.
     pub(super) fn raft_message(&mut self, from: MemberId, message: RaftMessage, out: &mut Outputs) {
         let is_foreign = message.to() != self.id();
         // A snapshot is accepted only with its database, as `Input::SnapshotArrived`.
@@ -85,6 +86,7 @@ impl Server {
         }
     }
 
+    /// Handles a message that raft has refused. A fatal refusal stops the member.
     pub(super) fn message_refused(&mut self, from: MemberId, refusal: Refusal, out: &mut Outputs) {
         match refusal {
             Refusal::Fatal(Fatal(reason)) => self.panic(reason),

@@ -69,8 +69,8 @@ impl WatchHub {
         LargeRevision { revision, watchers, events_max: self.settings.step_keys_max }
     }
 
-    /// Sends a worker's events, and advances their watchers. A watcher whose stream's window is
-    /// exhausted stays at the revision, and its events are made again later.
+    /// Sends a worker's events, and advances their watchers. A watcher that has events but whose
+    /// stream's window is exhausted stays at the revision, and its events are made again later.
     pub(super) fn send_large(&mut self, large: LargeEvents, now: Monotonic, out: &mut Outputs) {
         for WatcherEvents { slot, watcher, events } in large.0 {
             // No place in the queue is given twice. So if the slot still waits at this place, it
@@ -86,6 +86,7 @@ impl WatchHub {
             if events.is_empty() || stream.has_window() {
                 self.watchers.get_mut(slot).next += 1;
                 out.spend(1 + events.len() as u64);
+                // A revision cannot be split across steps, so it may exceed the step's budget.
                 out.exempt(events.len() as u64);
                 self.send_events(slot, events, out);
             }

@@ -55,7 +55,9 @@ impl WatchHub {
         spent
     }
 
-    /// Notifies a stream's idle watchers, resuming where this tick's last slice stopped.
+    /// Notifies a stream's idle watchers, resuming where this tick's last slice stopped. A watcher
+    /// is idle if it was sent no events since the previous tick. Returns the units spent: one for
+    /// each watcher visited, or one for the stream if the remaining watchers were canceled.
     fn tick_stream(&mut self, id: StreamId, budget: u64, out: &mut Outputs) -> u64 {
         let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
         let from = stream.ticker.resume.take().unwrap_or(i64::MIN);

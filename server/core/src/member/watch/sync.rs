@@ -5,6 +5,10 @@
 //! revision boundary: its watchers are sent their events, and become synced or go to the back of
 //! the queue. So a watcher far behind delays the others by one turn, not by its whole history.
 //! Between turns only each watcher's next revision is kept.
+//!
+//! An unsynced watcher is *waiting* in the queue for its turn, or *parked* while its stream's
+//! window is exhausted. When the window reopens, the stream *thaws*: its parked watchers join the
+//! queue, a limited number at a time.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -245,6 +249,7 @@ impl WatchHub {
     /// Cancels a watcher whose next revision is compacted.
     fn cancel_compacted(&mut self, slot: Slot, compact_revision: i64, out: &mut Outputs) {
         let watcher = self.remove(slot);
+        // As in etcd, the header of this response has revision 0.
         let response =
             WatchResponse { canceled: true, compact_revision, ..empty_response(watcher.id, 0) };
         self.send_control(watcher.stream, response, out);
@@ -306,6 +311,7 @@ impl WatchHub {
             }
             let before = turn.units;
             self.read_revision(&mut turn, &of_revision, history, out);
+            // A revision cannot be split across steps, so it may exceed the step's budget.
             out.exempt(turn.units - before);
             if turn.units >= budget || turn.changes >= TURN_CHANGES {
                 break revision;

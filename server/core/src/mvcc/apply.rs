@@ -107,9 +107,9 @@ impl Store {
     pub fn delete_leased(&mut self, keys: &[Bytes]) {
         let execution = self.begin();
         self.spend(keys.len() as u64);
-        let before = self.counts.operations();
+        let operations_before = self.counts.operations();
         self.counts.deletes += keys.len() as u64;
-        self.counts.end_txn(before);
+        self.counts.end_txn(operations_before);
         for key in keys {
             if self.is_live(key) {
                 self.record(execution, key, None);
@@ -132,9 +132,9 @@ impl Store {
         self.spend(units);
         txn::check(&self.state, request, &mut path, lessor)?;
         path.rewind();
-        let before = self.counts.operations();
+        let operations_before = self.counts.operations();
         let response = self.execute_txn(request, &mut path, lessor, execution)?;
-        self.counts.end_txn(before);
+        self.counts.end_txn(operations_before);
         Ok(pb::TxnResponse { header: self.state.header(), ..response })
     }
 
@@ -270,7 +270,7 @@ impl Store {
         // The first change of a request opens the revision, which its later changes share.
         if self.state.revision == execution.revision_before {
             self.state.revision += 1;
-            self.last.clear();
+            self.last_changes.clear();
         }
         assert_eq!(
             self.state.revision,
@@ -282,7 +282,7 @@ impl Store {
                 || self.state.defect.is(Defect::MvccRevFromRows),
             "a new revision is not compacted"
         );
-        let revision = Revision::new(self.state.revision, self.last.len() as i64);
+        let revision = Revision::new(self.state.revision, self.last_changes.len() as i64);
         let lease = put.map_or(0, |put| put.lease);
         let mut lease_before = 0;
         let change = self.append(key, |newest| {
@@ -312,7 +312,7 @@ impl Store {
             moves.push(LeaseMove { key: change.owned_key(), from: lease_before, to: lease });
         }
         self.written.add(|| Written::Recorded(change.clone()));
-        self.last.push(change);
+        self.last_changes.push(change);
         lease_before
     }
 
@@ -325,17 +325,17 @@ impl Store {
     ) -> Change {
         // The digest of the live pair that the change replaces. It stays 0 if there is none, which
         // leaves the sum in `live_digest` as it is.
-        let mut replaced = 0;
+        let mut replaced_digest = 0;
         let change = self.state.keys.append(key, |newest| {
             if let Some(put) = newest
                 && !put.is_delete()
             {
-                replaced = put.head().digest();
+                replaced_digest = put.head().digest();
             }
             make(newest)
         });
         let head = change.head();
-        self.live_digest = self.live_digest.wrapping_sub(replaced);
+        self.live_digest = self.live_digest.wrapping_sub(replaced_digest);
         if !change.is_delete() {
             self.live_digest = self.live_digest.wrapping_add(head.digest());
         }
@@ -343,7 +343,7 @@ impl Store {
         // Only uncompacted changes count in `Store::digest`, as members remove the others at
         // different times.
         if change.revision().main > self.state.compact_revision {
-            let link = Digest::of(Part::Change).u64(head.digest()).u64(replaced).finish();
+            let link = Digest::of(Part::Change).u64(head.digest()).u64(replaced_digest).finish();
             self.history_digest.push(link as u32);
         }
         self.state.log.push(change.clone());

@@ -21,9 +21,9 @@ const PREFETCHED: usize = 32;
 pub(super) struct Compaction {
     revision: i64,
     hasher: KeyHasher,
-    /// Whether all changes since the previous compaction were present at the start. Otherwise the
-    /// hash is invalid.
-    is_whole: bool,
+    /// Whether the compaction was interrupted before this store was loaded. Some changes may have
+    /// been removed by then, so the hash is invalid.
+    is_resumed: bool,
     /// All earlier changes have been visited.
     next: Revision,
 }
@@ -67,12 +67,12 @@ impl CompactionBudget {
 impl Compaction {
     pub fn new(previous: i64, revision: i64) -> Compaction {
         let hasher = KeyHasher::new(previous, revision);
-        Compaction { revision, hasher, is_whole: true, next: Revision::default() }
+        Compaction { revision, hasher, is_resumed: false, next: Revision::default() }
     }
 
     /// A compaction that was interrupted by a restart.
     pub fn resumed(previous: i64, revision: i64) -> Compaction {
-        Compaction { is_whole: false, ..Compaction::new(previous, revision) }
+        Compaction { is_resumed: true, ..Compaction::new(previous, revision) }
     }
 
     pub fn revision(&self) -> i64 {
@@ -140,7 +140,7 @@ impl Compaction {
 
     /// The hash of a finished compaction; `None` if it was resumed.
     pub fn hash(&self) -> Option<CompactionHash> {
-        self.is_whole.then(|| self.hasher.finish())
+        (!self.is_resumed).then(|| self.hasher.finish())
     }
 }
 

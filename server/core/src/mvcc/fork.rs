@@ -47,7 +47,7 @@ impl Store {
         let own = &self.state;
         let forked = &fork.state;
         assert_eq!(
-            own.log.appended() + fork.last.len(),
+            own.log.appended() + fork.last_changes.len(),
             forked.log.appended(),
             "only the fork was written"
         );
@@ -59,8 +59,8 @@ impl Store {
         self.value_bytes_max = self.value_bytes_max.max(fork.value_bytes_max);
         self.counts.add(&fork.counts);
         self.state = fork.state;
-        if !fork.last.is_empty() {
-            self.last = fork.last;
+        if !fork.last_changes.is_empty() {
+            self.last_changes = fork.last_changes;
         }
     }
 }

@@ -31,7 +31,7 @@ use crate::proto::etcdserverpb as pb;
 pub struct Store {
     pub(super) state: StoreState,
     /// The changes of the newest request that made any.
-    pub(super) last: Vec<Change>,
+    pub(super) last_changes: Vec<Change>,
     /// The compactions that have rows left to remove, oldest first.
     pub(super) compactions: VecDeque<Compaction>,
     pub(super) finished_compact_revision: i64,
@@ -62,7 +62,7 @@ impl Store {
     pub fn new() -> Store {
         Store {
             state: StoreState::empty(),
-            last: Vec::new(),
+            last_changes: Vec::new(),
             compactions: VecDeque::new(),
             finished_compact_revision: NEVER_COMPACTED,
             live_digest: 0,
@@ -282,7 +282,7 @@ impl Store {
 
     /// The changes of the newest revision that changed anything, in order.
     pub fn last_changes(&self) -> &[Change] {
-        &self.last
+        &self.last_changes
     }
 
     /// The changes of main revision `from_revision` and later, in order. Those before the

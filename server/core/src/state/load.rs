@@ -74,7 +74,8 @@ impl Recovered {
     /// The database's own `ConfState` is ignored: it has no checksum, and after a restore it
     /// describes the source cluster until the first membership change.
     pub(crate) fn conf_state(&self, snapshot: &SnapshotMark, entries: &[LogEntry]) -> ConfState {
-        let mut state = snapshot.conf_state.clone().unwrap_or_else(|| self.listed_conf_state());
+        let mut conf_state =
+            snapshot.conf_state.clone().unwrap_or_else(|| self.listed_conf_state());
         let covered = entries.iter().take_while(|entry| entry.index <= self.mark.index);
         let changes = covered.filter(|entry| entry.kind == EntryKind::ConfChange);
         // The database covers these entries, so they were decoded when they were applied.
@@ -91,15 +92,15 @@ impl Recovered {
                     Some(listed)
                 }
             };
-            state.voters.retain(|known| *known != id);
-            state.learners.retain(|known| *known != id);
+            conf_state.voters.retain(|known| *known != id);
+            conf_state.learners.retain(|known| *known != id);
             match member {
-                Some(member) if member.is_learner => state.learners.push(id),
-                Some(_) => state.voters.push(id),
+                Some(member) if member.is_learner => conf_state.learners.push(id),
+                Some(_) => conf_state.voters.push(id),
                 None => {}
             }
         }
-        state
+        conf_state
     }
 
     /// The configuration derived from the member list. Snapshot records lack it before 3.5.

@@ -151,10 +151,10 @@ impl Failure {
     }
 
     /// Records which of the two paths failed to open.
-    pub(super) fn opening(mut self, wal_dir: &str, database: &str) -> Failure {
+    pub(super) fn opening(mut self, wal_dir: &str, database_path: &str) -> Failure {
         let path = match &self.cause {
             Cause::Log(_) => Some(wal_dir),
-            Cause::Schema(_) => Some(database),
+            Cause::Schema(_) => Some(database_path),
             _ => None,
         };
         self.location = path.map(|path| Box::new(Location(path.to_owned())));

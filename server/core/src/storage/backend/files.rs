@@ -181,12 +181,12 @@ pub(super) fn set_aside(
     lines: &mut Vec<LogLine>,
 ) -> Result<(), Cause> {
     for Broken { path, error } in broken {
-        let broken = format!("{path}.broken");
+        let broken_path = format!("{path}.broken");
         let line = LogLine::warn("failed to read a snap file");
         lines.push(line.with("path", path).with("error", error));
-        disk.rename(path, &broken).map_err(Cause::io("rename", path))?;
+        disk.rename(path, &broken_path).map_err(Cause::io("rename", path))?;
         let line = LogLine::warn("renamed to a broken snap file");
-        lines.push(line.with("path", path).with("broken-path", broken));
+        lines.push(line.with("path", path).with("broken-path", broken_path));
     }
     Ok(())
 }

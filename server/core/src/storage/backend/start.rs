@@ -48,9 +48,9 @@ pub fn open(
     lines: &mut Vec<LogLine>,
 ) -> Result<Opened, Failure> {
     let wal_dir = layout.wal_dir.clone();
-    let database = layout.logged_database_path();
+    let database_path = layout.logged_database_path();
     let opened = recover_storage(disk, engine, layout, settings, lines);
-    opened.map_err(|failure| failure.opening(&wal_dir, &database))
+    opened.map_err(|failure| failure.opening(&wal_dir, &database_path))
 }
 
 /// Does the work of [`open`], which adds the path to an error.
@@ -183,10 +183,10 @@ fn read_v2_store(
     // Without a snapshot, the replay starts from an empty membership, which needs no file.
     let has_membership = store.is_some() || chosen.mark.index == 0;
     let V2Store { membership, mut data } = store.unwrap_or_default();
-    let (entries, state) = wal::entries(disk, &layout.wal_dir, &chosen.mark)?;
+    let (entries, hard_state) = wal::entries(disk, &layout.wal_dir, &chosen.mark)?;
     for entry in entries.iter().filter(|entry| entry.kind == EntryKind::Normal) {
         // The log's commit index can lag behind, but whatever the database covers was committed.
-        if entry.index <= state.commit.max(consistent_index) {
+        if entry.index <= hard_state.commit.max(consistent_index) {
             data.apply(&entry.data);
         } else {
             data.apply_uncommitted(&entry.data);

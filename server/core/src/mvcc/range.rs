@@ -225,8 +225,9 @@ fn kv_for(
     Ok(kv)
 }
 
-/// Checks a range in a transaction before anything is executed. Unlike in a standalone range, a
-/// negative revision is compared literally.
+/// Checks a range in a transaction before anything is executed. A standalone range takes every
+/// negative revision for the current one. Here, as in etcd, a negative revision fails as compacted
+/// if it is below the compacted revision, which is -1 before the first compaction.
 pub(super) fn check_in_txn(state: &StoreState, request: &pb::RangeRequest) -> Result<(), ApiError> {
     Sort::of(request)?;
     match request.revision {

@@ -146,9 +146,12 @@ impl StoreState {
         Ok(revision)
     }
 
-    /// Whether a compaction at `revision` leaves `change` in place: the newest of its key, unless
-    /// that is an older tombstone. A tombstone of exactly `revision` stays for watchers that
-    /// start there.
+    /// Whether `change` is what remains of its key after a compaction at `revision`: the key's
+    /// newest change up to there, unless that is an older tombstone. A tombstone of exactly
+    /// `revision` stays for watchers that start there.
+    ///
+    /// For those watchers, the log also keeps a change that a later one of the same `revision` has
+    /// replaced. Such a change does not count as surviving.
     pub fn survives(&self, change: &Change, revision: i64) -> bool {
         let is_visible = !change.is_delete() || change.revision().main == revision;
         is_visible && self.is_newest_at(change, revision)

@@ -280,7 +280,8 @@ impl Store {
         &self.state.hashes
     }
 
-    /// The changes of the newest revision that changed anything, in order.
+    /// The changes of the newest request that made any, in order. A restored store has none until
+    /// its first write.
     pub fn last_changes(&self) -> &[Change] {
         &self.last_changes
     }

@@ -331,6 +331,8 @@ impl Backend {
     /// If the received file is missing or cannot be renamed or opened, or older ones cannot be
     /// removed.
     pub fn install(&mut self, index: u64) -> Result<(), Failure> {
+        // A member drops the snapshots that arrive while it installs one, so none of the other
+        // databases that have been received so far will be installed.
         self.awaiting_install.clear();
         let open = self.received.remove(&index);
         let taken = take_received(&self.disk, &self.engine, &self.layout.snap_dir, index, open);

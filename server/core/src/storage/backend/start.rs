@@ -29,7 +29,9 @@ pub struct Opened {
     pub backend: Backend,
     /// The database's content.
     pub database: DatabaseImage,
-    /// The membership in the snapshot's v2 store, if the database is of 3.5 or older.
+    /// The membership in the snapshot's v2 store, or an empty one if the log has no snapshot. It is
+    /// `None` if there is no log, if the database has a storage version (3.6 and later), or if the
+    /// snapshot's file is missing.
     pub v2_members: Option<Membership>,
 }
 

@@ -68,11 +68,13 @@ pub(super) fn check_state(
     Ok(findings)
 }
 
-/// Checks that every page is either reachable or listed as free exactly once.
+/// Checks that every page is either reachable or listed as free exactly once. An entry of `free`
+/// that is out of bounds is reported as a fault of the page `freelist`.
 fn compare(reached: &PageSet, free: &[u64], freelist: u64, high_water: u64) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut freed = PageSet::new(high_water);
     for &id in free {
+        // Pages 0 and 1 are the meta pages, which are never free.
         if !(2..high_water).contains(&id) {
             let fault = PageFault::FreeOutOfBounds { page: id };
             findings.push(Finding { page: freelist, fault });

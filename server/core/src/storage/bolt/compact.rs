@@ -62,12 +62,15 @@ impl Bolt {
     }
 }
 
+/// Writes the steps of `batch`, and leaves it empty.
 fn write(transaction: &mut Transaction<'_>, batch: &mut Vec<Step>) -> Result<(), BoltError> {
     for step in batch.drain(..) {
         match step {
             Step::Bucket(name) => transaction.create(&name)?,
             Step::Row { bucket, key, value } => {
                 transaction.put(&bucket, key, value)?;
+                // The rows arrive in key order, so pages need little room for later insertions. The
+                // setting lasts only for this transaction, and a bucket may span several.
                 transaction.set_sequential(&bucket)?;
             }
         }

@@ -65,14 +65,6 @@ impl LeafEdit {
         row
     }
 
-    pub fn get(&self, key: &[u8]) -> Option<Row> {
-        if let Ok(index) = self.page.find(key) {
-            return Some(self.row(index));
-        }
-        let index = self.rows.binary_search_by(|row| row.key[..].cmp(key)).ok()?;
-        Some(self.rows[index].clone())
-    }
-
     pub fn first_key(&self) -> Option<Bytes> {
         match self.page.len() {
             0 => self.rows.first().map(|row| row.key.clone()),
@@ -168,13 +160,6 @@ pub(super) struct BranchEdit {
 impl BranchEdit {
     pub fn new(page: Page) -> BranchEdit {
         BranchEdit { page, below: Vec::new() }
-    }
-
-    /// The link to the child that covers `key`, if that child has been visited.
-    pub fn visited(&self, key: &[u8]) -> Option<&Link> {
-        let index = self.page.child_index(key);
-        let at = self.below.binary_search_by_key(&index, |(index, _)| *index).ok()?;
-        Some(&self.below[at].1)
     }
 
     /// The mutable link to the child that covers `key`.
@@ -301,7 +286,6 @@ mod tests {
                 let value = &[round as u8; 6][..[4, 4, below(7) as usize][below(3) as usize]];
                 let mut new = row(number, value);
                 new.is_bucket ^= below(10) == 0;
-                let key = new.key.clone();
                 let index = expected.binary_search_by(|held| held.key.cmp(&new.key));
                 match (edit.put(new.clone()), index) {
                     (Put::Done, Ok(index)) => expected[index] = new,
@@ -313,12 +297,6 @@ mod tests {
                     (Put::NeedsUnpacking(_), _) => unpacking += 1,
                 }
                 puts += 1;
-                let index = expected.binary_search_by(|held| held.key.cmp(&key)).ok();
-                let found = edit.get(&key).map(|row| (row.value, row.is_bucket));
-                assert_eq!(
-                    found,
-                    index.map(|at| &expected[at]).map(|row| (row.value.clone(), row.is_bucket))
-                );
             }
             let whole = encoded(|to| encode_leaf(to, LOCATION, &expected));
             assert_eq!((edit.len(), edit.size()), (expected.len(), whole.len()));

@@ -185,7 +185,7 @@ impl TreeNode {
 
 /// The index of the branch element whose subtree covers `key`. The first child also covers the keys
 /// below its own.
-pub(super) fn child_index(children: &[Child], key: &[u8]) -> usize {
+fn child_index(children: &[Child], key: &[u8]) -> usize {
     match children.binary_search_by(|child| child.key[..].cmp(key)) {
         Ok(index) => index,
         Err(after) => after.saturating_sub(1),

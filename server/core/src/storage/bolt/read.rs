@@ -10,7 +10,7 @@ use super::error::{BoltError, PageFault};
 use super::meta::Meta;
 use super::node::Row;
 use super::page::{BucketValue, Page};
-use super::tree::DEPTH_MAX;
+use super::tree::{DEPTH_MAX, committed_leaf};
 
 /// A read transaction. It stays valid when the database is dropped, and when its file is renamed
 /// or removed; the file stays locked as long as it lives.
@@ -185,16 +185,9 @@ impl ReadTx {
         self.shared.borrow().pager.fault(page, fault)
     }
 
-    /// The leaf that covers `key`, in the tree whose root is the page `id`.
-    fn leaf(&self, mut id: u64, key: &[u8]) -> Result<Page, BoltError> {
-        for _ in 0..DEPTH_MAX {
-            let page = self.load(id)?;
-            if page.is_leaf() {
-                return Ok(page);
-            }
-            id = page.child_for(key);
-        }
-        Err(self.fault(id, PageFault::TooDeep))
+    /// The leaf that covers `key`, in the tree whose root is the page `root`.
+    fn leaf(&self, root: u64, key: &[u8]) -> Result<Page, BoltError> {
+        committed_leaf(&mut self.shared.borrow_mut().pager, &self.meta, root, key)
     }
 
     fn bucket_start(&self, bucket: &[u8]) -> Result<Start, BoltError> {

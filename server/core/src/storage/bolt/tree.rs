@@ -9,11 +9,12 @@ use bytes::{Bytes, BytesMut};
 use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
+use super::meta::Meta;
 use super::node::{
-    Child, Elements, Link, PageLocation, Row, StoredChild, TreeNode, child_index, encode_branch,
-    encode_leaf, fits_one_page, split,
+    Child, Elements, Link, PageLocation, Row, StoredChild, TreeNode, encode_branch, encode_leaf,
+    fits_one_page, split,
 };
-use super::page::{BRANCH, HEADER, LEAF};
+use super::page::{BRANCH, HEADER, LEAF, Page};
 use super::pager::Pager;
 
 /// The depth at which a descent gives up, so that a cycle of damaged pages cannot make it loop. A
@@ -42,6 +43,25 @@ fn source_page(node: &TreeNode) -> u64 {
     node.source.map_or(0, |extent| extent.id)
 }
 
+/// The leaf that covers `key` in a tree of the committed state `meta`. The tree's root is the page
+/// `root`.
+pub(super) fn committed_leaf(
+    pager: &mut Pager,
+    meta: &Meta,
+    root: u64,
+    key: &[u8],
+) -> Result<Page, BoltError> {
+    let mut id = root;
+    for _ in 0..DEPTH_MAX {
+        let page = pager.load(id, meta.high_water)?;
+        if page.is_leaf() {
+            return Ok(page);
+        }
+        id = page.child_for(key);
+    }
+    Err(pager.fault(id, PageFault::TooDeep))
+}
+
 impl Work<'_> {
     /// The node of a link, loaded on first use.
     pub fn load_node<'l>(&mut self, link: &'l mut Link) -> Result<&'l mut TreeNode, BoltError> {
@@ -64,41 +84,6 @@ impl Work<'_> {
             Link::TreeNode(node) => source_page(node),
         };
         self.pager.fault(page, PageFault::TooDeep)
-    }
-
-    /// The row of a key.
-    pub fn get(&mut self, root: &Link, key: &[u8]) -> Result<Option<Row>, BoltError> {
-        let mut link = root;
-        for _ in 0..DEPTH_MAX {
-            match link {
-                Link::Page(id) => return self.get_from_page(*id, key),
-                Link::TreeNode(node) => match &node.elements {
-                    Elements::Leaf(rows) => {
-                        let index = rows.binary_search_by(|row| row.key[..].cmp(key));
-                        return Ok(index.ok().map(|index| rows[index].clone()));
-                    }
-                    Elements::EditedLeaf(edit) => return Ok(edit.get(key)),
-                    Elements::Branch(children) => link = &children[child_index(children, key)].link,
-                    Elements::EditedBranch(edit) => match edit.visited(key) {
-                        Some(below) => link = below,
-                        None => return self.get_from_page(edit.page.child_for(key), key),
-                    },
-                },
-            }
-        }
-        Err(self.too_deep(link))
-    }
-
-    fn get_from_page(&mut self, mut id: u64, key: &[u8]) -> Result<Option<Row>, BoltError> {
-        for _ in 0..DEPTH_MAX {
-            let page = self.pager.load(id, self.committed_high_water)?;
-            if !page.is_leaf() {
-                id = page.child_for(key);
-                continue;
-            }
-            return Ok(page.find(key).ok().map(|index| Row::at(&page, index)));
-        }
-        Err(self.pager.fault(id, PageFault::TooDeep))
     }
 
     /// The leaf that covers `key`. Loads all nodes on the path to it.

@@ -8,7 +8,7 @@ use super::meta::{Meta, NO_FREELIST};
 use super::node::{Link, Row, TreeNode};
 use super::page::{BUCKET_HEAD, BucketValue, Page};
 use super::pager::Pager;
-use super::tree::Work;
+use super::tree::{Work, committed_leaf};
 
 /// The root bucket, which holds the other buckets, has no name.
 const ROOT_NAME: &[u8] = b"";
@@ -55,9 +55,8 @@ pub(super) struct Aborted {
 #[derive(Debug)]
 pub(super) struct Transaction<'a> {
     work: Work<'a>,
+    /// The committed state that the transaction builds on.
     meta: Meta,
-    /// The root bucket.
-    root: Link,
     open: Vec<OpenBucket>,
 }
 
@@ -73,8 +72,7 @@ impl<'a> Transaction<'a> {
             freed: Vec::new(),
             pages: Vec::new(),
         };
-        let root = Link::Page(meta.root);
-        Transaction { work, meta, root, open: Vec::new() }
+        Transaction { work, meta, open: Vec::new() }
     }
 
     /// Puts a row into an existing bucket.
@@ -144,22 +142,20 @@ impl<'a> Transaction<'a> {
         if let Some(position) = self.open.iter().position(|open| open.name == name) {
             return Ok(position);
         }
-        let Some(row) = self.work.get(&self.root, name)? else {
-            return Err(BoltError::bucket_not_found(name));
-        };
-        if !row.is_bucket {
+        // The root bucket does not change before `lay_out`, so its committed pages are current.
+        let leaf = committed_leaf(self.work.pager, &self.meta, self.meta.root, name)?;
+        let index = leaf.find(name).map_err(|_| BoltError::bucket_not_found(name))?;
+        if !leaf.is_bucket(index) {
             return Err(BoltError::incompatible(ROOT_NAME));
         }
-        // The row's own page and index are not known here, so a fault names the root bucket's.
-        let page = self.meta.root;
-        let value = BucketValue::parse(row.value)
-            .map_err(|cause| self.work.pager.fault(page, PageFault::Bucket { index: 0, cause }))?;
+        let damaged = |cause| self.work.pager.fault(leaf.id(), PageFault::Bucket { index, cause });
+        let value = BucketValue::parse(leaf.value(index)).map_err(damaged)?;
         let tree = match value.inline {
             Some(page) => Link::TreeNode(Box::new(TreeNode::from_page(page, None))),
             None => Link::Page(value.root),
         };
         self.open.push(OpenBucket {
-            name: row.key,
+            name: leaf.key_bytes(index),
             tree,
             sequence: value.sequence,
             fill_percent: FILL_PERCENT,
@@ -189,6 +185,7 @@ impl<'a> Transaction<'a> {
         reported_bucket: &str,
         leaves: &mut Vec<Page>,
     ) -> Result<Meta, BoltError> {
+        let mut root = Link::Page(self.meta.root);
         for mut open in std::mem::take(&mut self.open).into_iter().filter(|open| open.is_changed) {
             self.work.rebalance(&mut open.tree)?;
             let first_new = self.work.pages.len();
@@ -200,12 +197,9 @@ impl<'a> Transaction<'a> {
                 leaves.extend(pages.chain(inline).map(Page::encoded).filter(Page::is_leaf));
             }
             let row = Row { key: open.name, value, is_bucket: true };
-            self.work.put(ROOT_NAME, &mut self.root, row)?;
+            self.work.put(ROOT_NAME, &mut root, row)?;
         }
-        self.work.rebalance(&mut self.root)?;
-        // Spilling consumes the tree. The placeholder is never read, because `finish` ends the
-        // transaction.
-        let root = std::mem::replace(&mut self.root, Link::Page(0));
+        self.work.rebalance(&mut root)?;
         let root = self.work.spill(root, FILL_PERCENT)?;
         // detcd never persists the freelist, because it rebuilds the list when it opens the file. A
         // list that bbolt has persisted is outdated by this commit, so its pages are freed.

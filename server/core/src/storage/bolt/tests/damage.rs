@@ -309,6 +309,21 @@ fn a_damaged_bucket_is_found() {
 }
 
 #[test]
+fn a_commit_names_the_bucket_that_was_damaged_while_the_file_was_open() {
+    let image = Image::new();
+    let disk = MemoryDisk::new();
+    disk.put(PATH, image.bytes.clone());
+    let mut bolt = Bolt::open(Arc::new(disk.clone()), PATH, SMALL).unwrap();
+    // In the root, element 3 is the inline bucket `meta`.
+    let size_at = image.element(image.root, 3) + 12;
+    disk.open(PATH).unwrap().write_at(size_at as u64, &15u32.to_le_bytes()).unwrap();
+
+    let error = bolt.commit([put("meta", b"a", b"3")]).unwrap_err();
+    let expected = format!("{PATH}: page {}: bucket[3]: value too short", image.root);
+    assert_eq!(error.to_string(), expected);
+}
+
+#[test]
 fn an_excessively_deep_tree_is_found() {
     damaged(|image| {
         let mut below = image.leaf as u64;

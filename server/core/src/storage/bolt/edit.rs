@@ -189,19 +189,55 @@ impl BranchEdit {
 /// element index.
 pub(super) type Spilled = [(usize, Vec<StoredChild>)];
 
-/// The children that a split of the last child adds to the branch; empty if it was not split.
-/// Returns `None` if the branch must be unpacked: a child has vanished or has a new first key, or a
-/// child other than the last was split.
-pub(super) fn appended<'s>(page: &Page, spilled: &'s Spilled) -> Option<&'s [StoredChild]> {
-    let mut appended: &[StoredChild] = &[];
-    for (index, parts) in spilled {
-        let (first, more) = parts.split_first()?;
-        if first.key[..] != *page.key(*index) || (!more.is_empty() && *index + 1 < page.len()) {
-            return None;
+/// A branch page whose only changes are new child page IDs and appended children.
+pub(super) struct BranchPatch<'a> {
+    page: &'a Page,
+    spilled: &'a Spilled,
+    /// The children that a split of the last child adds to the branch.
+    appended: &'a [StoredChild],
+}
+
+impl<'a> BranchPatch<'a> {
+    /// Returns `None` if the branch must be unpacked: a child has vanished or has a new first key,
+    /// or a child other than the last was split.
+    pub fn new(page: &'a Page, spilled: &'a Spilled) -> Option<BranchPatch<'a>> {
+        let mut appended: &[StoredChild] = &[];
+        for (index, parts) in spilled {
+            let (first, more) = parts.split_first()?;
+            let is_last = *index + 1 == page.len();
+            if first.key[..] != *page.key(*index) || (!more.is_empty() && !is_last) {
+                return None;
+            }
+            appended = more;
         }
-        appended = more;
+        Some(BranchPatch { page, spilled, appended })
     }
-    Some(appended)
+
+    pub fn len(&self) -> usize {
+        self.page.len() + self.appended.len()
+    }
+
+    pub fn size(&self) -> usize {
+        self.page.used() + self.appended.iter().map(StoredChild::size).sum::<usize>()
+    }
+
+    /// Appends the encoded page to `to`, in the same steps as `LeafEdit::encode`.
+    pub fn encode(&self, to: &mut BytesMut, location: PageLocation) {
+        let table = to.len() + HEADER;
+        encode_header(to, location, BRANCH, self.len());
+        let shift = self.appended.len() * ELEMENT;
+        copy_table(self.page, to, BRANCH_KEY_OFFSET_AT, shift);
+        for (changed, parts) in self.spilled {
+            let at = table + changed * ELEMENT + BRANCH_CHILD_AT;
+            to[at..at + 8].copy_from_slice(&parts[0].id.to_le_bytes());
+        }
+        let data = &self.page.bytes()[HEADER + self.page.len() * ELEMENT..self.page.used()];
+        put_branch_table(to, data.len() + shift, self.appended);
+        to.extend_from_slice(data);
+        for child in self.appended {
+            to.extend_from_slice(&child.key);
+        }
+    }
 }
 
 /// The first keys and page IDs of all children, with `spilled` merged in.
@@ -216,31 +252,6 @@ pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<StoredChild>)>) -> Ve
         }
     }
     all
-}
-
-/// Encodes a branch whose only changes are new child page IDs and appended children. `appended`
-/// must be what the function of that name returned for `page` and `spilled`.
-pub(super) fn encode_branch_edit(
-    to: &mut BytesMut,
-    location: PageLocation,
-    page: &Page,
-    spilled: &Spilled,
-    appended: &[StoredChild],
-) {
-    let table = to.len() + HEADER;
-    encode_header(to, location, BRANCH, page.len() + appended.len());
-    let shift = appended.len() * ELEMENT;
-    copy_table(page, to, BRANCH_KEY_OFFSET_AT, shift);
-    for (changed, parts) in spilled {
-        let at = table + changed * ELEMENT + BRANCH_CHILD_AT;
-        to[at..at + 8].copy_from_slice(&parts[0].id.to_le_bytes());
-    }
-    let data = &page.bytes()[HEADER + page.len() * ELEMENT..page.used()];
-    put_branch_table(to, data.len() + shift, appended);
-    to.extend_from_slice(data);
-    for child in appended {
-        to.extend_from_slice(&child.key);
-    }
 }
 
 #[cfg(test)]
@@ -318,15 +329,15 @@ mod tests {
         let more = [child(key(60), 203), child(key(66), 204)];
         for last in [vec![first(8, 202)], [&[first(8, 202)][..], &more].concat()] {
             let spilled = vec![(0, vec![first(0, 200)]), (5, vec![first(5, 201)]), (8, last)];
-            let appended = appended(&page, &spilled).unwrap();
-            let edited = encoded(|to| encode_branch_edit(to, LOCATION, &page, &spilled, appended));
+            let patch = BranchPatch::new(&page, &spilled).unwrap();
+            let edited = encoded(|to| patch.encode(to, LOCATION));
             let merged = merged(&page, spilled.clone());
             assert_eq!(edited, encoded(|to| encode_branch(to, LOCATION, &merged)));
         }
         let in_between = vec![(5, [&[first(5, 201)][..], &more].concat())];
         let other_key = vec![(5, vec![child(key(36), 201)])];
         for spilled in [in_between, other_key, vec![(5, Vec::new())]] {
-            assert_eq!(appended(&page, &spilled), None);
+            assert!(BranchPatch::new(&page, &spilled).is_none());
             assert_eq!(merged(&page, spilled.clone()).len(), 8 + spilled[0].1.len());
         }
     }

@@ -6,7 +6,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::edit::{self, BranchEdit, LeafEdit, encode_branch_edit};
+use super::edit::{self, BranchEdit, BranchPatch, LeafEdit};
 use super::error::{BoltError, PageFault};
 use super::free::{Extent, Freelist};
 use super::meta::Meta;
@@ -316,17 +316,11 @@ impl Work<'_> {
             }
         }
         // Fast path: the old page is patched if it needs only new page IDs and appended children.
-        if let Some(appended) = edit::appended(&page, &spilled) {
-            let more = appended.iter().map(StoredChild::size).sum::<usize>();
-            let len = page.len() + appended.len();
-            let size = page.used() + more;
-            if fits_one_page(len, size, self.pager.page_bytes()) {
-                let encode = |to: &mut _, location| {
-                    encode_branch_edit(to, location, &page, &spilled, appended)
-                };
-                let id = self.write_page(size, encode);
-                return Ok(vec![StoredChild { key: page.key_bytes(0), id }]);
-            }
+        if let Some(patch) = BranchPatch::new(&page, &spilled)
+            && fits_one_page(patch.len(), patch.size(), self.pager.page_bytes())
+        {
+            let id = self.write_page(patch.size(), |to, location| patch.encode(to, location));
+            return Ok(vec![StoredChild { key: page.key_bytes(0), id }]);
         }
         Ok(self.write_branches(&edit::merged(&page, spilled), fill_percent))
     }

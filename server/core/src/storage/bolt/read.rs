@@ -109,11 +109,7 @@ impl ReadTx {
         if let Some(pages) = opened {
             return Ok(Leaves::new(pages, self.meta.page_bytes));
         }
-        let mut rows = Rows::begin(self, start, b"")?;
-        let mut pages = Vec::new();
-        while let Some(page) = rows.next_leaf()? {
-            pages.push(page);
-        }
+        let pages = Rows::begin(self, start, b"")?.into_leaves()?;
         Ok(Leaves::new(pages, self.meta.page_bytes))
     }
 
@@ -276,20 +272,19 @@ impl<'t> Rows<'t> {
         Ok(None)
     }
 
-    /// The next whole leaf page. It ignores the position within the leaf, so it must not be mixed
-    /// with `next_element` on one iterator.
-    fn next_leaf(&mut self) -> Result<Option<Page>, BoltError> {
+    /// The current leaf and all later ones, each as a whole page.
+    fn into_leaves(mut self) -> Result<Vec<Page>, BoltError> {
+        let mut leaves = Vec::new();
         while let Some((page, index)) = self.stack.pop() {
             if page.is_leaf() {
-                return Ok(Some(page));
-            }
-            if index < page.len() {
+                leaves.push(page);
+            } else if index < page.len() {
                 let child = page.child(index);
                 self.stack.push((page, index + 1));
                 self.descend(child, b"")?;
             }
         }
-        Ok(None)
+        Ok(leaves)
     }
 
     /// Iterates over all elements, including nested buckets.

@@ -91,7 +91,7 @@ impl LogWrite {
     }
 
     /// Whether the write only updates the commit index, which need not be synced.
-    pub fn is_commit(&self) -> bool {
+    pub fn is_commit_index_only(&self) -> bool {
         matches!(self, LogWrite::Save { entries, sync: false, .. } if entries.is_empty())
     }
 }
@@ -161,7 +161,10 @@ impl Staged {
         write: LogWrite,
         held: Vec<(MemberId, RaftMessage)>,
     ) -> Staged {
-        assert!(held.is_empty() || !write.is_commit(), "messages wait only for an awaited write");
+        assert!(
+            held.is_empty() || !write.is_commit_index_only(),
+            "messages wait only for an awaited write"
+        );
         if let ([first, between @ .., last], _) = write.content() {
             let span = between.len() as u64 + 1;
             assert_eq!(last.index, first.index + span, "a write's entries are consecutive");
@@ -181,7 +184,7 @@ impl Staged {
 
     /// Whether the member needs a durability notification. Nothing waits for a commit index alone.
     pub fn is_awaited(&self) -> bool {
-        !self.write.is_commit()
+        !self.write.is_commit_index_only()
     }
 
     /// Converts a durable write into its notification (`Input::LogDurable`). The member then sends

@@ -169,7 +169,7 @@ impl Disk for MemoryDisk {
         #[cfg(test)]
         {
             let Tree { files, synced, .. } = &mut *lock(&self.tree);
-            synced.extend(files.keys().filter(|it| parent(it) == path).cloned());
+            synced.extend(files.keys().filter(|file| parent(file) == path).cloned());
         }
         if lock(&self.tree).is_dir(path) { Ok(()) } else { Err(ErrorKind::NotFound.into()) }
     }

@@ -174,7 +174,8 @@ impl Pager {
         let mut newest: Option<Meta> = None;
         for power in PAGE_BYTES_MIN.ilog2()..=PAGE_BYTES_MAX.ilog2() {
             let Ok(meta) = self.decode_meta(1 << power)? else { continue };
-            if meta.page_bytes == 1 << power && newest.is_none_or(|it| it.txid < meta.txid) {
+            if meta.page_bytes == 1 << power && newest.is_none_or(|newest| newest.txid < meta.txid)
+            {
                 newest = Some(meta);
             }
         }

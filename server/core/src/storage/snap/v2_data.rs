@@ -251,7 +251,7 @@ mod tests {
         check("PUT /1/a/b; DELETE /1/a/b; DELETE /1/a dir", "");
         check("PUT /1/a/b; PUT /1/a0; PUT /1/a.; DELETE /1/a recursive", "key /a., key /a0");
         let mut data = V2Data::default();
-        ["PUT /1/a", "DELETE /1/a"].iter().for_each(|it| data.apply_uncommitted(&request(it)));
+        ["PUT /1/a", "DELETE /1/a"].iter().for_each(|line| data.apply_uncommitted(&request(line)));
         assert_eq!(data.summary().as_deref(), Some("key /a"));
     }
 

@@ -230,7 +230,7 @@ impl WatchedLog {
         match staged.write() {
             LogWrite::Snapshot(mark) => self.stage_snapshot(staged.number(), mark, prefix),
             // Summaries do not track the commit index.
-            write if write.is_commit() => {}
+            write if write.is_commit_index_only() => {}
             write => self.stage_entries(staged.number(), write),
         }
     }

@@ -82,7 +82,7 @@ impl Consensus {
         let write = LogWrite::Save { entries, hard_state, sync };
         if is_empty {
             self.queue_behind(ready_number, &mut held, out);
-        } else if write.is_commit() {
+        } else if write.is_commit_index_only() {
             assert_eq!(self.ballot(), ballot, "a new term or vote is synced");
             // Nothing waits for a write of the commit index, so it is not outstanding.
             out.push(Output::Log(Staged::new(self.next_write(), write, Vec::new())));
@@ -164,7 +164,7 @@ impl Consensus {
         now: Monotonic,
         out: &mut Outputs,
     ) {
-        assert!(!write.is_commit(), "only a write that gets a receipt is outstanding");
+        assert!(!write.is_commit_index_only(), "only a write that gets a receipt is outstanding");
         assert!(
             self.outstanding.back().is_none_or(|last| last.ready <= ready),
             "readies are written in order"

@@ -219,7 +219,8 @@ impl Bolt {
         let bolt = Bolt::open_state(pager, meta, options)?;
         // If the other meta page is damaged, it may have been the newer one, and a later commit may
         // have overwritten pages of this state (see `checksums`). A power loss alone damages
-        // neither meta page, because the fields of each are in one sector.
+        // neither meta page, because the fields of each are in one sector. bbolt writes no sum, so
+        // a state that it has written cannot be verified, and is refused too.
         let is_intact = is_other_valid || bolt.shared.borrow().checksums.sum() == meta.pages_sum;
         if is_intact { Ok(bolt) } else { Err(BoltError::Unverified { path }) }
     }

@@ -191,8 +191,8 @@ impl Pager {
 
     /// Checks that a meta page's values are plausible and fit the file's size.
     fn check_plausible(&self, meta: &Meta) -> Result<(), BoltError> {
-        // Commits must not overflow the transaction ID, and a file has at least two meta pages and
-        // a root page.
+        // The upper half of the transaction IDs is refused, so that no number of later commits can
+        // realistically overflow the ID. A file has at least two meta pages and a root page.
         if !is_page_size(meta.page_bytes) || meta.txid >= u64::MAX / 2 || meta.high_water < 3 {
             return Err(BoltError::Invalid { path: self.path.clone() });
         }

@@ -62,8 +62,8 @@ impl V2Store {
         let mut pending = vec![&root];
         while let Some(node) = pending.pop() {
             let expires: jiff::Timestamp = node.expire_time.parse().map_err(node.invalid())?;
-            // A permanent node has the year 1, which does not fit. It counts as etcd's 0 for no
-            // expiry, as does a time after 2262.
+            // An `i64` of nanoseconds spans the years 1677 to 2262. A time outside them, such as
+            // the year 1 of a permanent node, becomes 0, which is etcd's value for no expiry.
             let expires_ns = v2_data::expiry(i64::try_from(expires.as_nanosecond()).unwrap_or(0));
             let is_directory = node.children.is_some();
             data.add(&node.path, v2_data::V2Node { is_directory, expires_ns });

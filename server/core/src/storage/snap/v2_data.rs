@@ -79,7 +79,8 @@ impl V2Data {
         }
     }
 
-    /// Adds a node. Of two expiries the later one is kept.
+    /// Adds a node. If the path is known, the node keeps the later expiry, and is a directory if
+    /// either version is, because the request that would have replaced it may have failed.
     pub(super) fn add(&mut self, path: &str, V2Node { is_directory, expires_ns }: V2Node) {
         // The top-level directories cannot be deleted, and `/0` is the membership.
         if path.matches('/').count() < 2 || path.starts_with("/0/") {
@@ -108,6 +109,8 @@ impl V2Data {
     }
 
     fn write(&mut self, request: &Request) {
+        // An update fails without an existing node. etcd looks at `prevExist` first, and otherwise
+        // takes a comparison for an update.
         let is_update = request.prev_exist.unwrap_or_else(|| compares(request));
         let path = match request.method() {
             "PUT" if is_update && !self.may_exist(request.path()) => return,

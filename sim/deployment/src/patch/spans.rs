@@ -19,6 +19,10 @@ pub struct Splice {
 /// The prefixes that may precede a setting that is alone on its line.
 const LEADS: [&str; 7] = ["", "-", "export", "-e", "--env", "Environment=", "- {"];
 
+/// The regular expression for the one or two dashes that begin a flag. They must not follow a
+/// letter, or `cert-file` would be found within `--peer-cert-file`.
+const DASHES: &str = r"\B--?";
+
 /// The offset at which a line begins. Lines count from 1, and 0 also means the first.
 pub fn line_start(text: &str, line: usize) -> usize {
     text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum()
@@ -37,11 +41,14 @@ fn notations(setting: &Setting) -> Vec<String> {
     match setting.source {
         // `--name=true`, or `--name` alone.
         Source::Flag if setting.value == "true" => {
-            vec![format!("--?{assigned}"), format!("--?({name})()")]
+            vec![format!("{DASHES}{assigned}"), format!("{DASHES}({name})()")]
         }
         // `--name=value`, or the value as the next word, on the next line or in the next item.
         Source::Flag => {
-            vec![format!("--?{assigned}"), format!(r#"--?({name})["']?,?\s+(?:\\\s+|- )?{value}"#)]
+            vec![
+                format!("{DASHES}{assigned}"),
+                format!(r#"{DASHES}({name})["']?,?\s+(?:\\\s+|- )?{value}"#),
+            ]
         }
         // An item of Kubernetes' `env`, `NAME=value`, or `NAME: value`.
         Source::Variable => {
@@ -183,5 +190,19 @@ impl<'a> Span<'a> {
             _ => self.whole.start..line_end - rest.trim_start_matches([',', ' ']).len(),
         };
         self.splice(removed, String::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Place;
+
+    #[test]
+    fn a_flag_is_not_found_within_a_longer_one() {
+        let text = "etcd --peer-cert-file=peer.crt --cert-file=server.crt\n";
+        let place = Place { line: 1, ..Place::default() };
+        let span = Span::find(text, &Setting::flag_at(place, "cert-file", "server.crt")).unwrap();
+        assert_eq!(&text[span.whole], "--cert-file=server.crt");
     }
 }

@@ -446,3 +446,27 @@ fn an_unset_cluster_token_equals_the_default() {
         assert_eq!(printed.contains("token differs"), differs, "{printed}");
     }
 }
+
+#[test]
+fn a_volume_has_only_the_keys_that_its_items_select() {
+    let manifests = "kind: ConfigMap
+metadata: {name: settings}
+data:
+  other: x
+  etcd.yaml: |
+    name: from-map
+---
+kind: Pod
+metadata: {name: etcd}
+spec:
+  containers:
+  - image: etcd
+    command: [etcd, --config-file=/conf/etcd.yaml]
+    volumeMounts: [{name: conf, mountPath: /conf}]
+  volumes: [{name: conf, configMap: {name: settings, items: [{key: KEY, path: KEY}]}}]
+";
+    for (key, is_read) in [("etcd.yaml", true), ("other", false)] {
+        let printed = of_files(1, &[("pod.yaml", &manifests.replace("KEY", key))]);
+        assert_eq!(printed.contains("from-map"), is_read, "{printed}");
+    }
+}

@@ -198,9 +198,13 @@ impl Pod<'_> {
             let Some(map) = named(self.all, "ConfigMap", &volume["configMap"]["name"]) else {
                 continue;
             };
+            let selected = items(&volume["configMap"]["items"]);
             for (key, _) in map.value["data"].as_object().into_iter().flatten() {
-                let item =
-                    items(&volume["configMap"]["items"]).iter().find(|item| item["key"] == **key);
+                let item = selected.iter().find(|item| item["key"] == **key);
+                // A volume that has `items` contains only the keys that it lists there.
+                if item.is_none() && !selected.is_empty() {
+                    continue;
+                }
                 let at = plain(&mount["mountPath"]);
                 let name = item.map_or(key.clone(), |item| plain(&item["path"]));
                 let path = if mount["subPath"] == name {

@@ -305,6 +305,7 @@ fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<Stri
         "listen-peer-urls",
         "listen-client-urls",
         "advertise-client-urls",
+        "listen-client-http-urls",
         "listen-metrics-urls",
     ] {
         for own_url in pattern.list(flag) {

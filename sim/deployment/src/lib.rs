@@ -182,6 +182,8 @@ impl Deployment {
         deployment.understood = deployment.members.clone();
         adapt::to_sandbox(&mut deployment)?;
         certificates::assume_missing(&mut deployment);
+        // The changes so far describe the built-in configuration, which the user has never seen, so
+        // one sentence replaces them.
         if request.files.is_empty() {
             deployment.changes = vec![
                 "No file was given, so the members have etcd's defaults, and compact hourly."

@@ -197,6 +197,8 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
                 && url::host(address).parse::<IpAddr>().is_err()
         };
         let named = member.list(flag).into_iter().find(is_named)?;
+        // The edit replaces the whole list, because a wildcard address collides with any other URL
+        // on its port. URLs on other ports are dropped too.
         let remedy = Remedy::new(
             format!("Use an address in {flag}."),
             [member.edit(flag, &url::with_host(&named, "0.0.0.0"))],

@@ -55,6 +55,7 @@ pub struct Certificate {
 #[derive(Clone, Debug, Default)]
 pub struct Trusted {
     pub path: String,
+    /// The list is never empty.
     pub authorities: Vec<usize>,
 }
 

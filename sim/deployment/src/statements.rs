@@ -56,6 +56,9 @@ pub struct OneStart {
 
 impl Member {
     /// The statements that change the settings on `host` from this member's to those of `to`.
+    ///
+    /// `to` must have its configuration file, if any, at the same path as this member, because the
+    /// file is written only if its text differs.
     pub fn change_to(&self, host: &str, to: &Member) -> Vec<String> {
         let mut before = self.flags_and_variables();
         let after = to.flags_and_variables();
@@ -231,6 +234,7 @@ impl Deployment {
             let is_valid = |authority: &&usize| {
                 self.authorities[**authority].expiry.as_ref().is_none_or(|expiry| expiry.left_s > 0)
             };
+            // If all authorities have expired, the first one issues the certificate anyway.
             let by = trusted.authorities.iter().find(is_valid).unwrap_or(&trusted.authorities[0]);
             let names = quoted_if_needed(&first.list("client-cert-allowed-hostname").join(","));
             lines.push(format!(

@@ -8,7 +8,8 @@ pub fn host(url: &str) -> &str {
     rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// A URL's port. etcd refuses a URL without one.
+/// A URL's port, which is the text after its last colon. It is not validated: for a URL without a
+/// port, which etcd refuses, the result is some other part of the URL.
 pub fn port(url: &str) -> &str {
     url.trim_end_matches('/').rsplit(':').next().unwrap_or_default()
 }

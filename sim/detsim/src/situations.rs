@@ -1,5 +1,9 @@
-//! Finds the situations that applications have met. It reads what happened, and not what a nemesis
-//! intended, so a fault that missed its aim does not count.
+//! Finds the situations that the applications of a run have met. An application is a user's program
+//! that runs next to the cluster. A [`Situation`] is a difficulty that a client of etcd must cope
+//! with, such as a lost answer or a pause that outlasts its lease.
+//!
+//! This module reads what happened, and not what a nemesis intended, so a fault that missed its aim
+//! does not count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
@@ -169,6 +173,7 @@ impl Subject<'_> {
             Situation::BrokenWatch => cuts.next().is_some(),
             Situation::CompactedWatch => cuts
                 .any(|cut| compactions.clone().any(|compaction| cut.is_active(compaction.invoked))),
+            // The audit log is not used for the other situations, which only `has_met` finds.
             _ => false,
         }
     }

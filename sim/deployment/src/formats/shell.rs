@@ -68,6 +68,7 @@ fn quoted_unit_length(text: &str) -> usize {
 /// The function that finds the end of a lexical unit: `unit_length` or `quoted_unit_length`.
 type Lexer = fn(&str) -> usize;
 
+/// Splits a text into its lexical units.
 fn units(mut text: &str, lexer: Lexer) -> impl Iterator<Item = &str> {
     std::iter::from_fn(move || {
         let first;
@@ -79,7 +80,8 @@ fn units(mut text: &str, lexer: Lexer) -> impl Iterator<Item = &str> {
 /// A script, split after its first command.
 struct Split<'a> {
     command: &'a str,
-    /// The operator or the comment that ends the command.
+    /// The text between the command and `rest`: an operator such as `&&`, a comment, or the body of
+    /// a here-document.
     operator: &'a str,
     rest: &'a str,
 }
@@ -183,7 +185,8 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
                 .chain(&current)
                 .all(|word| assignment(word).is_some() || word == "export");
         let is_quoted = unit.starts_with(['"', '\'']);
-        // A unit of one byte may be the space that ends the assignment.
+        // Quoted and escaped text is not split at spaces, and neither is an expansion within an
+        // assignment. A unit of one byte is no expansion, and may be the space after the value.
         let is_whole = is_quoted || unit.starts_with('\\') || (is_assigned && unit.len() > 1);
         let value = expand(unit, variables);
         let parts = value.split(|letter: char| !is_whole && letter.is_ascii_whitespace());

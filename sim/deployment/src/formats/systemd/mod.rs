@@ -372,6 +372,9 @@ fn time_span(text: &str) -> Option<Duration> {
 }
 
 /// Whether a directive keeps a unit from starting unless a path exists. Source: systemd.unit(5).
+///
+/// The prefixes `!` and `|`, which negate a condition or make it one of several alternatives, stay
+/// in the value. It is then no absolute path, so `Member::is_guarded` does not count it.
 fn is_condition(key: &str) -> bool {
     let test = key.strip_prefix("Assert").or(key.strip_prefix("Condition"));
     test.is_some_and(|kind| kind.starts_with("Path") || kind == "DirectoryNotEmpty")

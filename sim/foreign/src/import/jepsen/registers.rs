@@ -66,6 +66,9 @@ fn update(keyed: &Keyed<'_>) -> Result<Access, Wrong> {
 }
 
 /// Removes the versions from an operation's values, and returns the version in the completion.
+///
+/// A value that is not a pair, such as the nil with which a read is invoked, stays as it is. A
+/// version that is not a natural number counts as unrecorded, so it is not checked.
 fn take_version(keyed: &mut Keyed<'_>) -> Option<u64> {
     let take = |value: &mut Edn| {
         let [version, inner] = value.list()? else { return None };

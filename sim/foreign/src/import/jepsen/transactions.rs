@@ -1,8 +1,9 @@
-//! Transactions of Elle's workloads: on lists (`[:append k v]`, `[:r k vs]`) or on registers (`[:w
-//! k v]`, `[:r k v]`).
+//! Imports the transactions of Elle's workloads. They work on lists, with `[:append k v]` and
+//! `[:r k vs]`, or on registers, with `[:w k v]` and `[:r k v]`.
 //!
 //! They are checked together for strict serializability: some order must explain every read and
-//! respect real time. An element that is appended twice would make its reads ambiguous.
+//! respect real time. A history that appends one element to a list twice is not checked, because a
+//! read would not show which of the two appends it has seen.
 
 use std::collections::BTreeSet;
 
@@ -46,7 +47,8 @@ pub(super) fn is_transaction(value: &Edn) -> bool {
     value.list().is_some_and(|steps| steps.iter().any(is_step))
 }
 
-/// All transactions as one history. An error says what is not understood.
+/// All transactions as one history. Registers start with `initial`, and lists always start empty.
+/// An error says what is not understood.
 pub(super) fn part(ops: &[Paired], initial: String) -> Result<Part, Wrong> {
     let transactions = ops.iter().map(steps).collect::<Result<Vec<_>, Wrong>>()?;
     let effects = if are_lists(&transactions)? {

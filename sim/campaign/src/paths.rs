@@ -12,11 +12,13 @@ pub const SWEEP_LOG: &str = "sweep.jsonl";
 /// The first bytes of a gzip file (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 
-/// A path for display, relative to the current directory if it is below it.
+/// A path for display, relative to the current directory if it is below it. The current
+/// directory itself is shown as `.`.
 pub fn shown(path: &Path) -> String {
     // If the current directory is gone, the empty prefix leaves the path as it is.
     let here = std::env::current_dir().unwrap_or_default();
-    path.strip_prefix(&here).unwrap_or(path).display().to_string()
+    let text = path.strip_prefix(&here).unwrap_or(path).display().to_string();
+    if text.is_empty() { ".".to_owned() } else { text }
 }
 
 /// Normalizes a path for use as a scenario's name, so that `./a.scenario` and `a.scenario` are the
@@ -71,4 +73,16 @@ pub fn is_bundle(path: &Path) -> bool {
 /// Whether a path has the extension of a scenario or a plan.
 pub(crate) fn has_script_extension(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "scenario" || extension == "plan")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_current_directory_is_shown_as_a_dot() {
+        let here = std::env::current_dir().unwrap();
+        assert_eq!(shown(&here), ".");
+        assert_eq!(shown(&here.join("a/b")), "a/b");
+    }
 }

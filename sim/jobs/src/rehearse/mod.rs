@@ -457,11 +457,7 @@ fn write_patch(
 ) -> Patch {
     let command = before.diff(after).and_then(|(directory, diff)| {
         let file = shown(&campaign.directory.defer_error(campaign.directory.put(PATCH, diff))?);
-        let mut directory = shown(&directory);
-        if directory.is_empty() {
-            directory.push('.');
-        }
-        let patch = command::line(["patch", "-p1", "-d", &directory]);
+        let patch = command::line(["patch", "-p1", "-d", &shown(&directory)]);
         Some(format!("{patch} < {}", command::line([&*file])))
     });
     let is_partial = before.understood.iter().any(|member| member.is_derived);

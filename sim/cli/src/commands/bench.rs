@@ -163,7 +163,8 @@ fn distance(text: &str) -> Result<(Distance, Duration), Usage> {
 }
 
 impl ClusterArgs {
-    fn options(self, client_zone: Option<String>) -> ClusterOptions {
+    /// Converts the arguments for the job. Fails if `--cores` has two counts or two speeds.
+    fn options(self, client_zone: Option<String>) -> Result<ClusterOptions, Usage> {
         let ClusterArgs { zones, rtt, tail, flag: flags, .. } = self;
         let preload = self.preload.map(|text| match ValueType::Size.read(&text) {
             Some(Value::Size(bytes)) => Preload::Bytes(bytes),
@@ -172,13 +173,16 @@ impl ClusterArgs {
         let mut cores = None;
         let mut cpu = None;
         for word in self.cores {
-            match word {
-                Cores::Count(count) => cores = Some(count),
-                Cores::Speed(speed) => cpu = Some(speed),
+            let is_repeated = match word {
+                Cores::Count(count) => cores.replace(count).is_some(),
+                Cores::Speed(speed) => cpu.replace(speed).is_some(),
+            };
+            if is_repeated {
+                return Err(Usage("--cores takes one count and one speed, as in `4,50%`".into()));
             }
         }
         let disk = self.disks.disk();
-        ClusterOptions { zones, rtt, client_zone, disk, tail, cores, cpu, preload, flags }
+        Ok(ClusterOptions { zones, rtt, client_zone, disk, tail, cores, cpu, preload, flags })
     }
 }
 
@@ -340,7 +344,7 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let format = command.job.format();
     let csv = command.csv.as_deref();
     let leader = command.cluster.leader.clone();
-    let cluster = command.cluster.options(client_zone);
+    let cluster = command.cluster.options(client_zone)?;
     if outages != OutageArgs::default() {
         if warm_up.is_some() {
             return Err(Usage(

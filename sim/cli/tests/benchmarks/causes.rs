@@ -29,6 +29,7 @@ fn a_closed_loop_is_as_fast_as_its_round_trips_and_syncs_allow() {
         .has("put.p50_ns", 400e6..410e6);
     bench(&workdir, "--load 9/s --flag heartbeat-interval=x").says(2, "9/s: expected a whole");
     bench(&workdir, "--cores 4").says(6, "Nothing was measured.");
+    bench(&workdir, "--cores 4,50").says(2, "one count and one speed");
     bench(&workdir, "--load via=n4").says(2, "n1 to n3");
     bench(&workdir, "--rtt a-b=9ms,a-c=9ms,b-c=9ms --load zone=z")
         .says(2, "`a-z` have no round-trip time");

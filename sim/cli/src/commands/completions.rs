@@ -2,13 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use clap::builder::PossibleValuesParser;
 use clap::{Arg, Command};
 use clap_complete::Shell;
 use detsim_campaign::library::Library;
 use detsim_jobs::sweep;
 
-/// The (subcommand, argument) pairs whose values are names of scenarios.
+/// The (subcommand, argument) pairs for which the shell offers the names of scenarios.
 const SCENARIOS: [(&str, &str); 5] = [
     ("run", "scenarios"),
     ("show", "scenario"),
@@ -23,10 +22,12 @@ pub fn script(mut cli: Command, library: &Library, shell: Shell) -> String {
     let names: BTreeSet<&str> = library.names().chain(groups).chain([sweep::NAME]).collect();
     // clap needs `'static` names. Leaking is harmless, since the program exits next.
     let names: Vec<&'static str> = names.into_iter().map(|name| &*name.to_owned().leak()).collect();
-    for (command, argument) in SCENARIOS {
-        let with_names =
-            |argument: Arg| argument.value_parser(PossibleValuesParser::new(names.clone()));
-        cli = cli.mut_subcommand(command, |command| command.mut_arg(argument, with_names));
+    for (command, id) in SCENARIOS {
+        let with_names = |argument: Arg| {
+            if argument.get_id() == id { argument.value_parser(names.clone()) } else { argument }
+        };
+        // Unlike `mut_arg`, `mut_args` keeps the order of the positional arguments.
+        cli = cli.mut_subcommand(command, |command| command.mut_args(with_names));
     }
     let mut text = Vec::new();
     clap_complete::generate(shell, &mut cli, "detsim", &mut text);
@@ -63,5 +64,13 @@ mod tests {
                 assert!(script.contains(word), "{shell} does not know {word}");
             }
         }
+    }
+
+    #[test]
+    fn zsh_offers_the_scenarios_for_the_first_argument_of_replay() {
+        let script = script(crate::Cli::command(), &Context::default().library(), Shell::Zsh);
+        let before_second = script.lines().take_while(|line| !line.contains("::other -- "));
+        let first = before_second.last().unwrap();
+        assert!(first.contains("::run -- ") && first.contains("partition/"), "{first}");
     }
 }

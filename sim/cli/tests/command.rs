@@ -327,6 +327,7 @@ fn fmt_checks_standard_input() {
 fn fmt_takes_the_scenarios_below_a_directory() {
     let workdir = Workdir::new("fmt-directory");
     std::fs::create_dir_all(workdir.0.join("a/b")).unwrap();
+    assert_eq!(workdir.run(&["fmt", "--check", "a"]).status.code(), Some(2));
     std::fs::write(workdir.0.join("a/b/it.scenario"), "cluster   n1\n").unwrap();
     std::fs::write(workdir.0.join("a/README.md"), "not a scenario\n").unwrap();
     assert_eq!(text(&workdir.run(&["fmt", "--check", "a"]).stdout), "a/b/it.scenario\n");

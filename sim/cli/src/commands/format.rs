@@ -23,7 +23,8 @@ pub struct Fmt {
 /// # Errors
 ///
 /// Syntax errors are reported together, after the other files are formatted. A file that cannot be
-/// read or written ends the command at once.
+/// read or written ends the command at once. It is also an error if no file is found, so that
+/// `--check` cannot pass without checking anything.
 pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {
@@ -46,6 +47,9 @@ pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
         [] => context.library().files(),
         some => some.iter().flat_map(expand).collect(),
     };
+    if files.is_empty() {
+        return Err(Usage("found no scenario or plan to format: name a file".into()));
+    }
     let mut has_changes = false;
     let mut errors = Vec::new();
     for file in &files {

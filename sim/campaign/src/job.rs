@@ -1,4 +1,7 @@
 //! Does one run: creates its world, runs its scenario there, and gives the record to the checkers.
+//!
+//! A [`Job`] here is that one run, and not a whole command as in the crate `detsim_jobs`. A profile
+//! is a template from which each seed generates a scenario, and a [`Swarm`] is the generator.
 #![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 #![allow(clippy::disallowed_methods, reason = "it waits for the judge, after the run")]
 
@@ -316,7 +319,7 @@ fn run_and_check(
         return RunRecord { verdict: Verdict::Undecided, reason, ..record };
     }
     let length = record.history.operations.len() + record.history.watched.len();
-    // With an audience, a signal is the normal end of the run, and must not prevent its check.
+    // Under `detsim serve`, a signal is the normal end of the run, and must not prevent its check.
     if length < LONG_HISTORY || choice.has_audience() {
         return run::judge(&registry, record);
     }

@@ -5,6 +5,8 @@
 //! directory and the exit code. This crate parses no arguments and prints nothing, which is left to
 //! `detsim_cli`. It reads real clocks and starts threads, but each run stays on one thread.
 //!
+//! The type [`Job`] is not a job in that sense. It describes a single run: a scenario and a seed.
+//!
 //! ```
 //! use detsim_campaign::{Campaign, Context, Gate, Series, job};
 //!

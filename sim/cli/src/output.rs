@@ -42,8 +42,9 @@ impl ColourArgs {
     }
 }
 
-/// Returns a line for each scenario with runs that became undecided because they did not meet the
-/// command's demands.
+/// Returns a line for each scenario with runs that became undecided because the command demands
+/// more than the checkers do. For example, a scenario must not always be skipped, and with
+/// `--fail-on remarks` a run must have no remark.
 pub fn overruled(runs: &[RunSummary]) -> String {
     let mut reported = BTreeSet::new();
     let mut lines = String::new();

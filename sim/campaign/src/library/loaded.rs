@@ -198,6 +198,8 @@ pub(crate) fn load(
 ) -> Result<Loaded, Usage> {
     let (loaded, samples) = parse(name, file, text, registry)?;
     for script in &samples {
+        // A profile lacks the start and the faults that each seed generates. `SwarmProfile::new`
+        // has done this check with placeholders for them.
         if !loaded.is_profile() {
             refuse_idle(file, script, registry.vocabulary())
                 .map_err(|errors| syntax_errors(file, &errors))?;

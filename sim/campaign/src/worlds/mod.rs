@@ -406,6 +406,7 @@ impl Choice {
         Choice { audience: Some(audience), ..self.clone() }
     }
 
+    /// Whether this is the world of `detsim serve`. See [`Choice::watched_by`].
     pub(crate) fn has_audience(&self) -> bool {
         self.audience.is_some()
     }

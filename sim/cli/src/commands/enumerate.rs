@@ -85,7 +85,8 @@ pub fn enumerate(context: &Context, command: Enumerate) -> Result<u8, Usage> {
 
 /// Prints the failures by kind, a summary, and a command to replay.
 fn print(done: &Enumerated) {
-    // Runs that only missed a demand of the command are listed with the totals.
+    // An overruled run fails only because of the command's stricter criteria, such as `--fail-on
+    // remarks`. `print_totals` lists those runs.
     let failed = done.runs.iter().filter(|run| run.has_failed() && run.overruled.is_none());
     let mut by_kind: BTreeMap<&str, Vec<&RunSummary>> = BTreeMap::new();
     for run in failed.clone() {

@@ -214,6 +214,8 @@ fn skipped_line(runs: &[RunSummary]) -> Option<String> {
     Some(format!("skipped {scenarios}: {qualifier}{reason}; try `--world {world}`"))
 }
 
+/// Implements `--check-determinism`: prints the runs that differ when they are repeated, and a
+/// summary. Returns the exit code.
 fn check_determinism(
     context: &Context,
     options: &Options,

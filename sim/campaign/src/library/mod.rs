@@ -130,6 +130,12 @@ impl Library {
         self.entries.iter().map(|entry| entry.name.as_str())
     }
 
+    /// The scenarios' names, and then the group of each scenario. A group can occur many times.
+    pub fn names_and_groups(&self) -> impl Iterator<Item = &str> + Clone {
+        let groups = self.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
+        self.names().chain(groups)
+    }
+
     /// The scenario files; empty for embedded scenarios.
     pub fn files(&self) -> Vec<PathBuf> {
         self.entries.iter().filter_map(Entry::file).collect()
@@ -230,9 +236,7 @@ impl Library {
                 return Err(Usage(what));
             }
         }
-        let names = self.names();
-        let groups = names.clone().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
-        let meant = detsim::language::did_you_mean(sought, names.chain(groups));
+        let meant = detsim::language::did_you_mean(sought, self.names_and_groups());
         Err(Usage(format!("there is no scenario and no file `{sought}`{meant}")))
     }
 }

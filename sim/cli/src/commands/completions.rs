@@ -18,8 +18,7 @@ const SCENARIOS: [(&str, &str); 5] = [
 
 /// The completion script for a shell.
 pub fn script(mut cli: Command, library: &Library, shell: Shell) -> String {
-    let groups = library.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
-    let names: BTreeSet<&str> = library.names().chain(groups).chain([sweep::NAME]).collect();
+    let names: BTreeSet<&str> = library.names_and_groups().chain([sweep::NAME]).collect();
     // clap needs `'static` names. Leaking is harmless, since the program exits next.
     let names: Vec<&'static str> = names.into_iter().map(|name| &*name.to_owned().leak()).collect();
     for (command, id) in SCENARIOS {

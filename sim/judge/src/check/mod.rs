@@ -10,6 +10,8 @@
 //! An obligation is one thing that must hold, such as one request's deadline. A checker takes
 //! deadlines from `Bounds`, and asks `Health` whether an exemption waives the obligation. Its
 //! report counts the obligations that it checked and those that it waived.
+//!
+//! Most checkers run once for each store, which is a cluster between two restores (see `stores`).
 
 mod health;
 mod liveness;
@@ -113,8 +115,9 @@ fn check_log_before(
     selection: &Selection,
     reports: &mut BTreeMap<Checker, CheckReport>,
 ) {
-    // The reports so far were made without the log. Their reason, that no log was recorded, is
-    // wrong, so one line replaces their lists. An undecided report keeps its causes in `unknown`.
+    // The reports so far were made without the log, so their `not_checked` lists wrongly say that
+    // no log was recorded. Each list is replaced by the true reason. That hides no cause of an
+    // undecided report, because `unknown` has those too.
     for (_, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
         report.not_checked = vec![
             "the raft log after the point at which --force-new-cluster truncated it".to_owned(),

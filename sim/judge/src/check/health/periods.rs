@@ -445,8 +445,11 @@ fn is_harmless(health: &Health<'_>, window: &Window) -> bool {
     }
 }
 
-/// Everything that can make a correct member fail a request, in order. This adds disk errors, reset
-/// connections and overload to `all`, which has only what can make a request hang.
+/// Everything that can make a correct member fail a request, ordered by its beginning.
+///
+/// `all` has only what can make a request hang. This function adds disk errors, reset connections
+/// and overload, and extends each leadership transfer over its whole duration. It then drops the
+/// windows that do not concern the cluster, or whose exemption is turned off.
 fn causes(health: &Health<'_>, mut all: Vec<Window>) -> Vec<Window> {
     let faults = &health.history.facts().faults;
 

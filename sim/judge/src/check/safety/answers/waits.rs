@@ -28,8 +28,10 @@ impl<'a> Waits<'a> {
         Waits { known, entrants: OnceCell::new(), turns: BTreeMap::new() }
     }
 
-    /// Checks a call that has failed. `None` unless the call waited on a healthy member for longer
-    /// than that member may take to notify it. The calls of applications are not checked.
+    /// Checks a call that has failed with an error that asserts nothing, usually a timeout. The
+    /// claim lies in the wait, so the error itself does not matter. `None` unless the call waited
+    /// on a healthy member for longer than that member may take to notify it. The calls of
+    /// applications are not checked.
     pub fn check(&mut self, operation: &Operation) -> Option<Fit> {
         let call = operation.concurrency_call()?;
         let Operation { member, invoked, completed, .. } = *operation;

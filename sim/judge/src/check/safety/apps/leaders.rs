@@ -2,8 +2,9 @@
 //!
 //! client-go's leader election does not fence. A leader that was paused or partitioned notices its
 //! loss only after its renew deadline. The Lease's duration is an upper bound on that deadline. So
-//! a write gets only the warning `paused-holder` until that duration has passed since the takeover,
-//! and since the end of the faults that were active then.
+//! the deposed replica gets a grace period of that duration. The period begins at the takeover, or
+//! at the end of the faults that were active then. A write within it gets only the warning
+//! `paused-holder`, and a later write violates the rule `deposed-leader`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,7 +5,8 @@
 //! states between its invocation and completion. Other requests use the member's local state. That
 //! state may be stale, but is no older than the member's last linearizable reply.
 //!
-//! Not checked: permissions on leases, which depend on their keys.
+//! Not checked: permissions on leases, which depend on their keys, and whether the caller was
+//! allowed to make a request for which `needs` lists no permission, such as `Snapshot`.
 
 mod explain;
 mod phases;
@@ -309,9 +310,9 @@ impl<'a> Authorization<'a> {
         let phases = self.phases_in(case.from, case.ended);
         let is_changing =
             |phase: &Phase| phase.states.iter().filter(|it| !it.is_doubtful).count() > 1;
-        let is_certain = phases.len() > 1 || phases.iter().any(is_changing);
-        let waiver = self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !is_certain);
-        if report.count_obligation(Rule::Outdated, waiver) && !is_certain {
+        let has_change = phases.len() > 1 || phases.iter().any(is_changing);
+        let waiver = self.doubt_waiver.filter(|_| self.doubtful_since <= case.ended && !has_change);
+        if report.count_obligation(Rule::Outdated, waiver) && !has_change {
             let what = "was refused because the revision of the auth store is old, although no \
                         user or role had changed";
             case.find(Rule::Outdated, what, None, report);
@@ -524,13 +525,18 @@ fn needs(operation: &Operation) -> Vec<Need<'_>> {
         | Call::HashKv { .. }
         | Call::Hash
         | Call::Defragment => needs.push(Need::Root),
-        // Users may read their own roles.
+        // Users may read their own user and roles, so those reads need not come from root. No
+        // permission is required of `Status` either.
         Call::Auth(it)
             if matches!(
                 **it,
                 AuthCall::Status | AuthCall::UserGet { .. } | AuthCall::RoleGet { .. }
             ) => {}
         Call::Auth(_) => needs.push(Need::Root),
+        // `key_needs` has covered `Range`, `Put`, `DeleteRange` and `Txn`. Any other request passes
+        // whoever has sent it: a login, the other requests about leases, a request about alarms or
+        // to the lock and election services, `MemberList`, `Status`, `Downgrade`, `Snapshot`,
+        // `Http` and `Foreign`. `judge_refusal` still checks that root is not denied.
         _ => {}
     }
     needs

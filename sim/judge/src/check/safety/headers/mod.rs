@@ -78,7 +78,7 @@ fn check_status_codes(history: &History, report: &mut Report) {
     report.count_and_list(&[Rule::StatusCode], refusals, "status codes of refusals");
 }
 
-/// `None` if the operation has no reply, or its header is empty.
+/// Pairs an operation with its reply's header. `None` if it has no reply, or the header is empty.
 fn with_header(operation: &Operation) -> Option<Answered<'_>> {
     let header = operation.reply()?.header;
     (header.cluster_id != 0).then_some((operation, header))

@@ -57,9 +57,12 @@ impl<'a> Lifetime<'a> {
         self.renewals.iter().copied().filter(move |renewal| renewal.completed <= by)
     }
 
-    /// The latest time at which any request but `except` can have renewed the lease, if it was
-    /// invoked by the time `by`. `Time::NEVER` if there is no such request. A member keeps trying a
-    /// renewal after its client has given up, and resumes it after a fault.
+    /// The latest time at which the lease can have been granted or renewed. Only the requests that
+    /// were invoked by the time `by` count, and `except` does not.
+    ///
+    /// The result may be later than `by`, because a member keeps trying a renewal after its client
+    /// has given up, and resumes it after a fault. It is `Time::NEVER` if no request counts, so
+    /// that no deadline follows from it.
     pub fn last_renewal(&self, by: Time, except: OpId, health: &Health<'_>) -> Time {
         let is_earlier = |op: &Operation| op.invoked <= by && op.id != except;
         let sure = self.renewals.iter().filter(|it| is_earlier(it)).map(|op| op.completed);

@@ -11,6 +11,10 @@ use super::lifetime::{End, Lifetime};
 use crate::check::support::sorted;
 
 /// Adds to each lease the first list that shows that it has ended.
+///
+/// The lists are read in order, and each lease is in one of three collections meanwhile. It waits
+/// in `not_yet_granted` until its grant is invoked. It is then in `listed` if the last list had its
+/// ID, and in `unlisted` otherwise. It is dropped once it has an end, or its ID is granted again.
 pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>]) {
     let mut not_yet_granted = Vec::from_iter(lifetimes);
     not_yet_granted.sort_by_key(|lifetime| Reverse(lifetime.grant.invoked));
@@ -20,6 +24,7 @@ pub(super) fn add_ends<'a>(history: &'a History, lifetimes: &mut [Lifetime<'a>])
     let mut last = Cow::Borrowed(&[][..]);
     for list in &history.operations {
         let Some(Body::LeaseLeases { ids }) = list.body() else { continue };
+        // The process has applied `applied`, and everything that was acknowledged before it.
         let Some(applied) = last_linearizable(history, list) else { continue };
         while let Some(granted) = not_yet_granted.pop_if(|it| it.grant.invoked <= list.invoked) {
             unlisted.push(granted);

@@ -165,15 +165,18 @@ fn requests(
             let owner = TxnOp::Range(oldest(&contender.name));
             vec![(txn(&key, Some(0), vec![put, owner.clone()], vec![read_own, owner]), None)]
         }
-        // Only `Campaign` remains. A key that cannot exist yet is simply created.
-        _ if entrants.is_first(origin, &key) => {
+        // A key that cannot exist yet is simply created.
+        ConcurrencyCall::Campaign { .. } if entrants.is_first(origin, &key) => {
             vec![(txn(&key, Some(0), vec![put], vec![read_own]), put_reply())]
         }
         // A key that exists already is given the campaign's value.
-        _ => vec![
+        ConcurrencyCall::Campaign { .. } => vec![
             (txn(&key, Some(0), vec![put.clone()], vec![read_own]), None),
             (txn(&key, None, vec![put], Vec::new()), None),
         ],
+        ConcurrencyCall::Leader { .. } | ConcurrencyCall::Observe { .. } => {
+            unreachable!("a read has no contender")
+        }
     };
     // A member deletes the key of a contender that has stopped waiting.
     if reply.is_none() {

@@ -55,14 +55,16 @@ fn check_member(
     member: MemberIndex,
     report: &mut Report,
 ) {
-    let is_simulated = internals.is_some_and(|it| !it.is_inferred);
+    // The state is exact if the simulator has recorded it from detcd's code, and has not inferred
+    // it from the logs of a real server.
+    let has_exact_state = internals.is_some_and(|it| !it.is_inferred);
     let processes = &history.facts().processes;
     let own = history.sent_to(member);
     let mut requests = own.clone().filter(|it| matches!(it.call, Call::Http { .. })).peekable();
     if requests.peek().is_none() {
         return;
     }
-    let calls = own.filter(|operation| has_revision(&operation.call));
+    let calls = own.filter(|operation| is_unary_key_call(&operation.call));
     let calls: Vec<_> = calls.map(|call| (call, processes.serving(call))).collect();
     let tallies = Tallies::of(history, member);
     let mut last_scrape: Option<Scrape<'_>> = None;
@@ -86,7 +88,7 @@ fn check_member(
             check_counters(earlier, scrape, report);
         }
         last_scrape = Some(scrape);
-        tallies.check(scrape, began, is_simulated, report);
+        tallies.check(scrape, began, has_exact_state, report);
         // The states are sorted newest first, and leader 0 means that there is none.
         if let Some(state) = states.first().filter(|it| it.leader != 0) {
             renewals::check(history, scrape, began, state.at, report);
@@ -97,7 +99,7 @@ fn check_member(
         check_leadership(scrape, &states, report);
         // A real server keeps running while it writes its metrics, so they need not agree with
         // each other. The oldest state is a lower bound only if it preceded the scrape.
-        if is_simulated
+        if has_exact_state
             && let Some(state) = states.last()
             && state.at < request.invoked
         {
@@ -106,8 +108,9 @@ fn check_member(
     }
 }
 
-/// Whether the header of a call's response has the member's own revision.
-fn has_revision(call: &Call) -> bool {
+/// Whether a call is a request about keys with a single response. The header of that response has
+/// the member's own revision, so the revision gauge can be compared with it.
+fn is_unary_key_call(call: &Call) -> bool {
     matches!(call, Call::Put(_) | Call::Txn(_) | Call::DeleteRange(_))
         || matches!(call, Call::Range(range) if !range.streamed)
 }

@@ -51,7 +51,8 @@ impl Selection {
         Selection { checkers: checkers.to_vec(), withheld: Vec::new() }
     }
 
-    /// Turns these exemptions off, which shows whether a run needs them.
+    /// Turns exactly these exemptions off, which shows whether a run needs them. The list replaces
+    /// that of an earlier call.
     #[must_use]
     pub fn without(self, withheld: Vec<Exemption>) -> Selection {
         Selection { withheld, ..self }

@@ -1,6 +1,9 @@
-//! Handles the entries that `--force-new-cluster` may lose under `option forced-loss`. The new
-//! cluster must keep the entries that its member's WAL records as committed. So it must keep every
-//! write that was acknowledged before a later entry existed.
+//! Adapts the stores of a run in which `--force-new-cluster` has rewritten the raft log.
+//!
+//! The new cluster must keep the entries up to the commit index in its member's WAL. Under
+//! `option forced-loss`, it may lose the entries above that index. A response that arrived before
+//! the first of those entries existed cannot reflect them, so it must stay true. The responses from
+//! then until the forced start are treated as unknown.
 
 use std::ops::RangeInclusive;
 

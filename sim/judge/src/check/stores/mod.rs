@@ -1,5 +1,6 @@
 //! Splits a run into stores, so that each can be checked separately. A store has its own keys,
 //! leases and revisions. It is a cluster between two restores, or a program that serves etcd's API.
+//! [`Store`] and [`split`] cover the clusters, and [`Served`] covers the programs.
 //!
 //! Clusters that share a cluster ID, or a client's list of endpoints, count as one store. Clients
 //! cannot tell such clusters apart, so any contradiction between them is a finding.

@@ -34,6 +34,7 @@ impl<'a> Served<'a> {
 
     /// The program on `host`. `calls` has the calls between all applications.
     fn on(host: MemberIndex, history: &'a History, calls: &'a History) -> Served<'a> {
+        // A chain of proxies is assumed not to branch, so only one callee of each is followed.
         let callee = |app: &&App| history.app_on(*app.callees.first()?);
         let chain = std::iter::successors(history.app_on(host), callee);
         // The limit ends the walk if applications call each other in a cycle.

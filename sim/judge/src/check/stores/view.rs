@@ -29,7 +29,8 @@ impl<'a> View<'a> {
         View::of(&self.history, self.internals.as_deref())
     }
 
-    /// The run as if it had ended just before `end`.
+    /// The run as if it had ended just before `end`. The history still has its later faults and
+    /// processes, and the internals their later `ready` and `installs`.
     pub fn before(&self, end: Time) -> View<'a> {
         let mut history = end_calls(&self.history, end);
         history.restored.retain(|it| it.entered.iter().any(|(_, at)| *at < end));

@@ -277,8 +277,8 @@ impl<'a> Pass<'a> {
             self.push(operation, position, Slot::Entry);
             self.check_outcome(operation, entry, result);
         } else if let Command::Client(call) = &entry.command
-            // Members compact, and register for discovery, without any client of the history.
             && call.is_mutation()
+            // Members compact, and register for discovery, without any client of the history.
             && !matches!(call, Call::Compact { .. })
             && !is_registration(self.history, call)
         {

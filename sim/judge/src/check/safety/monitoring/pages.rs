@@ -24,6 +24,7 @@ fn is_passing(target: &str, body: &str) -> bool {
     let lists = |check: &str| body.lines().any(|line| line == format!("[+]{check} ok"));
     match path {
         "/health" => body.starts_with(r#"{"health":"true""#),
+        // Each of these checks must be listed as passed exactly if the request does not exclude it.
         "/readyz" if is_verbose => ["data_corruption", "serializable_read"]
             .into_iter()
             .all(|check| lists(check) != settings.contains(&format!("exclude={check}").as_str())),
@@ -35,8 +36,9 @@ fn is_passing(target: &str, body: &str) -> bool {
     }
 }
 
-/// Checks a successful health check: its body must be right, and its member must have had a leader
-/// if the check needs one. `states` is empty if the member's raft states are not known.
+/// Checks a page that was served successfully: its body must be right, and its member must have had
+/// a leader if the page is a health check that needs one. A request without such a page passes.
+/// `states` is empty if the member's raft states are not known.
 pub(super) fn check_health(request: &Operation, states: &[&RaftState], report: &mut Report) {
     let (Call::Http { path }, Some(Body::Page(body))) = (&request.call, request.body()) else {
         return;

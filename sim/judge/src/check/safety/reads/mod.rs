@@ -1,4 +1,4 @@
-//! Local (serializable) reads.
+//! Checks local (serializable) reads.
 //!
 //! A local read may be stale, but must return the state at its header's revision, and that revision
 //! must have been committed before the reply.
@@ -46,7 +46,8 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// Checks that a reply shows the state at its revision, and that this revision was committed.
+/// Checks that a reply shows the state at a committed revision, or that a refusal can be true. Any
+/// other outcome says nothing about the keys, so it passes, although the report counts the read.
 fn check_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
     let wrong = match completion(operation) {
         Completion::Answered(reply) => wrong_reply(operation, reply, timeline, floor),

@@ -98,9 +98,10 @@ fn check_stale(
     );
 }
 
-/// Checks a snapshot that a script has saved. Only its file is known, which may come from any
-/// member or be a copy of a database. So the file must include only what every member had returned
-/// well before the script began.
+/// Checks a snapshot that a script has saved, which here means a user's application such as a
+/// backup script. Only its file is known, which may come from any member or be a copy of a
+/// database. So the file is required to include only the revisions that every member had returned
+/// well before the run's first script began. Nothing is checked if no such start is recorded.
 fn check_stale_file(
     history: &History,
     owners: &Owners<'_>,
@@ -146,6 +147,7 @@ fn check_stale_file(
 }
 
 /// Checks that a snapshot has the keys that its source cluster had at the snapshot's revision.
+/// Nothing is checked or counted unless both are known.
 fn check_content(history: &History, restored: &Restored, source: &Timeline, report: &mut Report) {
     let Some(Imported { revision, .. }) = restored.content else { return };
     // The source's timeline is no reference for imported revisions, whose writes are unknown, nor

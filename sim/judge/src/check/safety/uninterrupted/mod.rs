@@ -6,7 +6,8 @@
 //! end unless a later request explains the change; and membership matches the uninterrupted run
 //! unless a request changed it. In-flight requests may be lost, and the runs may then diverge.
 //!
-//! The comparison uses only the two records, regardless of which checkers the script selects.
+//! The comparison uses only the two records, regardless of which checkers the scenario selects.
+//! A cluster's generation is 0 for the original cluster, and `n` for that of the `n`th restore.
 
 mod keys;
 #[cfg(test)]
@@ -106,7 +107,8 @@ impl<'a> Uninterrupted<'a> {
         None
     }
 
-    /// Finds a key that differs at the end although no later request touched it.
+    /// Finds a key that differs at the end although no later request touched it. The runs are not
+    /// compared if they made different numbers of restores, or the reference has no complete log.
     fn differing_keys(&self, other: &RunRecord, crash: Time) -> Option<Finding> {
         let generation = self.record.history.restored.len();
         if other.history.restored.len() != generation {

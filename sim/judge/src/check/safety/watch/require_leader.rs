@@ -105,8 +105,8 @@ impl<'a> Leaders<'a> {
         }
     }
 
-    /// Checks that a watch with `require-leader` `received` nothing after it had to end. `slow` is
-    /// its exemption if it is read slowly.
+    /// Checks that a watch with `require-leader` got no response after it had to end. `received`
+    /// has its responses, and `slow` is its exemption if it is read slowly.
     pub fn check_kept(
         &self,
         operation: &Operation,

@@ -186,7 +186,7 @@ impl FlagChecker<'_> {
         }
     }
 
-    /// Checks `--max-request-bytes`: no larger write may be acknowledged.
+    /// Checks `--max-request-bytes`: no larger put or writing transaction may be acknowledged.
     fn check_max_request_bytes(&self, operation: &Operation, report: &mut Report) {
         let is_write =
             matches!(operation.call, Call::Put(_) | Call::Txn(_)) && !operation.call.is_read();

@@ -239,7 +239,7 @@ impl<'a> WatchState<'a> {
 
     /// Moves the start of a watch from the current revision back to `revision`, if etcd allows
     /// that. Such a watch is registered before its `created` response is built, so it may get
-    /// events from before that response's revision. It may not get revisions that its member had
+    /// events from before that response's revision. It must not get revisions that its member had
     /// already returned.
     fn move_start_back(&mut self, revision: i64) {
         let is_first = self.watch.start_revision == 0 && self.last_revision.is_none();
@@ -513,13 +513,14 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::Bookmarkable, text);
         }
-        // The notification may have been meant for the stream's older watches (contract-api.md,
-        // section 3.8).
-        let may_be_overtaken = self.watch.stream != 0 && reported <= self.created_revision;
-        if !may_be_overtaken {
+        // All watches of a shared stream get its notifications. One that is no newer than this
+        // watch's creation may have been meant for the older watches (contract-api.md, section
+        // 3.8), and may arrive before the events that this watch has to catch up on.
+        let may_be_for_others = self.watch.stream != 0 && reported <= self.created_revision;
+        if !may_be_for_others {
             self.move_start_back(reported + 1);
         }
-        if reported + 1 < self.start_revision && !may_be_overtaken {
+        if reported + 1 < self.start_revision && !may_be_for_others {
             let text = format!(
                 "a progress notification has revision {reported}, but the watch starts at revision \
                  {}",
@@ -527,8 +528,8 @@ impl<'a> WatchState<'a> {
             );
             self.violate(Rule::Bookmarkable, text);
         }
-        // Only a notification that precedes all events of the watch is treated as overtaking.
-        let may_be_premature = may_be_overtaken && self.last_revision.is_none();
+        // Such a notification counts as having overtaken events only if the watch has got none yet.
+        let may_be_premature = may_be_for_others && self.last_revision.is_none();
         if !self.has_diverged
             && let Some(missing) = self.undelivered_before(reported + 1)
         {
@@ -545,7 +546,8 @@ impl<'a> WatchState<'a> {
             self.violate(Rule::Bookmarkable, text);
         }
         self.progress_revision = self.progress_revision.max(reported);
-        // The member may not have looked at this watch yet, and may still find it compacted.
+        // A premature notification does not advance `next`. The member may not have begun to sync
+        // this watch, and may still rightly cancel it because its start revision is compacted.
         if reported >= self.next && !may_be_premature {
             self.next = reported + 1;
             self.delivered_of_next = 0;

@@ -271,7 +271,9 @@ fn shut_down(
             .and_then(|()| await_starts(runner))
             .and_then(|()| quiesce(runner, policy)),
         Some(Stop::Failed | Stop::Ended | Stop::CutShort(_)) => settle(runner),
-        Some(_) => Ok(()),
+        Some(Stop::Unsupported(_) | Stop::Impossible(_) | Stop::Harness(_) | Stop::App(_)) => {
+            Ok(())
+        }
     };
     // An error while the run settles takes the place of the original reason. A failure does not,
     // because it is recorded as a deviation, and neither does reaching the end of the run.

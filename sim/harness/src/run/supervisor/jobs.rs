@@ -75,7 +75,9 @@ pub fn state(runner: &mut Runner<'_>, member: MemberIndex) -> State {
         Process::Running => State::Active,
         Process::Stopping(_) => State::Deactivating,
         Process::Exited(exit) if runner.history.exits[exit].code != 0 => State::Failed,
-        _ => State::Inactive,
+        Process::Exited(_) | Process::Down | Process::Settled | Process::Interrupted => {
+            State::Inactive
+        }
     }
 }
 

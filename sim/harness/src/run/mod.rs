@@ -62,8 +62,8 @@ pub mod nemesis {
     pub use crate::faults::nemesis::{DrawFault, EVERY, FOR, KINDS, Parts, TARGETS};
 }
 
-/// A run ends after this many failed expectations. Otherwise each round of a long `repeat` could
-/// wait for a timeout.
+/// A run goes on after at most this many failed expectations, and the next one ends it. Otherwise
+/// each round of a long `repeat` could wait for a timeout.
 const UNMET_MAX: usize = 100;
 
 /// The scenario and the seed of a run.
@@ -162,7 +162,8 @@ fn execute(
         let Err(stop) = interpreter.execute(runner, step) else { continue };
         // The interpreter records the start time only of a statement that succeeds.
         runner.execution.statements.push(began);
-        // A retry storm always ends the run, and is not the failure of a statement.
+        // A retry storm, in which an application keeps repeating a call that fails, always ends
+        // the run. It is not the failure of a statement.
         if matches!(stop, Stop::Failed) && !runner.app_calls.has_stormed {
             match attribute_deviation(runner, script, &steps[..executed], step) {
                 StepFailure::Allowed => {
@@ -258,8 +259,9 @@ fn first_skipped<'a>(script: &Script, rest: &[Step<'a>]) -> Option<&'a Statement
     })
 }
 
-/// Lets the operations in flight complete if the world can go on, and returns how the run ended.
-/// `rest` begins with the statement at which the scenario stopped.
+/// Lets the operations in flight complete, unless the run has stopped with an error or at an
+/// unsupported statement. Returns how the run ended. `rest` begins with the statement at which the
+/// scenario stopped.
 fn shut_down(
     runner: &mut Runner<'_>,
     stop: Option<Stop>,

@@ -31,7 +31,8 @@ fn located(statement: &Statement, line: u32, error: &WorldError) -> String {
     }
 }
 
-/// The first statement with a flag or a function that none of the script's servers has.
+/// Describes the first statement that sets a flag which all of the script's servers refuse, or that
+/// asks for a stall which the world refuses.
 fn lacking_in_servers(script: &Script, options: &Options, world: &dyn World) -> Option<String> {
     let servers = servers(script, options);
     script.numbered_statements().find_map(|(line, statement)| {

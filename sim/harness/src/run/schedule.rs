@@ -86,7 +86,7 @@ impl Schedule {
     }
 
     /// Notes that an application has made a call, which may trigger a waiting nemesis. `kind` is
-    /// the call's kind, as `on=` names it.
+    /// the call's kind, as `on=` names it. One call triggers at most one nemesis.
     pub fn called(&mut self, host: MemberIndex, kind: &str, now: Time) {
         for (index, nemesis) in self.nemeses.iter_mut().enumerate() {
             if !nemesis.is_waiting
@@ -107,7 +107,7 @@ impl Schedule {
         }
     }
 
-    /// Adds an entry, unless it is due after the end of the `run`.
+    /// Adds an entry, unless it is due at the end of the `run` or later.
     fn push(&mut self, at: Time, pending: Pending) {
         assert!(self.began <= at, "no fault is due before its `run`");
         if at < self.ends {

@@ -92,7 +92,8 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
             // Let the world report the end of the application's calls and held resources.
             runner.pass(Duration::from_millis(1))?;
         }
-        // This tells an application that the runner has ended from one that a fault took down.
+        // `Settled` records that the runner has ended the application. With `Down`, it would look
+        // as if a fault had.
         if runner.cluster[host].process == Process::Down {
             runner.cluster[host].process = Process::Settled;
         }

@@ -115,7 +115,8 @@ fn apply(runner: &mut Runner<'_>, end: End, what: &Configuration) -> Result<Vec<
             Vec::new()
         }
         (Configuration::NoFlags, End::Member(member)) => {
-            // The choice of the server is kept, because it is not a flag of etcd.
+            // The choice of the server is kept, because it is not a flag of etcd. A restart is not
+            // affected, because it takes its flags from the previous launch and from `new_flags`.
             runner.cluster[member].flags.retain(|(name, _)| name == SERVER);
             Vec::new()
         }

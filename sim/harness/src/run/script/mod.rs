@@ -80,6 +80,8 @@ impl Interpreter {
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
         match &mut statement {
+            // `database=` is accepted only so that older plans still run. Its value `pages` is what
+            // members do anyway, and so needs no remark.
             Statement::Option(options)
                 if options.words("database").iter().any(|kind| kind != "pages") =>
             {
@@ -194,7 +196,8 @@ fn bind(runner: &mut Runner<'_>, name: &str, target: &mut Target) -> Result<(), 
     Ok(())
 }
 
-/// Creates the host of a member. Each flag must have been reduced to one choice.
+/// Creates the host of a member. The flags must have passed [`Runner::draw_flags`], which leaves
+/// each of them one choice.
 fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -> Result<(), Stop> {
     let flags = flags.iter().map(|flag| (flag.name.clone(), flag.choices[0].clone())).collect();
     let member = runner.world.add_member(&MemberName(name.to_owned()))?;
@@ -207,7 +210,7 @@ fn add_member(runner: &mut Runner<'_>, name: &str, flags: &[Flag], role: Role) -
 }
 
 /// Makes members behave as etcd 3.7, the first version with `RangeStream`. Fails if the scenario
-/// asks for an older version.
+/// asks for an older version. As for [`add_member`], each flag must have one choice.
 fn require_range_stream(flags: &mut Vec<Flag>) -> Result<(), Stop> {
     let name = "compat-version";
     match flags.iter().find(|flag| flag.name == name).map(|flag| &*flag.choices[0]) {

@@ -120,6 +120,8 @@ pub fn inspect(runner: &mut Runner<'_>, backup: &str, expect: &[Answer]) -> Resu
             (Answer::Hash(other), Ok(status)) => {
                 runner.backups()?.backup_status(other)?.is_ok_and(|other| other.hash == status.hash)
             }
+            // The parser accepts no other kinds of answer here. So either the tool has failed and a
+            // status was expected, or it has succeeded and a failure was expected.
             _ => false,
         };
         if !holds {

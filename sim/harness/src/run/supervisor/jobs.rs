@@ -185,6 +185,7 @@ fn advance(runner: &mut Runner<'_>, job: &mut Job) -> Result<Progress, Stop> {
             Progress::Failed(TIMED_OUT)
         }
         State::Activating if runs_new_process => Progress::Pending,
+        // In the remaining cases, the job's process has exited, is stopping, or was replaced.
         _ if is_late => Progress::Failed(TIMED_OUT),
         State::Failed => Progress::Failed(FAILED),
         _ => Progress::Failed(CANCELED),

@@ -84,7 +84,8 @@ impl Supervisors {
     }
 }
 
-/// Implements the statement `supervise`.
+/// Implements the statement `supervise`. It replaces the member's earlier supervisor, together with
+/// that supervisor's probes and its count of restarts.
 pub fn supervise(
     runner: &mut Runner<'_>,
     member: MemberIndex,

@@ -18,6 +18,7 @@ const KUBELET_FIRST_DELAY: Duration = Duration::from_secs(1);
 const KUBELET_BACKOFF: Duration = Duration::from_secs(10);
 const KUBELET_BACKOFF_MAX: Duration = Duration::from_secs(300);
 
+/// The program that supervises a member, as `by=` names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Systemd,
@@ -25,6 +26,7 @@ pub enum Kind {
     Docker,
 }
 
+/// The settings of a `supervise` statement, completed with the defaults of its supervisor.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     pub kind: Kind,
@@ -51,6 +53,7 @@ impl Policy {
         let (kind, restart, stop_s) = match word("by") {
             Some("kubelet") => (Kind::Kubelet, "always", 30),
             Some("docker") => (Kind::Docker, "no", 10),
+            // The parser accepts only one other word, which is `systemd`.
             _ => (Kind::Systemd, "no", 90),
         };
         let restart = word("restart").unwrap_or(restart);

@@ -10,9 +10,11 @@ use super::{KUBELET_UNITS, files, kubectl};
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// The list includes `cat`, which the script that stands in for `systemctl` answers by itself.
+/// The hint for a command that is not simulated. It lists `cat` although [`parse`] does not know
+/// that verb: a sidecar's `systemctl` is a shell script, which answers `cat` without the runner.
 const SUPPORTED: &str = "only these commands are simulated: `systemctl start`, `stop`, `restart`, \
      `is-active`, `status`, `enable`, `cat`, `list-units`, `reset-failed` and `daemon-reload`";
+/// The hint for `ssh` and `scp`, which are not simulated either.
 const NO_SSH: &str = "give each host an `app` of its own, and move files with `copy`";
 
 /// systemctl's exit codes for a unit that is not active, and for one that does not exist.
@@ -121,6 +123,7 @@ pub fn run(runner: &mut Runner<'_>, app: MemberIndex, id: CallId, line: &str) ->
             (0, String::new())
         }
         Command::Job(verb) if is_of_etcd => return jobs::begin(runner, member, verb, Some(id)),
+        // Jobs of other units were handled above, and systemd has nothing to reload for a pod.
         _ => (0, String::new()),
     };
     runner.sidecars()?.answer(id, code, &output);

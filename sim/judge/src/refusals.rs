@@ -80,9 +80,9 @@ fn refused<'a>(history: &History, app: &'a App, at: Time) -> impl Iterator<Item 
 }
 
 /// Whether a process coped with a refusal. It did if it later made a successful call to etcd, or
-/// printed an assertion or an acquisition, before it failed. It also did if it only missed a file,
-/// because libraries probe for files that describe the machine. Neither counts if its last output
-/// has an error that the sandbox returns, or names the missing file.
+/// made a `Claim` other than a release, such as an assertion, before it failed. It also did if it
+/// only missed a file, because libraries probe for files that describe the machine. Neither counts
+/// if its last output has an error that the sandbox returns, or names the missing file.
 fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time) -> bool {
     // Lower-case parts of the messages for the errors with which the sandbox refuses a call.
     const ERRORS: [&str; 6] = [

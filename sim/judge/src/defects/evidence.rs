@@ -188,8 +188,9 @@ impl<'a> Case<'a> {
         })
     }
 
-    /// Whether the latest leader has committed two changes of members in its term, and a stall of
-    /// its threads was felt between the last but one of them and the finding.
+    /// Whether the latest leader has committed at least two changes of members in its term, and
+    /// its threads were stalled between the second-to-last change and the finding. The
+    /// after-effects of a stall count as part of it.
     pub fn slow_leader_changed_voters_twice(&self) -> bool {
         let at = self.finding.at;
         let Some(leader) = self.leaderships().iter().rfind(|it| it.from <= at) else {

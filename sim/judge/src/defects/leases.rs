@@ -378,7 +378,8 @@ impl<'a> Case<'a> {
     }
 
     /// Whether a cited response has the TTL that the lessor gives to leases while its member is not
-    /// the leader.
+    /// the leader. The release of the responding member is not checked, because that member may
+    /// have forwarded the request to a leader with the bug.
     pub fn ttl_is_endless(&self) -> bool {
         let mut bodies = self.cited().filter_map(|it| it.body());
         bodies.any(|it| matches!(it, Body::LeaseTimeToLive { ttl_s: TTL_MAX_S.., .. }))

@@ -102,8 +102,9 @@ impl<'a> Case<'a> {
         self.events().any(|it| !seen.insert((it.kv.mod_revision, &it.kv.key)))
     }
 
-    /// Whether a watch from a future revision got a progress notification from before its start, or
-    /// got such an event after a snapshot.
+    /// Whether a watch from a future revision got a response about a revision before its start. A
+    /// progress notification is enough. An event counts only if the watch's member had installed a
+    /// snapshot.
     pub fn future_watch_began_early(&self) -> bool {
         let Some((_, &Watch { start_revision: start, .. })) = self.watch() else { return false };
         let has_early_event = |response: &Watched| {

@@ -53,7 +53,8 @@ impl Disk {
         self.run(|state| state.sync_all())
     }
 
-    /// Creates a directory and its parents as if they had always been there. Not a disk operation.
+    /// Creates a directory and its parents as if they had always been there. It stops without an
+    /// error at a file that is in the way. Not a disk operation.
     pub fn provide_dir(&self, path: &str) {
         lock(&self.state).provide_dir(path);
     }

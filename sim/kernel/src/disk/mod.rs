@@ -7,6 +7,9 @@
 //! A power loss leaves a state that a real disk could leave (see `inode` and `names`), chosen with
 //! the disk's own random stream.
 //!
+//! Each thread issues its operations in a *lane*, which is its own I/O queue. A method that is "not
+//! a disk operation" bypasses the lanes: it takes no simulated time, and is not traced.
+//!
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
 //! completed sync survives every power loss, unless an injected fault breaks this guarantee.
 
@@ -178,7 +181,7 @@ impl Disk {
         self.begin_in(0, now);
     }
 
-    /// Like `begin`, for one lane. A lane is one thread's I/O queue; all lanes share the device.
+    /// Like `begin`, which uses lane 0, but for any lane. All lanes share the device.
     ///
     /// # Panics
     ///

@@ -78,6 +78,8 @@ pub(crate) fn voters(history: &History, internals: &Internals) -> Vec<(Time, Vec
         return voters;
     }
     for state in logs.values().flat_map(Log::changes) {
+        // A change may be written before the previous one is known to be applied. The voters
+        // between the two are then never certain. Dropping them keeps the list in time order.
         voters.retain(|(since, _)| *since < state.at);
         voters.extend([(state.at, Vec::new()), (state.applied_by, state.members.voters())]);
     }

@@ -33,6 +33,8 @@ pub(super) fn check<'a>(
             && operation.invoked <= configuration.at
             && is_only_such_request()
     };
+    // Only the configurations before that removal can justify the error. If there are none, the
+    // log does not show what the member had, and the error is not judged.
     let before_own = configurations().split(is_own_removal).next().unwrap_or_default();
     let Some(last) = before_own.last() else { return };
     if before_own.iter().all(|it| holds_for(&it.members) == Some(false)) {

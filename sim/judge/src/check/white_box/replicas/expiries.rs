@@ -87,7 +87,8 @@ fn is_in_flight(
     // longer than a request may without any fault.
     let invoked = |entry: &&Committed| Some(history.find_operation(entry.op?)?.invoked);
     let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > enabled_at);
-    // A member that was never started delays nothing.
+    // A member's first start has a window from time zero, which never ends if that member is never
+    // started. Such a member delays nothing, so all windows from time zero are ignored.
     let delays = |window: &Window| window.impairs() && window.from > Time::ZERO;
     let is_late = expiry.at > enabled_at.after(health.bounds.request_timeout())
         && !health.during(enabled_at, expiry.at).any(delays);

@@ -26,7 +26,14 @@ impl Code {
             Code::Read => Kind::Read,
             Code::Write => Kind::Write,
             Code::Sync | Code::SyncDir => Kind::Sync,
-            _ => Kind::Metadata,
+            Code::Open
+            | Code::Create
+            | Code::MakeDir
+            | Code::Rename
+            | Code::Remove
+            | Code::RemoveDir
+            | Code::List
+            | Code::SetLen => Kind::Metadata,
         }
     }
 

@@ -1,7 +1,9 @@
 //! Routes TCP traffic through an external network (a *carrier*), such as turmoil's. After a segment
 //! crosses the kernel's link, the caller takes it, sends it over the carrier, and delivers it.
 //!
-//! Only data, FIN and RST use the carrier. Handshakes and window updates do not.
+//! Only bytes, FIN and RST use the carrier. Handshakes and window updates do not. Nor do the typed
+//! messages of `Kernel::send`, which have no encoding. They could overtake carried bytes, so a
+//! connection must not mix the two while a carrier is in use.
 
 use bytes::Bytes;
 
@@ -32,7 +34,8 @@ pub struct Parcel {
 
 /// The calls of a carrier.
 impl<M, T> Kernel<M, T> {
-    /// Routes all connections between different hosts over the external network from now on.
+    /// Routes the connections between different hosts over the external network from now on,
+    /// except those that `Kernel::bypass_carrier` has exempted.
     pub fn use_carrier(&mut self) {
         self.network.parcels.get_or_insert_default();
     }
@@ -73,7 +76,7 @@ impl<M, T> Kernel<M, T> {
             Segment::Bytes(bytes) => Cargo::Bytes(bytes),
             Segment::Fin => Cargo::Fin,
             Segment::Rst => Cargo::Rst,
-            other => return Some(other),
+            Segment::Ack | Segment::WindowUpdate | Segment::Message(..) => return Some(segment),
         };
         parcels.push(Parcel { link, socket, cargo });
         None

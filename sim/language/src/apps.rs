@@ -1,5 +1,6 @@
-//! The parameters and variables of the `app` statement, which declares a user's own program that
-//! runs beside the cluster.
+//! The parameters and placeholders of the `app` statement, which declares a user's own program that
+//! runs beside the cluster. A placeholder is a text such as `${endpoints}` that detsim replaces in
+//! the command line. Error messages call it a variable, but it is not an environment variable.
 
 use super::ast::{Action, Target};
 use super::value::{Parameter, ValueType, parameter, switch};
@@ -37,9 +38,9 @@ pub const PARAMETERS: [Parameter; 9] = [
     ),
 ];
 
-/// The variables that a command can use, besides those of hosts such as `${n1.client}`. The world
-/// replaces `CERTIFICATES`, because only it knows that directory.
-pub const VARIABLES: [&str; 4] = [ENDPOINTS, ADDRESSES, super::flags::OWN_NAME, CERTIFICATES];
+/// The placeholders that a command can use, besides those of hosts such as `${n1.client}`. The
+/// world replaces `CERTIFICATES`, because only it knows that directory.
+pub const PLACEHOLDERS: [&str; 4] = [ENDPOINTS, ADDRESSES, super::flags::OWN_NAME, CERTIFICATES];
 
 /// The client URLs of the members, separated by commas.
 pub const ENDPOINTS: &str = "${endpoints}";
@@ -59,15 +60,15 @@ pub fn replace(text: &str, placeholders: &[(String, String)]) -> String {
 /// A command line, split into its parts.
 #[derive(Debug)]
 pub struct Command {
-    /// The names and values of the variables that precede the program.
+    /// The names and values of the environment variables that precede the program.
     pub environment: Vec<(String, String)>,
     /// The program, and then its arguments. It is never empty.
     pub words: Vec<String>,
 }
 
 /// Splits a command as a POSIX shell does, without any expansion. `None` if a quote is not closed,
-/// or there is no program. Every leading word of the form `NAME=VALUE` sets a variable. Unlike in a
-/// shell, that also holds if the name is quoted or begins with a digit.
+/// or there is no program. Every leading word of the form `NAME=VALUE` sets an environment
+/// variable. Unlike in a shell, that also holds if the name is quoted or begins with a digit.
 pub fn split(command: &str) -> Option<Command> {
     let assignment = |word: &String| {
         let (name, value) = word.split_once('=')?;

@@ -411,14 +411,14 @@ fn check_app(parser: &Parser, settings: &Settings) -> Valid {
         _ => {}
     }
     // Remove the variables that only applications have, and check the rest as in any other text.
-    let known = apps::VARIABLES.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
+    let known = apps::PLACEHOLDERS.into_iter().chain(parser.app_hosts.iter().map(String::as_str));
     let rest = known.fold(command.to_owned(), |text, variable| text.replace(variable, ""));
     check_variables(parser, &rest).map_err(|_| {
         format!(
             "`cmd=` has an unknown variable. It can use {}; ${{NAME.client}}, ${{NAME.host}} and \
              ${{NAME.port}} of a member that is declared above; and ${{NAME.host}} of any \
              application",
-            apps::VARIABLES.join(", ")
+            apps::PLACEHOLDERS.join(", ")
         )
     })
 }

@@ -3,6 +3,9 @@
 //!
 //! A stream's values depend only on the seed, the stream's name and the order of its draws. They
 //! are the same on every platform.
+//!
+//! To *branch* is to reseed some streams in the middle of a run, with [`Streams::branch`]. Runs
+//! that branch with different numbers are the same up to that point, and then diverge.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;

@@ -223,7 +223,8 @@ impl<M, T> Kernel<M, T> {
         }
     }
 
-    /// Replaces a host's disk by an empty one.
+    /// Replaces a host's disk by an empty one. A crash point that was set for the host never fires
+    /// afterwards, because the new disk does not await its operation.
     ///
     /// # Panics
     ///

@@ -303,9 +303,9 @@ pub enum CopySource {
 /// A piece of configuration that an operator installs on a host.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Configuration {
-    /// Flags and variables for the member's later starts.
+    /// Flags and environment variables for the member's later starts.
     Flags(Vec<Flag>),
-    /// Removes the member's flags and variables, except for the choice of its server.
+    /// Removes the member's flags and environment variables, except for the choice of its server.
     NoFlags,
     /// The host's name and addresses.
     Host(Settings),
@@ -366,7 +366,8 @@ pub struct Named {
     pub settings: Settings,
 }
 
-/// An etcd flag with one value, or with several for the seed to choose from.
+/// An etcd flag or an environment variable, with one value or with several for the seed to choose
+/// from. [`crate::flags::is_variable`] tells the two kinds apart by their names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Flag {
     /// Its name, without dashes.

@@ -158,7 +158,8 @@ impl Template {
     }
 
     /// Returns script number `nth` of a series whose scripts cover pairs of alternatives: see
-    /// [`Pairs`]. Script 0 has all optional lines. `size` is an index into [`Template::sizes`].
+    /// [`Pairs`]. Script 0 has all optional lines. `size` is an index into [`Template::sizes`],
+    /// and wraps around if the file has fewer sizes.
     pub fn of_series(&self, series: &Streams, nth: u32, size: usize) -> Script {
         let mut pairs = Pairs::new(series.stream("pairs"));
         let mut random = series.stream("repeats");
@@ -228,6 +229,8 @@ impl Template {
                     let with = |index| fixed.clone().into_iter().chain([(decision, index)]);
                     pending.extend((1..count).map(|index| with(index).collect()));
                 }
+                // All `cluster` lines share `Decision::Size`, but may list different numbers of
+                // sizes. So a fixed index can be out of range.
                 fixed.get(&decision).copied().filter(|index| *index < count).unwrap_or(0)
             })?);
         }

@@ -235,7 +235,7 @@ pub enum DiskFault {
     Bandwidth(u64),
     /// Limits the write requests of syncs, per second.
     Iops(u64),
-    /// Syncs block until `Recover`.
+    /// The device hangs: no operation completes until `Recover`.
     Hang,
     /// The next sync fails with an input/output error.
     SyncError,
@@ -271,7 +271,8 @@ pub enum DiskFault {
     Remember,
     /// Restores the content saved by `Remember`. No process may have the disk open.
     RollBack,
-    /// Ends hangs, added latency, limits, faked syncs, lack of space and the read-only mode.
+    /// Ends hangs, added latency, limits, faked syncs, lack of space and the read-only mode. It
+    /// also disarms a pending `SyncError`, `WriteError` or `ReadError`.
     Recover,
 }
 

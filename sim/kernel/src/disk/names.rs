@@ -53,6 +53,7 @@ struct Change {
 #[derive(Clone, Debug)]
 pub(super) struct Names {
     dirs: BTreeMap<InodeNumber, BTreeMap<String, InodeNumber>>,
+    /// The changes that `prune` has not dropped yet, in the order of their end times.
     changes: Vec<Change>,
 }
 
@@ -264,7 +265,8 @@ impl Names {
     }
 }
 
-/// Points the name of an edit at `target`, or removes the name if `target` is `None`.
+/// Points the name of an edit at `target`, or removes the name if `target` is `None`. Does nothing
+/// if the edit's `dir` is not a directory. `reachable` keeps the directory of every recorded edit.
 fn put(
     dirs: &mut BTreeMap<InodeNumber, BTreeMap<String, InodeNumber>>,
     edit: &Edit,

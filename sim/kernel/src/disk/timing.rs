@@ -1,4 +1,8 @@
-//! Disk latencies and the device queue.
+//! Disk latencies and the device queue, which decides when each operation begins and ends.
+//!
+//! Each thread issues its operations in its own *lane*. An operation gets its end time when it is
+//! issued, which may be long before it runs. If another lane or a fault later changes that time, a
+//! `Shift` moves it. All times are nanoseconds of virtual time.
 
 use super::model::{Allowance, DiskModel, DiskUsage, SyncTime, Throttling, Writeback, time_for};
 use crate::seed::{Draw, Stream};

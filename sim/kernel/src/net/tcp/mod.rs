@@ -572,6 +572,8 @@ impl<M, T> Kernel<M, T> {
                 }
                 return None;
             }
+            // The socket is reset or closed, and the segment needs no answer: it has no data, or
+            // its sender has left the connection too.
             _ => return None,
         };
         Some((process, event))

@@ -55,7 +55,8 @@ impl Watches {
     }
 }
 
-/// Opens a watch as a new client. `timeout` limits the wait for its creation.
+/// Opens a watch as a new client. `timeout` limits the wait for its creation. A name must not be in
+/// use, which `calls` checks when it builds the call.
 pub fn open(
     runner: &mut Runner<'_>,
     via: MemberIndex,

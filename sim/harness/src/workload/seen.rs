@@ -16,6 +16,7 @@ pub struct Seen {
 
 #[derive(Clone, Debug)]
 struct Version {
+    /// The key's modification revision.
     modified: i64,
     value: Blob,
 }
@@ -43,7 +44,8 @@ impl Seen {
         Blob::text(&format!("[{held}{blank}{}]", added.join(" ")))
     }
 
-    /// Processes an operation's outcome.
+    /// Remembers what a successful operation has read or put. Deletions and nested transactions are
+    /// ignored, because the workloads that use this type send none.
     pub fn learn(&mut self, call: &Call, outcome: &Outcome) {
         let Outcome::Ok(reply) = outcome else { return };
         match (call, &reply.body) {

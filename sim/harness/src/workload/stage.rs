@@ -400,6 +400,7 @@ impl Clients for Stage {
         self.schedule(after, Due::Arrive(id));
     }
 
+    /// Has no effect on a watch whose request has not reached the cluster yet.
     fn close(&mut self, slot: usize) {
         if let Some((&op, _)) = self.owners.iter().find(|(_, owner)| **owner == slot)
             && self.open.remove(&op).is_some()

@@ -13,7 +13,7 @@ use crate::disks::{Disk, usual_disks};
 /// The options that describe a cluster. The default is three members in one data centre.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterOptions {
-    /// The name of each zone, and the number of its members.
+    /// The name of each zone, and the number of its members, which must be at least 1.
     pub zones: Vec<(String, usize)>,
     /// Round-trip times, as `ping` shows them.
     pub rtt: Vec<(Distance, Duration)>,

@@ -25,7 +25,9 @@ const CLOSED_LOOP_BYTES: u64 = 200 << 20;
 /// ramp alone.
 const RAMP_FACTOR: f64 = 5.0;
 
-/// The requests per second of a workload. For a ramp, it includes [`RAMP_FACTOR`].
+/// The requests per second of a workload. For a ramp, it includes [`RAMP_FACTOR`]. `settings` lack
+/// the workload's defaults, so any workload without a written `rate=` is estimated as a closed
+/// loop, by default of one client.
 fn rate(settings: &Settings) -> f64 {
     match (settings.ramp("rate"), settings.number("clients")) {
         (Some((from, to)), _) if from != to => RAMP_FACTOR * from.midpoint(to) as f64,
@@ -59,6 +61,7 @@ pub(super) fn seconds(script: &Script) -> f64 {
             Statement::Run(time) | Statement::Wait(time) | Statement::WarmUp(time) => {
                 per_member += time.as_secs_f64() * per_second
             }
+            // The estimate leaves out faults, expectations, and the time that they take.
             _ => {}
         }
     }

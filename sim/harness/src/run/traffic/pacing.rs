@@ -1,7 +1,9 @@
-//! Keeps a measured client on a schedule that does not depend on responses.
+//! Paces the clients of workloads. [`Schedule`] keeps a measured client on a schedule that does not
+//! depend on responses. [`Turns`] counts any client's requests, to show if it falls short of its
+//! rate.
 //!
-//! Most workloads have a fixed number of clients, each with one request in flight. A client that
-//! waits for a response falls behind its schedule. It then sends without pausing until it has
+//! Most workloads have a fixed number of clients, each with one request in flight. A measured one
+//! that waits for a response falls behind its schedule. It then sends without pausing until it has
 //! caught up. As in wrk2, each latency counts from when the request should have been sent.
 
 use std::time::Duration;

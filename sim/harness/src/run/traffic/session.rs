@@ -176,6 +176,7 @@ impl Clients for Session<'_, '_> {
                     Time(at.0.next_multiple_of(interval.as_nanos() as u64))
                 }
             }
+            // The clients are not measured, or are settling and so have no schedule to keep.
             _ => now.after(pause),
         };
         self.wake(slot, at);

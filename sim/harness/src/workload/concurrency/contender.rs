@@ -131,7 +131,8 @@ impl Contender {
             return;
         }
         let call = self.next_call(config, clients.stream(slot));
-        // Seeds rely on the member being drawn before the timeout.
+        // The member is drawn before the timeout. Both come from the slot's random stream, so
+        // another order would change the run that a seed produces.
         let member = choose_member(slot, clients);
         if matches!(call, Call::Watch(_)) {
             self.has_watch = true;
@@ -338,6 +339,7 @@ impl Contender {
                 self.step = if stays { Step::Enter } else { Step::Revoke };
             }
             (Step::Revoke, Some(_)) => self.begin_again(),
+            // The request has failed, or its reply is not of the kind that the step needs.
             _ => return false,
         }
         true

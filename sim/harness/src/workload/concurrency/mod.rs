@@ -24,8 +24,9 @@ pub use self::recipe::Recipe;
 use super::lease::is_renewal_too_late;
 use super::{Clients, Workload, parameter, send, wake_within};
 
-/// The spacing of `first_author` between workloads. Their values stay distinct as long as none of
-/// them has more clients than this.
+/// Each value and lease ID contains the number of its author, which is the contender that made it.
+/// Each workload of one kind (a round) gets this many numbers, so its values differ from those of
+/// the other rounds as long as it has no more clients than this.
 const AUTHORS_PER_ROUND: usize = 10_000;
 
 const CLIENTS: Parameter = parameter("clients", Count, "4", "number of contending clients");

@@ -99,6 +99,7 @@ impl Informer {
         }
         match outcome {
             Outcome::Ok(reply) => {
+                // A reply of another kind is treated like a failed page, which is requested again.
                 let Body::Range(body) = &reply.body else { return AFTER_FAILURE };
                 let revision = match &self.phase {
                     Phase::List(Some(cursor)) => cursor.revision,

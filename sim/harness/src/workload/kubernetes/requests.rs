@@ -73,6 +73,7 @@ pub fn wrote(outcome: &Outcome) -> WriteOutcome {
             };
             WriteOutcome::Conflict { current, revision }
         }
+        // Every conditional write is a transaction, so any other reply says nothing about it.
         _ => WriteOutcome::Lost,
     }
 }

@@ -49,7 +49,8 @@ impl Writer {
 
     /// The next request.
     pub fn call(&mut self, config: &KubernetesConfig, now: Time, stream: &mut Stream) -> Call {
-        // The object is drawn even if it is not used. Seeds rely on this order of the draws.
+        // The object is drawn even if it is not used. Skipping the draw would shift the slot's
+        // later random numbers, and so change the run that a seed produces.
         let resource = config.resource(stream.below(config.resources));
         let number = stream.below(config.objects.max(1));
         let object = Blob::text(&format!("{resource}o{number}"));

@@ -200,6 +200,7 @@ impl Slot {
             Act::Attach(_) | Act::AttachAll(_) if is_lease_not_found(outcome) => {
                 self.lifecycle.steps.clear()
             }
+            // No other outcome changes the lifecycle, which goes on even after a failed step.
             _ => {}
         }
     }

@@ -52,7 +52,8 @@ pub struct Draft<'a> {
 impl Draft<'_> {
     /// Chooses the next operation according to the shares.
     pub fn next(&mut self, shares: &Shares) -> Next {
-        // The shares are consecutive intervals of the numbers below 10,000.
+        // The shares are consecutive intervals of the numbers below 10,000. If they add up to more,
+        // the later ones are cut off, and no ordinary writes remain.
         let drawn = self.stream.below(10_000);
         let compactions_end = shares.invalid + shares.compactions;
         let deletes_end = compactions_end + shares.deletes;

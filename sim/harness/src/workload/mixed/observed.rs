@@ -82,6 +82,7 @@ impl Observed {
                     // The compaction revision must be above the revision that was refused.
                     Call::Range(range) => self.compacted_to(range.revision + 1),
                     Call::Compact { revision, .. } => self.compacted_to(*revision),
+                    // A refused transaction does not say which of its reads was too old.
                     _ => {}
                 }
             }

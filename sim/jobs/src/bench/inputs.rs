@@ -127,7 +127,10 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
     // A write needs a local round trip between the client and its member. If the links between
     // members are local too, forwarding to the leader and replication add up to two more.
-    let local_ns = LOCAL_ROUND_TRIP_NS * if has_links { 1.0 } else { 3.0 };
+    let has_distant_links = script.has(|statement| {
+        matches!(statement, Statement::Do(Action::Link(_, quality)) if quality.has("latency"))
+    });
+    let local_ns = LOCAL_ROUND_TRIP_NS * if has_distant_links { 1.0 } else { 3.0 };
     let mut inputs = disk_inputs(subject, &disk(script));
     inputs.extend([
         Input {

@@ -134,9 +134,9 @@ impl SocketCalls<'_> {
             }
             Some(path) => {
                 let stat = || FileOperation::Stat { path, follows: true };
-                let inode =
-                    self.world.on_disk(self.scheduler, stat)?.status.map(|status| status.inode);
-                self.sockets.all.select(|other| other.inode == inode)
+                let reply = self.world.on_disk(self.scheduler, stat)?;
+                let inode = reply.status.expect("the world has found it").inode;
+                self.sockets.all.select(|other| other.inode == Some(inode))
             }
             None => self
                 .sockets

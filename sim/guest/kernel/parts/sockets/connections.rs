@@ -198,7 +198,9 @@ impl SocketCalls<'_> {
                     self.socket_mut(other).is_ended = true;
                     self.changed(other);
                 }
-                _ => {}
+                // The socket has datagrams, listens, or has lost its peer, so no reader waits for
+                // the end of its stream.
+                Peer::Local(_) | Peer::Listener(_) | Peer::None => {}
             }
         }
         done(self.changed(id))

@@ -43,7 +43,8 @@ constants! { u64, core::convert::identity;
 
 pub const AT_FDCWD: u64 = -100_i64 as u64;
 
-/// The numbers of all system calls of Linux 6.17.
+/// The numbers of the system calls of Linux 6.17, except for `uretprobe`, which only code that the
+/// kernel generates may call.
 pub mod sys {
     use alloc::format;
     use alloc::string::String;
@@ -52,7 +53,7 @@ pub mod sys {
         ($($name:ident = $number:literal)*) => {
             $(pub const $name: u64 = $number;)*
 
-            /// A call's name, as in its manual page; or its number, if it is newer than this table.
+            /// A call's name, as in its manual page; or its number, if it is not in this table.
             pub fn name(number: u64) -> String {
                 let known = match number {
                     $($number => stringify!($name),)*

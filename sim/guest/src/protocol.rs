@@ -57,7 +57,7 @@ pub const NEVER: u64 = u64::MAX;
 pub const AT_END: u64 = u64::MAX;
 
 /// As an error number: symbolic links have led to `Reply::path`, which is in `/dev` or `/proc`.
-/// The guest kernel serves those itself.
+/// The guest kernel serves those itself. Only `Open` and `Stat` get this reply.
 pub const ELSEWHERE: i32 = 1000;
 
 /// A value in a message.
@@ -347,7 +347,7 @@ messages! {
         pub errno: i32,
         /// For `Open`: the file's handle, or 0 if the world holds nothing open.
         pub handle: u32,
-        /// For `Open`, `Stat`, `StatOpen` and `Make`: the file's status.
+        /// For `Open`, `Stat`, `StatOpen`, `Make` and `Truncate`: the file's status.
         pub status: Option<Status>,
         /// For `Open`, `Stat` and `Rename`: the path, without symbolic links.
         pub path: String,

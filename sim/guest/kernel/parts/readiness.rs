@@ -32,7 +32,7 @@ pub struct PollCalls<'a> {
 
 impl PollCalls<'_> {
     /// Serves `epoll_ctl`. An instance cannot watch itself, but unlike Linux, this does not detect
-    /// a longer cycle of instances.
+    /// a longer cycle of instances. `readiness` may recurse without bound on such a cycle.
     pub fn epoll_ctl(
         &mut self,
         epoll: u64,

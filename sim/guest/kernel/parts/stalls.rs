@@ -46,6 +46,7 @@ impl Stalls {
         if let Some(first) = first
             && stalls.functions.is_empty()
         {
+            // A hook follows Go's stack check, which a leaf function does not have.
             let what = "stall in a function that calls no other";
             give_up(what.into(), alloc::vec![first]);
         }
@@ -87,8 +88,8 @@ impl Stalls {
     ) {
         let registers = scheduler.current().frame.general;
         let stack = [registers[RIP] + 1].into_iter().chain(backtrace(&registers).skip(1));
-        // The hit has removed the breakpoint. Without a stall it rests for no time, and so is set
-        // again at the next entry into the kernel.
+        // The hit has removed the breakpoint. `rest` keeps it removed for a multiple of the stall's
+        // length. Without a stall, it is therefore set again at the next entry into the kernel.
         let span =
             if self.draw_stall() { self.stall(scheduler, world, stack.collect()) } else { 0 };
         breakpoints.rest(registers[RIP], scheduler.now(), span);

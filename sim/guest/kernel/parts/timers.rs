@@ -158,6 +158,8 @@ impl Timers {
         Ok(((left + SECOND / 2) / SECOND).max(left.min(1)))
     }
 
+    /// Serves `timer_create`. Every kind of notification other than SIGEV_NONE and SIGEV_THREAD_ID
+    /// counts as SIGEV_SIGNAL. Unlike Linux, this validates neither the clock nor the thread.
     pub fn timer_create(&mut self, process: usize, clock_id: u64, event: u64, to: u64) -> Outcome {
         let id = |number| TimerId::Posix(process, number);
         let free = (0..u32::MAX).find(|number| self.find(id(*number)).is_err()).ok_or(EAGAIN)?;

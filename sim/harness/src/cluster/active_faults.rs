@@ -1,5 +1,5 @@
-//! Tracks the active faults. The next nemesis event in the history reports which faults have begun
-//! or ended.
+//! Tracks the active faults. The history has a nemesis event for each action, such as a kill or a
+//! heal. Each of those events reports which faults have begun or ended since the one before it.
 //!
 //! A fault affects one or more targets, which are members or links. It ends when it has ended for
 //! all its targets. The kinds of faults are defined in the module `faults`.
@@ -303,6 +303,8 @@ impl Tracked {
                 fault: self.fault_on(&self.begun),
                 effect: self.effect.clone(),
             },
+            // A new fault is reported with all targets on which it began, even if it has already
+            // ended for some of them.
             (true, false) => FaultEvent::Begins(self.fault_on(&self.begun)),
             (false, true) => {
                 FaultEvent::Ends { fault: self.id, felt_until, effect: self.effect.clone() }

@@ -65,7 +65,8 @@ impl PathCalls<'_> {
         let from = self.entry_path(from)?;
         let to = self.entry_path(to)?;
         let moved = self.on_disk(|| FileOperation::Rename { from, to, replaces: flags == 0 })?;
-        // Open files and working directories move along.
+        // Open files and working directories move along. If both names are of one file, nothing has
+        // moved: the reply's paths are empty, so the replacement changes nothing.
         let open = self.files.paths_mut().chain(self.descriptions.node_paths_mut());
         for path in open.chain(self.processes.directories_mut()) {
             let rest = path.strip_prefix(&moved.path);
@@ -105,8 +106,9 @@ impl PathCalls<'_> {
         self.apply(operation)
     }
 
-    /// Serves `utimensat`, `utimes` and `utime`. The times of the last have only seconds, and so
-    /// no `format`. `address` points to the two times, and null means now.
+    /// Serves `utimensat`, `utimes` and `utime`. `address` points to the times of access and of
+    /// modification, and null means now. `format` is `None` for `utime`, whose times are whole
+    /// seconds. Unlike Linux, this does not reject a fraction that is out of range.
     pub fn set_times(
         &mut self,
         at: At,
@@ -121,7 +123,8 @@ impl PathCalls<'_> {
             (_, None) => user::read::<[u64; 2]>(address).map(|seconds| [seconds, 0]),
             _ => user::read(address),
         };
-        // Unlike a timeout, the time of a file may be negative.
+        // `TimeFormat::decode` does not fit here, because the time of a file may be negative.
+        // `unit` is the number of nanoseconds in one unit of the fraction.
         let unit = format.unwrap_or(TimeFormat::Timespec) as u64;
         let [accessed, modified] = times.map(|[seconds, part]| match part {
             UTIME_NOW => Some(self.scheduler.clock().wall()),

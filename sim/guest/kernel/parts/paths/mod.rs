@@ -71,7 +71,8 @@ impl PathCalls<'_> {
     fn locate(&mut self, (directory, name): At, flags: u64) -> Outcome<(String, Option<Special>)> {
         let name =
             if name == 0 && flags & AT_EMPTY_PATH != 0 { String::new() } else { read_path(name)? };
-        // On a retry, the world may have followed symbolic links into `/dev` or `/proc`.
+        // On a retry, the world may have followed symbolic links into `/dev` or `/proc`. It reports
+        // that only for `Open` and `Stat`, so a call with two paths never finds one here.
         let path = match self.scheduler.call().path.clone() {
             Some(path) => path,
             None if name.is_empty() && flags & AT_EMPTY_PATH == 0 => return Err(ENOENT.into()),
@@ -93,7 +94,8 @@ impl PathCalls<'_> {
     fn status_of_special(&self, path: &str, special: &Special) -> Status {
         let user = self.program.user;
         let hash = path.bytes().map(u64::from).fold(0, crate::random::mix);
-        // The shift leaves 40 bits, so that the number stays within its kind.
+        // The inode number is derived from the path. The shift leaves 40 bits of the hash, so that
+        // the number stays in the range that `status` reserves for these files.
         let inode = status::SPECIAL_INODES | hash >> 24;
         match special {
             Special::Open(id) => self.files.known_status(self.descriptions, *id, user),
@@ -129,7 +131,8 @@ impl PathCalls<'_> {
         match self.on_disk(|| operation) {
             Ok(reply) => Ok(Found { path: known.path, ..Found::of(reply) }),
             Err(Stop::Blocked) => Err(Stop::Blocked),
-            // The open directory was removed.
+            // An open descriptor has a status even if the lookup fails, for example because its
+            // directory was removed. The status from the time of `open` is reported then.
             Err(_) => Ok(known),
         }
     }

@@ -71,13 +71,17 @@ impl PathCalls<'_> {
             Special::Open(id) => match self.descriptions[id].object {
                 Object::Device(device) => self.descriptions.add(Object::Device(device), flags),
                 Object::Pipe(inode) => return Ok(Some(Opened::Pipe { inode })),
+                // A writable file without a handle exists only in this guest, as a memfd does. The
+                // new description shares its inode.
                 Object::File if self.files.handle(id).is_none() && !status.is_read_only => {
                     self.add_file(Reply { path, ..Reply::default() }, status, flags)
                 }
                 Object::File | Object::Node(_) => return Ok(None),
+                // As on Linux, a socket or an object without a path cannot be opened again.
                 _ => return Err(ENXIO.into()),
             },
             Special::Link(_) => return Err(ELOOP.into()),
+            // The remaining files are read-only.
             _ if flags & O_ACCMODE != 0 => return Err(EACCES.into()),
             Special::Text(text) => {
                 let id = self.descriptions.add(Object::File, flags);

@@ -280,6 +280,7 @@ impl PathCalls<'_> {
             ["task"] => {
                 Special::Directory(threads.iter().map(|thread| thread.id.to_string()).collect())
             }
+            // A thread's directory shows the files of its process, and nothing of the thread's own.
             ["task", id, rest @ ..] if threads.iter().any(|thread| id.parse() == Ok(thread.id)) => {
                 self.of_process(index, rest)?
             }

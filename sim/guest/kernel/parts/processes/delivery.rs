@@ -180,6 +180,7 @@ impl SignalCalls<'_> {
         let mut threads = self.scheduler.threads().iter();
         let is_unblocked =
             threads.any(|thread| is_receiver(thread) && !thread.signals.blocks(number));
+        // Without a handler, no thread has to run, so the signal takes effect at once.
         if is_unblocked && !self.processes[process].signals.has_handler(number) {
             return self.act_without_handler(process, number);
         }
@@ -202,6 +203,7 @@ impl SignalCalls<'_> {
         }
     }
 
+    /// Ignores a signal if the process has asked for that, and otherwise takes its default action.
     fn act_without_handler(&mut self, process: usize, number: u64) -> Result<(), Exit> {
         match number {
             _ if self.processes[process].signals.ignores(number) => Ok(()),
@@ -258,6 +260,8 @@ impl SignalCalls<'_> {
         Ok(())
     }
 
+    /// Stores a child's change of state for `wait4` and `waitid`, and sends its parent SIGCHLD. The
+    /// imaginary init is not in the table of processes, and is told nothing.
     fn tell_parent(&mut self, index: usize, change: Change) -> Result<(), Exit> {
         let Some(parent) = self.processes.index_of(self.processes[index].parent) else {
             return Ok(());
@@ -267,6 +271,7 @@ impl SignalCalls<'_> {
         let child = &mut self.processes[index];
         child.change = Some(change);
         if child.is_zombie && !waits {
+            // The parent has declined to wait for its children, so init reaps this one.
             child.parent = INIT;
         }
         if child.is_zombie || hears_of_stops {

@@ -251,7 +251,8 @@ impl Processes {
         self.index_of(id).is_some_and(|index| self.all[index].holds_parent)
     }
 
-    /// The signals that wait for a process or any of its threads.
+    /// The signals that wait for a process or any of its threads. The index may be that of no
+    /// process, because an inherited signalfd can outlive the process that has created it.
     pub fn pending_signals(&self, scheduler: &Scheduler, index: usize) -> u64 {
         let own = self.all.get(index).map_or(0, |process| process.signals.pending.as_set());
         scheduler.threads_of(index).fold(own, |set, thread| set | thread.signals.pending.as_set())
@@ -386,6 +387,8 @@ impl Processes {
         Ok(0)
     }
 
+    /// Serves `setpgid`. Unlike Linux, it also moves a session's leader, and a child that is in
+    /// another session.
     pub fn setpgid(&mut self, id: u64, group: u32) -> Outcome {
         let index = self.find(id)?;
         let target = &self.all[index];

@@ -72,7 +72,8 @@ pub struct SocketCalls<'a> {
     pub is_go: bool,
 }
 
-/// The remains of a closed socket. The caller releases the references before `unregister`.
+/// What is left to clean up after a socket is closed. The caller must release the references, and
+/// then pass this to `SocketCalls::unregister`.
 #[must_use]
 pub struct Closed {
     /// The references to descriptions that its unread messages and its backlog have held.

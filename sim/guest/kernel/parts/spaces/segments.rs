@@ -211,7 +211,7 @@ impl SegmentCalls<'_> {
                 segment.require_access(self.user, R_OK)?;
                 segment.write_status(self.user, status);
             }
-            // These commands are as harmless as `mlock`.
+            // These commands only control swapping, so they are ignored, as `mlock` is.
             SHM_LOCK | SHM_UNLOCK => {}
             _ => return Err(EINVAL.into()),
         }

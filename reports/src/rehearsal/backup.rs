@@ -56,7 +56,8 @@ impl Content {
     pub fn of(imported: &Imported, size_bytes: u64) -> Content {
         let mut live: BTreeMap<&[u8], usize> = BTreeMap::new();
         // A restore with `--bump-revision` leaves a row that has no key.
-        for change in imported.changes.iter().filter(|change| !change.kv.key.is_empty()) {
+        let changes = imported.changes.iter().filter(|change| !change.kv.key.is_empty());
+        for change in changes.clone() {
             let key = &*change.kv.key.0;
             if change.is_delete {
                 live.remove(key);
@@ -77,7 +78,7 @@ impl Content {
             size_bytes,
             revision: imported.revision,
             live_keys: live.len() as u64,
-            changes: imported.changes.len() as u64,
+            changes: changes.count() as u64,
             leases: imported.leases.len() as u64,
             version: imported.cluster_version.clone(),
             prefixes: largest
@@ -159,6 +160,7 @@ mod tests {
         let changes = changes.map(change).to_vec().into();
         let content = Content::of(&Imported { changes, ..Imported::default() }, 0);
         assert_eq!(content.live_keys, 3);
+        assert_eq!(content.changes, 6, "the row without a key is no change");
         let rows =
             content.prefixes.iter().map(|(name, sums)| (&**name, sums.keys, sums.value_bytes));
         assert_eq!(Vec::from_iter(rows), [("/r/pods/", 2, 6), ("", 1, 2)]);

@@ -230,8 +230,8 @@ fn describe_difference(change: &Change) -> &'static str {
     match change.difference {
         Difference::TooFewSamples => "too few runs",
         Difference::NotShown => "no difference shown",
-        _ if change.is_worse() => "worse",
-        _ => "better",
+        Difference::Lower | Difference::Higher if change.is_worse() => "worse",
+        Difference::Lower | Difference::Higher => "better",
     }
 }
 

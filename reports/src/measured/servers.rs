@@ -161,7 +161,7 @@ impl Load {
         match difference {
             Difference::TooFewSamples => "?".to_owned(),
             Difference::NotShown => "~".to_owned(),
-            _ => format!(
+            Difference::Lower | Difference::Higher => format!(
                 "× {:.2}",
                 self.estimate(server, metric).median / self.estimate(0, metric).median
             ),

@@ -118,7 +118,8 @@ pub struct Report {
     /// The measurements of each setting, at the same index as in `settings`. Their `requests` come
     /// only from the runs without faults.
     pub subjects: Vec<Subject>,
-    /// The faults injected. Settings are ranked by the first.
+    /// The faults injected. Settings are ranked by the write outage after the first, which
+    /// therefore must not be a [`FaultKind::Absence`].
     pub faults: Vec<Fault>,
     /// A setting is stable if it has less than one spurious election in this time. With `None`, the
     /// report gives no advice.

@@ -50,6 +50,7 @@ impl Label {
             (FailureStatus::Back, _) | (_, Some(Lapse::Returned)) => Label::Recurring,
             (_, Some(Lapse::Further(_) | Lapse::Worse(..))) => Label::Worse,
             (FailureStatus::New, _) => Label::New,
+            // Tonight's other failures were also seen earlier, whether often or rarely.
             _ => Label::Ongoing,
         }
     }

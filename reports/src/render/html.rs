@@ -6,6 +6,7 @@
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 use serde::Serialize;
 
+/// The content security policy. It allows inline styles, scripts and images, and loads nothing.
 const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 'unsafe-inline'; \
                       img-src data:; base-uri 'none'; form-action 'none'";
 
@@ -87,7 +88,8 @@ pub fn measurements(measurements: &[(&str, String)]) -> Markup {
     html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
 }
 
-/// Renders a sentence, with the parts between backticks as code.
+/// Renders a sentence, with the parts between backticks as code. An unmatched backtick makes the
+/// rest of the sentence code.
 pub fn prose(text: &str) -> Markup {
     html! { @for (index, part) in text.split('`').enumerate() {
         @if index % 2 == 1 { code { (part) } } @else { (part) }

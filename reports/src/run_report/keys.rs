@@ -138,6 +138,8 @@ fn log_entries(run: &RunRecord) -> Entries {
         let Some(revision) = revisions.get(&at) else { continue };
         let before = revisions.range((committed.cluster, 0)..at).next_back();
         // A new cluster is at revision 1. An entry that did not raise the revision wrote no key.
+        // A restored cluster begins at its backup's revision, which is not known here. Its first
+        // applied entry is therefore taken for the origin of that revision.
         if before.map_or(1, |(_, before)| *before) >= *revision {
             continue;
         }

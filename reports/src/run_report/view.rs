@@ -20,10 +20,10 @@ use detsim_record::{
 
 /// Maximum number of filterable keys per operation.
 const KEYS_PER_OPERATION_MAX: usize = 32;
-/// The maximum total length of the descriptions of requests and responses, which keeps the report
-/// small enough to share. The more operations there are, the more each is truncated. Operations
-/// that a finding cites are never truncated.
-const TEXT_CHARS_MAX: usize = 2_000_000;
+/// The number of characters that the descriptions of requests and responses divide equally among
+/// them, which keeps the report small enough to share. The total can be higher: each description
+/// may use [`DESCRIPTION_CHARS_MIN`], and operations that a finding cites are never truncated.
+const TEXT_CHARS_BUDGET: usize = 2_000_000;
 /// The limits of one description's share of that total. A shorter one would say too little.
 const DESCRIPTION_CHARS_MIN: usize = 40;
 const DESCRIPTION_CHARS_MAX: usize = 400;
@@ -254,7 +254,7 @@ fn operations(
 ) -> Operations {
     let mut columns = Operations { lane: lanes.by_operation.clone(), ..Operations::default() };
     // Each operation has two descriptions.
-    let capacity = (TEXT_CHARS_MAX / 2 / run.history.operations.len().max(1))
+    let capacity = (TEXT_CHARS_BUDGET / 2 / run.history.operations.len().max(1))
         .clamp(DESCRIPTION_CHARS_MIN, DESCRIPTION_CHARS_MAX);
     for operation in &run.history.operations {
         let (outcome, term) = match &operation.outcome {

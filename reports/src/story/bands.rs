@@ -98,6 +98,7 @@ impl BandsBuilder<'_> {
             }
             FaultEvent::Narrows(rest) => self.narrow(position, rest),
             FaultEvent::Ends { fault, effect, .. } => {
+                // If the history lacks the fault's beginning, there is no band to end.
                 let Some((index, _)) = self.active.remove(fault) else { return };
                 self.bands[index].end(event);
                 self.bands[index].effect.clone_from(effect);
@@ -123,6 +124,8 @@ impl BandsBuilder<'_> {
                     ..self.fault_band(position, fault)
                 });
             }
+            // The other events concern a process or its data, and name no fault. Those that are
+            // drawn as bands are found by `add_downtime` and `disturbed_disk`.
             _ => {}
         }
     }
@@ -215,6 +218,7 @@ impl Band {
 }
 
 /// The member whose data an event may change, for the events that have no `Fault` of their own.
+/// A wiped, restored or copied disk is left out, because the timeline has a separate mark for it.
 fn disturbed_disk(fault_event: &FaultEvent) -> Option<MemberIndex> {
     use FaultEvent::{Elsewhere, Forced, PowerLost, ToolKilled};
     match fault_event {

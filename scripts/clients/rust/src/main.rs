@@ -187,9 +187,10 @@ async fn locks(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let short = client.lease_grant(2, None).await?.id();
     client.unlock(lock.key()).await?;
     // Nobody unlocks this time, so the next call acquires the lock when the short lease expires.
-    client.lock("jobs", Some(LockOptions::new().with_lease(short))).await?;
-    let second = client.lock("jobs", None).await?;
-    judge.expect("a lock whose holder is gone", second.key().starts_with(b"jobs/"), true);
+    let held = client.lock("jobs", Some(LockOptions::new().with_lease(short))).await?;
+    client.lock("jobs", None).await?;
+    // If the first holder's key still exists, the server has granted the lock twice.
+    judge.expect("a lock whose holder is gone", client.get(held.key(), None).await?.count(), 0);
 
     let lease = client.lease_grant(60, None).await?.id();
     let elected = client.campaign("boss", "one", lease).await?;

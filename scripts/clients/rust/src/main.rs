@@ -112,7 +112,7 @@ async fn keys(judge: &mut Judge, client: &mut Client) -> Result<()> {
     let (code, _) = status_of(large);
     judge.expect("an answer of 5 MiB is too much for the library", &*code, "OutOfRange");
     let large = client.get("large/1", None).await?;
-    judge.expect("a value of 1 MiB", large.kvs()[0].value().len(), 1 << 20);
+    judge.expect("a value of 1 MiB", large.kvs().first().map(|kv| kv.value().len()), Some(1 << 20));
     Ok(())
 }
 
@@ -220,7 +220,7 @@ async fn restart(judge: &mut Judge, client: &mut Client, process_file: &str) -> 
         sleep(Duration::from_millis(100)).await;
     }
     let found = client.get("r", None).await?;
-    judge.expect("a get afterwards", found.kvs()[0].value(), b"kept");
+    judge.expect("a get afterwards", found.kvs().first().map(|kv| kv.value()), Some(&b"kept"[..]));
     Ok(())
 }
 

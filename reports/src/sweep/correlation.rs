@@ -109,12 +109,15 @@ fn correlations(FeatureCounts { passed, failed }: &FeatureCounts) -> Vec<Correla
 }
 
 /// The negative log of the probability that this many failing runs have a feature, given its rate
-/// in passing runs (Chernoff bound); 0 if the feature is no more common in failing runs.
+/// in passing runs (Chernoff bound); 0 if the feature is no more common in failing runs. The rate
+/// in passing runs is taken as exact, which overstates the evidence if few runs passed.
 fn evidence(feature: &CorrelatedFeature<'_>, failed_runs: u64, passed_runs: u64) -> f64 {
     let share = feature.failed as f64 / failed_runs as f64;
     // Laplace smoothing: a feature never seen in passing runs still gets a nonzero rate.
     let usual = (feature.passed + 1) as f64 / (passed_runs + 2) as f64;
-    if share <= usual {
+    // The smoothed rate is below 1 even if every passing run has the feature, and is 1/2 if no run
+    // passed. The observed rates are therefore compared too, cross-multiplied to avoid dividing.
+    if share <= usual || feature.failed * passed_runs <= feature.passed * failed_runs {
         return 0.0;
     }
     // The two terms of the Kullback-Leibler divergence between the shares.
@@ -211,6 +214,14 @@ mod tests {
         let mut runs = runs(|_| Vec::new());
         runs[1].summary.verdict = detsim_record::Verdict::Skipped;
         assert_eq!(counts(runs).passed.runs, 89);
+    }
+
+    #[test]
+    fn a_feature_of_all_runs_is_no_evidence_even_if_few_of_them_pass() {
+        for passed in [0, 2] {
+            let feature = CorrelatedFeature { name: "3 members", failed: 100, passed };
+            assert!(evidence(&feature, 100, passed) <= 0.0, "{passed} passed");
+        }
     }
 
     #[test]

@@ -95,13 +95,20 @@ pub fn of_run(script: &str, run: &RunRecord) -> String {
     text
 }
 
-/// Replaces the header lines in a script's first comment block, and removes the end marker.
+/// Removes a script's header lines and its end marker, and adds `comments` after its opening
+/// comment lines.
 fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
-    let mut lines = script.split_inclusive('\n').peekable();
-    let story = std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#')));
-    let mut text: String = story.filter(|line| !is_header_line(line[1..].trim_start())).collect();
+    // An old header line may follow a blank line, because `Script::story` reads all comments before
+    // the first statement. After that statement, such a line has no effect.
+    let is_kept = |line: &&str| {
+        let comment = line.trim().strip_prefix('#');
+        line.trim() != END && !comment.map(str::trim).is_some_and(is_header_line)
+    };
+    let mut lines = script.split_inclusive('\n').filter(is_kept).peekable();
+    let mut text: String =
+        std::iter::from_fn(|| lines.next_if(|line| line.starts_with('#'))).collect();
     text.extend(comments.map(|comment| format!("# {comment}\n")));
-    text.extend(lines.filter(|line| line.trim() != END));
+    text.extend(lines);
     text
 }
 
@@ -253,6 +260,12 @@ mod tests {
         let plain = write(PLAN, None);
         assert_eq!((&*plain, read_text(&plain)), ("# A story.\n\nseed 1\n", Ok(None)));
         assert_eq!(write(&plain, Some(&environment)), PLAN);
+    }
+
+    #[test]
+    fn an_old_header_is_removed_even_after_a_blank_line() {
+        let script = "# A story.\n\n# World: sandbox\n# Server: etcd 3.6\nseed 1\n";
+        assert_eq!(write(script, None), "# A story.\n\nseed 1\n");
     }
 
     #[test]

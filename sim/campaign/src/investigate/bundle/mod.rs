@@ -104,10 +104,8 @@ fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Arc
         // Only the files that the run has read have a checksum. It is computed again, so that it
         // matches the bytes in the bundle.
         if input.sha256.is_some() {
-            input.sha256 = match choice.inputs.open(&name) {
-                Some((path, _)) => Some(pack(&path)?),
-                None => None,
-            };
+            let (path, _) = choice.inputs.open(&name).expect("an input with a checksum has a path");
+            input.sha256 = Some(pack(&path)?);
         }
         manifest.inputs.push(Entry { name, input });
     }

@@ -157,6 +157,7 @@ pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
                     let text = format!("the disk of {copy} is copied from {original}");
                     events.push(Event::instant(event.at.0, Topic::Disk, text, vec![*to, *from]));
                 }
+                // `faults` describes faults, exits and restarts, from their bands.
                 _ => {}
             }
         }

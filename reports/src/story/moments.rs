@@ -1,5 +1,5 @@
-//! Lists every client, fault and member event of a run as a line with its time. `replay --diff`
-//! compares these lines.
+//! Lists a run's requests, replies, nemesis events and role changes, each as a line with its time.
+//! `replay --diff` compares these lines. The messages of watches are not among them.
 
 use super::{MemberTimelines, member_name};
 use detsim_record::names::Names;

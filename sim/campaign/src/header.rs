@@ -139,7 +139,7 @@ fn header_lines(environment: &Environment) -> Vec<String> {
 }
 
 /// Parses the world and the servers from the lines of a script's first comment block. `None` if
-/// they name no world.
+/// they name no world. If several lines name a world, only the first is read.
 ///
 /// # Errors
 ///

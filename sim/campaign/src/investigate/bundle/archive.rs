@@ -147,7 +147,8 @@ pub fn damaged(why: impl std::fmt::Display) -> String {
 }
 
 /// The plain files of a compressed tar archive, by name. Directories are skipped, and any other
-/// kind of entry is an error.
+/// kind of entry is an error. Of several entries with one name, the last is kept, so that the
+/// result matches what `tar -x` shows to a user who inspects the bundle.
 fn read_entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
     let mut entries = BTreeMap::new();

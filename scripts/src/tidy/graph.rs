@@ -160,8 +160,7 @@ pub fn reachable<'a>(start: &'a str, edges: &[(&'a str, &'a str)]) -> BTreeSet<&
     let mut pending = vec![start];
     while let Some(node) = pending.pop() {
         for &(from, to) in edges {
-            if from == node && !reached.contains(to) {
-                reached.insert(to);
+            if from == node && reached.insert(to) {
                 pending.push(to);
             }
         }

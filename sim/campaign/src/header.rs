@@ -99,7 +99,7 @@ pub fn of_run(script: &str, run: &RunRecord) -> String {
 /// comment lines.
 fn with_comments(script: &str, comments: impl Iterator<Item = String>) -> String {
     // An old header line may follow a blank line, because `Script::story` reads all comments before
-    // the first statement. After that statement, such a line has no effect.
+    // the first statement. A later line of that form has no effect, and is removed too.
     let is_kept = |line: &&str| {
         let comment = line.trim().strip_prefix('#');
         line.trim() != END && !comment.map(str::trim).is_some_and(is_header_line)

@@ -9,7 +9,7 @@ use detsim_record::{Body, MemberEntry, MemberIndex, Outcome, PerMember};
 use detsim_world::World;
 
 use super::Cluster;
-use super::launch::{advertised, expand};
+use super::launch::{advertised_peer_urls, expand};
 use super::member::{Member, Restart, Role};
 use crate::stop::Stop;
 
@@ -27,7 +27,7 @@ impl Cluster {
     pub fn urls(&self, world: &dyn World, member: MemberIndex, given: Option<&str>) -> Vec<String> {
         let text = match given {
             Some(text) => expand(world, &self.members, text),
-            None => advertised(world, &self.members, member),
+            None => advertised_peer_urls(world, &self.members, member),
         };
         text.split(',').map(str::to_owned).collect()
     }

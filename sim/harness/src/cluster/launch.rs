@@ -37,7 +37,7 @@ fn default_flags(world: &dyn World, members: &[Member], index: MemberIndex) -> F
         let is_peer = peer.is_in_configuration()
             && peer.next_generation() == members[index].next_generation();
         if other == index || is_peer {
-            initial.push(listed(world, members, other));
+            initial.push(initial_cluster_part(world, members, other));
         }
     }
     let flags = [
@@ -135,8 +135,8 @@ fn program(world: &dyn World, members: &[Member], name: &str, settings: &Setting
 }
 
 /// A member's entries in `initial-cluster`, one for each of its peer URLs.
-pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
-    let urls = advertised(world, members, member);
+pub fn initial_cluster_part(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+    let urls = advertised_peer_urls(world, members, member);
     let given_name =
         if members[member].has_exact_flags { members[member].setting("name") } else { None };
     let name = expand_for(world, members, member, given_name.as_deref().unwrap_or(OWN_NAME));
@@ -145,7 +145,7 @@ pub fn listed(world: &dyn World, members: &[Member], member: MemberIndex) -> Str
 }
 
 /// The peer URLs that a member advertises, separated by commas.
-pub fn advertised(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
+pub fn advertised_peer_urls(world: &dyn World, members: &[Member], member: MemberIndex) -> String {
     match members[member].setting("initial-advertise-peer-urls") {
         Some(urls) => expand_for(world, members, member, &urls),
         None => world.peer_url(member),

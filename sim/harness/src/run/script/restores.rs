@@ -13,7 +13,7 @@ use detsim_world::{Exit, Restore};
 use super::offline::{first_mismatch, idle_hosts};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::generations::Snapshot;
-use crate::cluster::launch::{listed, set_flag};
+use crate::cluster::launch::{initial_cluster_part, set_flag};
 use crate::run::runner::{Runner, ToolExit};
 use crate::stop::Stop;
 
@@ -133,7 +133,9 @@ fn arguments(
         .filter(|(name, _)| SHARED_FLAGS.contains(&name.as_str()))
         .cloned()
         .collect();
-    let peers = all.iter().map(|&member| listed(runner.world, &runner.cluster.members, member));
+    let peers = all
+        .iter()
+        .map(|&member| initial_cluster_part(runner.world, &runner.cluster.members, member));
     set_flag(&mut flags, "initial-cluster", Vec::from_iter(peers).join(","));
     for (name, value) in &restore.settings.0 {
         let name = match name.as_str() {

@@ -65,16 +65,19 @@ fn overlay(flags: &mut Flags, given: Flags) {
     }
 }
 
-/// The flags of a statement, with placeholders replaced for one member. The runner must have chosen
-/// a single value for each.
+/// The flags of a statement, with placeholders replaced for one member. Panics unless each flag has
+/// a single value, as it does after `Runner::draw_flags`.
 pub fn expand_flags(
     world: &dyn World,
     members: &[Member],
     index: MemberIndex,
     flags: &[Flag],
 ) -> Flags {
-    let value = |flag: &Flag| expand_for(world, members, index, &flag.choices.concat());
-    flags.iter().map(|flag| (flag.name.clone(), value(flag))).collect()
+    let expanded = flags.iter().map(|Flag { name, choices }| {
+        let [value] = choices.as_slice() else { unreachable!("`{name}` must have one value") };
+        (name.clone(), expand_for(world, members, index, value))
+    });
+    expanded.collect()
 }
 
 /// Like [`expand`], and replaces `${name}` with a member's name.

@@ -130,7 +130,8 @@ pub fn damage_files(
             disk.data = Data::Damaged(Damage::Files, now);
         }
         // A starting member cannot be relied on to notice lost files, a torn tail or a rollback.
-        _ => disk.lose_data(),
+        DiskFault::Lose(_) | TearLogTail | DiskFault::RollBack => disk.lose_data(),
+        _ => unreachable!("the module `disk` handles the other faults"),
     }
     control.cluster.faults.begin(active, target, before);
     Ok(true)

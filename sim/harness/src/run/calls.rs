@@ -32,10 +32,10 @@ pub fn lookup(request: &Request) -> Option<Call> {
     }
 }
 
-/// Builds a request's call from the reply to its lookup. The target of a `move-leader` must be
-/// resolved to a name already. Fails if the request names an unknown member, reuses the name of an
-/// open watch, or needs an election that was not won. Panics on `watch-cancel` and `watch-events`,
-/// which are not calls.
+/// Builds a request's call. `looked_up` must be the reply to the request's [`lookup`], if it has
+/// one. The target of a `move-leader` must be resolved to a name already. Fails if the request
+/// names an unknown member, reuses the name of an open watch, or needs an election that was not
+/// won. Panics on `watch-cancel` and `watch-events`, which are not calls.
 pub fn call_with_lookup(
     runner: &mut Runner<'_>,
     request: &Request,
@@ -45,7 +45,7 @@ pub fn call_with_lookup(
         Request::Compact { revision, physical } => {
             let revision = match revision {
                 Some(given) => resolve_revision(runner, given),
-                None => looked_up.map_or(0, |reply| reply.header.revision),
+                None => looked_up.expect("the latest revision was looked up").header.revision,
             };
             Call::Compact { revision, physical: *physical }
         }

@@ -122,6 +122,7 @@ impl Control<'_> {
                 false
             }
             (None, Some(database)) => self.follow_restore(member, found.cluster, database),
+            // The directory is known to be of the member's cluster, or is new and was not restored.
             _ => false,
         };
         let host = &mut self.cluster[member];

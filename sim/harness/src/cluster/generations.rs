@@ -58,7 +58,8 @@ pub(super) struct Origin {
     cluster: Option<u64>,
 }
 
-/// The names and URLs in a value of `--initial-cluster`. etcd ignores their order.
+/// The names and URLs in a value of `--initial-cluster`. etcd ignores their order. An entry
+/// without `=` names no member and is skipped, since it is for etcd to reject a malformed flag.
 fn initial_cluster_entries(listed: &str) -> BTreeSet<(String, String)> {
     let pairs = listed.split(',').filter_map(|entry| entry.split_once('='));
     pairs.map(|(name, url)| (name.to_owned(), url.trim().to_owned())).collect()

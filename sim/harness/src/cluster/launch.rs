@@ -1,4 +1,8 @@
-//! Builds the command line of a member or an application, and expands variables like `${n1.peer}`.
+//! Builds the command line of a member or an application, and replaces placeholders such as
+//! `${n1.peer}`.
+//!
+//! A member's `Flags` hold both its command-line flags, such as `name`, and its environment
+//! variables, such as `ETCD_NAME`. Those two configure the same setting.
 
 use detsim_language::apps::{self, ADDRESSES, ENDPOINTS};
 use detsim_language::ast::Flag;
@@ -52,9 +56,11 @@ fn default_flags(world: &dyn World, members: &[Member], index: MemberIndex) -> F
     flags.map(|(name, value)| (name.to_owned(), value)).into()
 }
 
-/// Sets flags and variables. Each replaces both the flag and the variable for its setting. An entry
-/// with the same name keeps its position.
+/// Applies the `given` flags and environment variables on top of `flags`. Setting the flag `name`
+/// removes an earlier `ETCD_NAME`, and the reverse. An entry whose own name is given again keeps
+/// its position, and only gets the new value.
 fn overlay(flags: &mut Flags, given: Flags) {
+    // An old entry is replaced if its setting is given, but only under the other name.
     let is_replaced = |old: &str| {
         given.iter().all(|(new, _)| new != old)
             && given.iter().any(|(new, _)| setting(new) == setting(old))

@@ -307,6 +307,7 @@ impl Member {
         let errors = self.disk.errors.iter().map(|error| match error {
             DiskFault::Full => ExitCause::NoSpace,
             DiskFault::ReadOnly => ExitCause::ReadOnly,
+            // The only other faults in `errors` are failed reads, writes and syncs.
             _ => ExitCause::IoError,
         });
         let has_started_damaged =
@@ -331,8 +332,9 @@ impl Member {
         matches!(self.membership.role, Role::Voter | Role::Learner)
     }
 
-    /// The previous launch, adjusted to restart from the existing data. A host that has never
-    /// started gets only its `new_flags`.
+    /// The previous launch with the `new_flags`, adjusted to restart from the existing data: it
+    /// neither wipes the disk nor has `force-new-cluster`. A host that has never started gets only
+    /// its `new_flags`.
     pub fn relaunch(&self) -> Launch {
         let mut launch = self.launch.clone().unwrap_or_default();
         launch.wipe = false;
@@ -343,8 +345,8 @@ impl Member {
         self.with_effective_settings(launch)
     }
 
-    /// Adds the effective settings to a launch. They result from its flags, its variables and the
-    /// configuration files on this host.
+    /// Adds the effective settings to a launch. They result from its flags, its environment
+    /// variables and the configuration files on this host.
     pub fn with_effective_settings(&self, launch: Launch) -> Launch {
         let effective =
             detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);

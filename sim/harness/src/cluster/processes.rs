@@ -137,7 +137,8 @@ impl Control<'_> {
     }
 
     /// The member's previous launch. A member that is still joining gets the current member list:
-    /// it may have exited before creating its log, and the cluster may have changed since.
+    /// it may have exited before creating its log, and the cluster may have changed since. That
+    /// list is the one of the member's default launch, and is empty if that launch has none.
     pub fn launch_again(&self, member: MemberIndex) -> Launch {
         const LISTED: &str = "initial-cluster";
         let mut again = self.cluster[member].relaunch();

@@ -1,4 +1,6 @@
-//! `heal` ends every kind of fault, and restarts the members that a scheduled fault took down.
+//! `heal` ends the faults that keep a cluster from recovering, and restarts the members that a
+//! scheduled fault took down. It does not undo the jump of a clock, the loss of data, or a change
+//! of certificate authority.
 
 use std::time::Duration;
 

@@ -76,7 +76,8 @@ fn draw(strike: &mut Strike<'_>) -> Parts {
         |Parameter { name, .. }| Some((name.to_owned(), strike.settings.get(name)?.clone()));
     let qualities = [LATENCY, LOSS, DUPLICATE, REORDER, TAIL, BANDWIDTH];
     let degraded = Settings(qualities.into_iter().filter_map(given).collect());
-    // A `link` statement resets every property that it omits, so this one ends the fault.
+    // A `link` statement resets every property that it omits to the link's baseline, so this one
+    // ends the fault. If the baseline has losses, the link still differs from it until `heal`.
     let usual = Settings::of([("loss", Value::Percent(0))]);
     strike.between(Action::Link(sides.clone(), degraded), Action::Link(sides, usual))
 }

@@ -163,8 +163,9 @@ fn maintenance(strike: &mut Strike<'_>) -> Parts {
     requests.into_iter().map(|request| (NOW, sent_to(via.clone(), request))).collect()
 }
 
-/// Updates two members to the peer URLs that they already have. These configuration changes have no
-/// effect, but the second is requested while the first is in flight.
+/// Updates two members to their default peer URLs. These configuration changes have no effect
+/// unless a member advertises other URLs. Their purpose is that the second is requested while the
+/// first is in flight.
 fn same_urls(view: &View, stream: &mut Stream) -> Vec<Request> {
     let mut members = view.healthy.clone();
     stream.shuffle(&mut members);

@@ -95,8 +95,9 @@ pub fn app_index(runner: &mut Runner<'_>, host: Option<MemberIndex>) -> usize {
     })
 }
 
-/// After an application's change of membership, `converge` must ask who the members are, and
-/// one that is removed may exit.
+/// Notes that an application has requested a change of membership, if the call is one. The runner
+/// does not follow its outcome, so `converge` must ask the cluster for its members. A member whose
+/// removal is requested may exit from now on.
 fn note_reconfiguring(runner: &mut Runner<'_>, call: &Call) {
     if let Call::MemberRemove { id } = call {
         for member in runner.cluster.servers() {

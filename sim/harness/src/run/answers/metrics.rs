@@ -10,6 +10,8 @@ struct Series<'a> {
 }
 
 impl<'a> Series<'a> {
+    /// Parses `name` or `name{label=value,...}`. The scenario's parser has validated a selector. In
+    /// a server's series, a label's value is cut at its first comma.
     fn parse(text: &'a str) -> Series<'a> {
         let (name, labels) = split_series(text);
         let labels = labels.filter_map(|label| label.split_once('='));

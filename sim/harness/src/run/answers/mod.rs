@@ -220,7 +220,8 @@ fn read_by(txn: &TxnReply) -> Vec<&KeyValue> {
     read.collect()
 }
 
-/// The number that `count=` is compared with.
+/// The number that `count=` is compared with. It is 0 for a response that lists nothing, such as
+/// that of `defragment`, so such a response also meets the expectation `none`.
 fn count(body: &Body) -> i64 {
     match body {
         Body::Range(range) => range.count,

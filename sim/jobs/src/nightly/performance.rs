@@ -116,7 +116,7 @@ fn binaries(choice: &Choice) -> String {
 /// baseline of a regression is saved with the report, because the command that reproduces the
 /// regression needs it. For any other measured test, an earlier regression counts as refuted.
 pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
-    for (test, mut now) in night.measured.clone() {
+    for (number, (test, mut now)) in (1..).zip(night.measured.clone()) {
         let name = failure_name(REGRESSION, &test);
         let samples = since_baseline(earlier, night, &test);
         let changes = match samples.first() {
@@ -143,7 +143,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         } else {
             let mut failure =
                 regression(&test, &samples, &Sample { night, measured: &now }, &worse);
-            let file = format!("baseline-{}.json", night.failures.len() + 1);
+            let file = format!("baseline-{number}.json");
             recorder.directory.put_or_defer(&file, baseline_json(samples[0].measured, &now));
             let path = recorder.directory.shown_file(&file);
             failure.command += &format!(" {}", command::line(["--baseline", &path]));

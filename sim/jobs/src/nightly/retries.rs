@@ -63,7 +63,7 @@ pub fn retry(
             .map(|script| (script, script.planned_seed().unwrap_or(known.failure.seed)));
         let other_runs = (1..=other_seeds).map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));
-        let failed = run_until_recurrence(context, suite, &runs, &known);
+        let (failed, was_tested) = run_until_recurrence(context, suite, &runs, &known);
         let mut has_recurred = false;
         for (scenario, record) in failed {
             for (name, again) in tally::save_failed_run(context, recorder, scenario, &record) {
@@ -87,7 +87,7 @@ pub fn retry(
             !last.is_drawn()
                 && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= other_seeds)
         };
-        if would_have_recurred && !has_recurred && !interrupt::is_requested() {
+        if was_tested && would_have_recurred && !has_recurred && !interrupt::is_requested() {
             night.refuted.insert(known.name.to_owned());
         }
     }
@@ -139,16 +139,20 @@ fn scripts(
 }
 
 /// Does the runs until one shows the known failure. Returns those that showed it or another bug of
-/// the server, in their original order.
+/// the server, in their original order. Also returns whether any run has tested the server, which a
+/// skipped run, an undecided run or a harness error has not.
 fn run_until_recurrence<'a>(
     context: &Context,
     suite: &Suite,
     runs: &[(&'a Loaded, u64)],
     known: &FailureHistory<'_>,
-) -> Vec<(&'a Loaded, RunRecord)> {
+) -> (Vec<(&'a Loaded, RunRecord)>, bool) {
     let has_recurred = AtomicBool::new(false);
+    let was_tested = AtomicBool::new(false);
     let work = |&(scenario, seed): &(&'a Loaded, u64)| {
         let record = run_in(&suite.choice, scenario, seed);
+        let is_decided = record.verdict.is_green() || record.verdict >= Verdict::Unmet;
+        was_tested.fetch_or(is_decided, Ordering::Relaxed);
         let failures = sweep::summary(scenario, &record).by_failure();
         let is_known = failures.iter().any(|run| {
             is_same(known, &failure_name(run.failure(), &known.failure.test), run.verdict)
@@ -159,7 +163,8 @@ fn run_until_recurrence<'a>(
     let left = runs.iter().take_while(|_| !has_recurred.load(Ordering::Relaxed));
     context.monitor.note(&format!("retrying {}", known.name));
     let goal = Goal { runs: Some(runs.len() as u64), ..Goal::default() };
-    context.workers().begin(goal).map(left, work, Option::is_some).into_iter().flatten().collect()
+    let results = context.workers().begin(goal).map(left, work, Option::is_some);
+    (results.into_iter().flatten().collect(), was_tested.into_inner())
 }
 
 /// Whether a retry has shown the known failure. Any safety violation counts as the same as another,

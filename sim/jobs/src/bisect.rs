@@ -240,8 +240,9 @@ impl<'a> Tester<'a> {
         Tested { build: build.name.clone(), fails, runs, passed, findings, text }
     }
 
-    /// Runs the first and the last build until a finding distinguishes them. Returns that finding,
-    /// and how many runs must pass to rule it out.
+    /// Runs the first and the last build until the best [`Candidate`] has appeared [`FAILURES`]
+    /// times, or the seeds end. Returns that finding, and how many runs must pass to rule it out.
+    /// Both builds may have the finding, which the caller learns when it tests them.
     fn calibrate(&self, ends: &mut [Build; 2]) -> Result<(String, u64), Usage> {
         loop {
             let mut has_more = true;

@@ -143,8 +143,8 @@ impl<'a> Plan<'a> {
         let Setting { election, heartbeat } = setting;
         let [timeout, interval] = [election, heartbeat].map(|time| time.as_millis());
         let flags = format!(" election-timeout={timeout} heartbeat-interval={interval}");
-        // 37 and 100 have no common divisor, so neighbouring seeds get distant percentages, and 100
-        // seeds in a row get all of them.
+        // The factor 37 gives nearby seeds distant percentages. It has no common divisor with 100,
+        // so two seeds get the same percentage only if they differ by a multiple of 100.
         let percent = (seed % 100 * 37 % 100) as u32;
         let offset = heartbeat * percent / 100;
         // A client that failed over would hide which member has stalled, and one that gave up would

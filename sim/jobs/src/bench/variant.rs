@@ -56,6 +56,7 @@ fn apply(scenario: &Loaded, variant: &str) -> Result<Loaded, Usage> {
         Some(word) => {
             // The statement goes before the first `start`. If a statement of the same kind stands
             // between that line and the load, it would override the variant, which then follows it.
+            // A scenario without a `workload` line has no such part, so nothing is searched.
             let setup = &lines[..find(&lines, "workload").unwrap_or(0)];
             let last = setup.iter().rposition(|line| line.starts_with(&format!("{word} ")));
             lines.insert(

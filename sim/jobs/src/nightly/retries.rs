@@ -76,8 +76,10 @@ pub fn retry(
             }
         }
 
-        // A script with one seed repeats exactly, unless it runs in real time. For a saved plan,
-        // shrinking has measured the failure rate. For a user's file, earlier nightly runs have.
+        // Passing retries refute a failure only if they would very likely have shown it. A script
+        // that names its own seed repeats exactly, unless it runs in real time. For other scripts,
+        // the failure rate decides. Shrinking has measured that rate for a saved plan, and earlier
+        // nightly runs have measured it for a user's file.
         let has_saved_plan = last.name == sweep::NAME || scripts.len() > 1;
         let would_have_recurred = if scripts[0].own_seed().is_some() {
             is_deterministic

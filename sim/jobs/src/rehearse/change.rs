@@ -46,12 +46,15 @@ pub struct Move {
 /// What an operator must do to make a move. [`Change::plain`] relies on the order of the variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
+    /// Only the new configuration has the member.
     Add,
+    /// Only the old configuration has the member.
     Remove,
     /// A restart would not find the member's data, so the member is removed and added again.
     Replace,
     /// The member's peer URL changes, which needs `etcdctl member update` before the restart.
     Announce,
+    /// A restart with the new files is enough.
     Restart,
 }
 

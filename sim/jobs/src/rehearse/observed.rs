@@ -143,6 +143,8 @@ fn describe_failure(run: &RunRecord) -> Option<String> {
     }
     match primary.known_rule() {
         Some(Rule::ExpectRunning) => Some(format!("{} stayed down.", failed_members(run))),
+        // Only the step `runbook` has applications. It deletes a key, and expects the user's
+        // restore script to bring it back.
         Some(Rule::ExpectAnswer) if !run.history.apps.is_empty() => {
             Some("The deleted key did not come back.".to_owned())
         }

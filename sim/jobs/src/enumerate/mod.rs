@@ -199,9 +199,9 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let crash_free = run_crash_free(&scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
     let operations = count_operations(&scenario, options, &choice)?;
-    let listed = Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}")));
+    let listed =
+        Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}"))).join(", ");
     let name = &scenario.name;
-    let listed = listed.join(", ");
     context.monitor.announce(&format!("{name} with seed {seed}: disk operations of {listed}"));
 
     let mut points = points(&scenario, &operations, options);

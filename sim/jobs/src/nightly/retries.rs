@@ -184,16 +184,8 @@ fn is_server_bug(verdict: Verdict) -> bool {
 /// Combines a known failure with the run that has shown it again. The known seed and plan are kept,
 /// so that later nightly runs can retry it in the same way.
 fn recurred(known: &Failure, again: Failure) -> Failure {
-    let Failure { seed, needs, plan, source, failing_seeds, .. } = known.clone();
+    let Failure { seed, needs, plan, source, failing_seeds, expectations, .. } = known.clone();
     let expectations =
-        if again.expectations.is_empty() { &known.expectations } else { &again.expectations };
-    Failure {
-        seed,
-        needs,
-        plan,
-        source,
-        failing_seeds,
-        expectations: expectations.clone(),
-        ..again
-    }
+        if again.expectations.is_empty() { expectations } else { again.expectations };
+    Failure { seed, needs, plan, source, failing_seeds, expectations, ..again }
 }

@@ -281,9 +281,8 @@ fn is_found(record: &RunRecord, claim: &Claim) -> bool {
     let is_seen = |finding: &Finding, by: &Vec<String>| {
         by.iter().any(|name| *name == finding.checker || *name == finding.signature())
     };
-    let first = record.primary();
     record.verdict >= Verdict::Unmet
-        && first.is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
+        && record.primary().is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))
         && claim.seen_by.iter().all(|by| record.findings.iter().any(|finding| is_seen(finding, by)))
 }
 

@@ -13,13 +13,14 @@ pub type Legal = (&'static str, ValueType, RangeInclusive<u64>);
 /// The range of a setting that needs no limits.
 pub const ANY: RangeInclusive<u64> = 0..=u64::MAX;
 
-/// Parses the words of a list. Returns the last word that is not a setting, such as `1000/s`, and
-/// the settings in reverse order. A lookup finds the first match, so a later word overrides an
+/// Parses the words of a list. Returns the only word that is not a setting, such as `1000/s`, and
+/// the settings in reverse order. A lookup finds the first match, so a later setting overrides an
 /// earlier one. The path of an existing file is not a setting, even if it contains `=`.
 ///
 /// # Errors
 ///
-/// If a setting is not among the `legal` ones, or has a wrong value. The error names the `option`.
+/// If a setting is not among the `legal` ones or has a wrong value, or if several words are not
+/// settings. The error names the `option`.
 pub fn read<'a>(
     option: &str,
     words: &'a [String],
@@ -35,7 +36,9 @@ pub fn read<'a>(
                 let names = Vec::from_iter(legal.iter().map(|(name, ..)| *name));
                 return Err(wrong(format!("one of the settings {}", names.join(", "))));
             }
-            plain = plain.or(Some(word.as_str()));
+            if let Some(later) = plain.replace(word.as_str()) {
+                return Err(wrong(format!("only settings besides `{later}`")));
+            }
             continue;
         };
         let is_switch = *kind == ValueType::Switch && name == word;
@@ -67,8 +70,14 @@ mod tests {
     }
 
     #[test]
-    fn a_later_word_overrides_an_earlier_one() {
-        assert_eq!(check("a,keys=1,sorted,b,keys=2").unwrap(), r#"Some("b") Some(2) true"#);
+    fn a_later_setting_overrides_an_earlier_one() {
+        assert_eq!(check("keys=1,sorted,b,keys=2").unwrap(), r#"Some("b") Some(2) true"#);
+    }
+
+    #[test]
+    fn a_second_word_that_is_no_setting_is_refused() {
+        let error = check("keys:1,500/s").unwrap_err();
+        assert_eq!(error, "--load: expected only settings besides `500/s`, found `keys:1`");
     }
 
     #[test]

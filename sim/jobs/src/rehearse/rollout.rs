@@ -51,8 +51,9 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
         } else {
             " only with the steps below"
         };
-        let outage = row.outage.map(|outage| outage.describe()).unwrap_or_default();
-        format!("is safe{condition}. The longest outage took {outage}. {seen}")
+        let outage =
+            row.outage.map(|outage| format!(" The longest outage took {}.", outage.describe()));
+        format!("is safe{condition}.{} {seen}", outage.unwrap_or_default())
     } else if has_passed {
         "is not shown to be safe: the restarts went well, but other steps are undecided.".to_owned()
     } else {
@@ -115,6 +116,7 @@ mod tests {
             let result = rollout(&subject, Step::Change, &steps, &[]);
             assert_eq!(result.is_safe, is_safe, "{result:?}");
             assert_eq!(result.verdict.starts_with("is safe"), is_safe, "{result:?}");
+            assert!(!result.verdict.contains("outage"), "none was measured: {result:?}");
         }
     }
 }

@@ -14,9 +14,9 @@ pub(super) fn overloads(health: &Health<'_>) -> Vec<Window> {
     // Each request weighs at least this much, so that one limit covers both bytes and requests.
     let weight_min = OVERLOAD_BYTES.div_ceil(OVERLOAD_REQUESTS);
     let with_deadline =
-        health.history.operations.iter().filter(|it| health.bounds.response(&it.call).is_some());
+        health.history.operations.iter().filter(|op| health.bounds.response(&op.call).is_some());
     let weighted =
-        with_deadline.map(|it| (it, payloads(&it.call).iter().sum::<usize>().max(weight_min)));
+        with_deadline.map(|op| (op, payloads(&op.call).iter().sum::<usize>().max(weight_min)));
     let mut all = in_flight(weighted, OVERLOAD_BYTES, Scope::Cluster);
     let slow = match health.history.hardware.fits(health.bounds.election()) {
         Ok(()) => health.backlogs(),
@@ -50,7 +50,7 @@ fn find_backlogs(health: &Health<'_>) -> Vec<(Time, Time)> {
         (request.invoked, transfer_time(written * members.len() + read))
     });
     let events = watched.iter().map(|response| {
-        let took = transfer_time(response.message.events.iter().map(|it| size(&it.kv)).sum());
+        let took = transfer_time(response.message.events.iter().map(|event| size(&event.kv)).sum());
         (response.at.before(took), took)
     });
     let mut transfers = Vec::from_iter(requests.chain(events));
@@ -83,9 +83,9 @@ impl Health<'_> {
             for process in &history.processes {
                 let Some(limit) = process.number("max-concurrent-streams") else { continue };
                 let calls =
-                    history.operations.iter().filter(|it| history.process_of(it) == Some(process));
+                    history.operations.iter().filter(|op| history.process_of(op) == Some(process));
                 let scope = Scope::Member(process.member);
-                windows.extend(in_flight(calls.map(|it| (it, 1)), limit as usize + 1, scope));
+                windows.extend(in_flight(calls.map(|op| (op, 1)), limit as usize + 1, scope));
             }
             windows
         })

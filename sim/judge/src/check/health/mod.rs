@@ -75,7 +75,7 @@ impl<'a> Health<'a> {
         windows.retain(|window| !withheld.contains(&window.exemption));
         let disconnections = history.members.indices().map(|member| {
             let mut own: Vec<Window> =
-                windows.iter().filter(|it| it.disconnects(member)).copied().collect();
+                windows.iter().filter(|window| window.disconnects(member)).copied().collect();
             own.sort_by_key(|window| window.until);
             own
         });
@@ -88,7 +88,7 @@ impl<'a> Health<'a> {
             disconnections: disconnections.collect(),
             rotten: windows
                 .iter()
-                .filter(|it| it.exemption == Exemption::BitRot)
+                .filter(|window| window.exemption == Exemption::BitRot)
                 .copied()
                 .collect(),
             windows,
@@ -209,8 +209,9 @@ impl<'a> Health<'a> {
     pub(super) fn dead_connection(&self, operation: &Operation, until: Time) -> Option<Waiver> {
         let open = operation.invoked..=until.min(operation.completed);
         let mut own = self.disconnections.at(operation.member)?.iter();
-        let dead =
-            own.find(|it| it.exemption == Exemption::DeadConnection && open.contains(&it.from));
+        let dead = own.find(|window| {
+            window.exemption == Exemption::DeadConnection && open.contains(&window.from)
+        });
         dead.map(Window::waiver)
     }
 
@@ -231,7 +232,7 @@ impl<'a> Health<'a> {
     /// it.
     pub(super) fn recovery_period(&self, member: MemberIndex, at: Time) -> Option<&QuietPeriod> {
         let holds = |period: &&QuietPeriod| (period.healed..=period.until).contains(&at);
-        self.recovery_periods.iter().filter(holds).find(|it| it.survivors.contains(&member))
+        self.recovery_periods.iter().filter(holds).find(|period| period.survivors.contains(&member))
     }
 
     /// Whether a window is about members or their clients, and not about an application's host.
@@ -260,7 +261,9 @@ impl<'a> Health<'a> {
 
     /// Whether the record shows who the voters were at any time.
     pub(super) fn knows_voters(&self) -> bool {
-        self.configurations.iter().any(|it| it.since != Time::NEVER && !it.voters.is_empty())
+        self.configurations
+            .iter()
+            .any(|config| config.since != Time::NEVER && !config.voters.is_empty())
     }
 
     /// A member's spans, beginning with the span that contains `at`. Empty without internals.
@@ -273,7 +276,10 @@ impl<'a> Health<'a> {
     /// Without internals no leader is known, so the result is always a waiver.
     pub(super) fn impairment(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {
         let spans = self.spans_from(member, from);
-        if spans.first().is_some_and(|it| it.term.is_ok() && it.since <= from && to < it.until) {
+        if spans
+            .first()
+            .is_some_and(|span| span.term.is_ok() && span.since <= from && to < span.until)
+        {
             return None;
         }
         // A span that ends in the interval means a fault, or else that the leader has changed.
@@ -295,8 +301,9 @@ impl<'a> Health<'a> {
             return Vec::new();
         };
         let configured =
-            self.configurations.iter().rfind(|it| it.member == leader && it.since < at);
-        let Some(configured) = configured.filter(|it| it.voters.contains(&led.identity)) else {
+            self.configurations.iter().rfind(|config| config.member == leader && config.since < at);
+        let Some(configured) = configured.filter(|config| config.voters.contains(&led.identity))
+        else {
             return Vec::new();
         };
         let mut voters = configured.voters.clone();
@@ -318,12 +325,16 @@ impl<'a> Health<'a> {
         at: Time,
     ) -> Result<Time, Waiver> {
         let newest_first = || states.iter().rev().filter(|state| state.at < at);
-        let Some(&RaftState { member, .. }) = newest_first().find(|it| it.identity == voter) else {
+        let Some(&RaftState { member, .. }) = newest_first().find(|state| state.identity == voter)
+        else {
             return Err(Exemption::Starting.since(Time::ZERO));
         };
         let path = [Scope::Member(member), Scope::link(Some(member), Some(led.member))];
-        let faults = self.windows.iter().filter(|it| it.from < at && it.impairs());
-        let healed = match faults.filter(|it| path.contains(&it.scope)).max_by_key(|it| it.until) {
+        let faults = self.windows.iter().filter(|window| window.from < at && window.impairs());
+        let healed = match faults
+            .filter(|fault| path.contains(&fault.scope))
+            .max_by_key(|fault| fault.until)
+        {
             Some(fault) if fault.until >= at => return Err(fault.waiver()),
             Some(fault) => fault.until,
             None => Time::ZERO,
@@ -341,7 +352,7 @@ fn recovery_periods(history: &History, withheld: &[Exemption]) -> Vec<QuietPerio
     // Without this exemption, every member that got a request must recover throughout the run.
     if withheld.contains(&Exemption::Unhealed) {
         let requested: BTreeSet<MemberIndex> =
-            history.operations.iter().map(|it| it.member).collect();
+            history.operations.iter().map(|operation| operation.member).collect();
         let survivors = requested.into_iter().collect();
         return vec![QuietPeriod { healed: Time::ZERO, until: history.ended, survivors }];
     }

@@ -1,5 +1,8 @@
 //! Runs a round, which is all steps with one version of the user's files, and decides the outcome
 //! of each step.
+//!
+//! Two things besides its runs decide a step's outcome. A [`Concern`] is a problem with its remedy.
+//! A [`Guess`] is something that the files do not reveal, so that detsim had to assume it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -123,8 +123,7 @@ pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     Ok(format!("{text}\necho\n{conclusion}\nexit 1\n"))
 }
 
-/// Whether the script can do what a statement did. Statements that wait or send requests are always
-/// possible, because the script takes the requests from the history.
+/// Whether the script can do what a statement did.
 fn is_possible(step: &Step) -> bool {
     use Action::{Heal, Kill, Pause, Restart, Resume, Start, Stop};
     match &step.statement {
@@ -139,6 +138,10 @@ fn is_possible(step: &Step) -> bool {
         Statement::App { .. } | Statement::Import { .. } | Statement::Preload(_) => false,
         Statement::DefragmentOffline { .. } | Statement::CorruptBackup { .. } => false,
         Statement::Copy { .. } => false,
+        // The script repeats the effects of the other statements from the record, which has all
+        // requests, processes and restores. A statement that only declares something, waits or
+        // checks has no effect to repeat. `at` and `nemesis` never occur, because each fault that
+        // they cause is a `Do` step of its own.
         _ => true,
     }
 }

@@ -1,4 +1,7 @@
 //! Finds the periods of overload, in which clients asked for more than a healthy member must serve.
+//!
+//! A `usual` link or disk is one whose speed the scenario sets with that keyword. Such a speed is
+//! part of the hardware, and is not a fault.
 
 use std::time::Duration;
 

@@ -229,6 +229,9 @@ impl Report<'_> {
                 message,
             }));
         }
+        // `History::watched` is in the order of arrival. The sort is stable, and the times within a
+        // watch never decrease, so each watch keeps the order of its own messages.
+        history.watched.sort_by_key(|watched| watched.at);
         let checkers = &[Checker::Linearizability, Checker::Watch];
         let history = Box::new(history);
         let evidence = Evidence::Recorded { history, internals: None, checkers, locations };
@@ -262,4 +265,31 @@ fn short_location(path: &Path, record: &Record) -> String {
     let client = path.parent().and_then(client_number).map(|number| format!("client-{number} "));
     let file = if path.ends_with(WATCHES) { "watch " } else { "" };
     format!("{}{file}{}", client.unwrap_or_default(), record.location())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_messages_of_overlapping_watches_are_in_the_order_of_arrival() {
+        let progress = |time: u64| json!({"IsProgressNotify": true, "Revision": 1, "Time": time});
+        let watch = |times: [u64; 2]| {
+            let responses = times.map(progress);
+            json!({"Request": {"Key": "k"}, "Responses": responses})
+        };
+        let path = PathBuf::from("client-1/watch.json");
+        let text = format!("{}\n{}", watch([10, 30]), watch([20, 15]));
+        let watches = records(&path, &text).unwrap();
+        let imported = import(&[], &[(path, watches)], &Assumptions::default()).unwrap();
+        let Evidence::Recorded { history, .. } = &imported.parts[0].evidence else {
+            panic!("a report records revisions");
+        };
+        let messages = history.watched.iter().map(|watched| (watched.at.0, watched.op.0));
+        // Each watch also has the message that created it, at the time of its first response.
+        let expected = [(10, 0), (10, 0), (20, 1), (20, 1), (20, 1), (30, 0)];
+        assert_eq!(Vec::from_iter(messages), expected);
+    }
 }

@@ -15,7 +15,7 @@ use super::schema::{self, WatchRequest};
 /// The revision of an empty store.
 const FIRST_REVISION: i64 = 1;
 
-/// A watch with its messages, of which there is at least one.
+/// A watch with its messages. There is at least one message, and their times never decrease.
 pub(super) type Received = (Watch, Vec<(Time, WatchMessage)>);
 
 /// Converts a watch; `None` if it received nothing to check. Responses without a time get `end`.
@@ -37,6 +37,8 @@ pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Receive
             None => continue,
         };
         let at = if response.time == 0 { end } else { Time(response.time) };
+        // A response arrived no earlier than the one before it, whatever its recorded time is.
+        let at = messages.last().map_or(at, |(previous, _)| at.max(*previous));
         if messages.is_empty() {
             // Only its first response shows where a watch from the current revision began.
             let revision = if request.start_revision == 0 { reached } else { FIRST_REVISION };

@@ -4,8 +4,9 @@
 //! `machine` has all assembly and all `unsafe`. The rest is a state machine: a call that must wait
 //! returns `Stop::Blocked`, and is tried again when its thread is woken.
 //!
-//! The state is in `parts`. `Kernel` runs threads (`run`), takes turns with the world (`turns`),
-//! and hands each system call to the parts that it concerns (`calls`).
+//! The **world** is the simulator, which runs in another process and provides the network, the disk
+//! and the time (see `protocol`). The state is in `parts`. `Kernel` runs threads (`run`), takes
+//! turns with the world (`turns`), and hands each system call to the parts it concerns (`calls`).
 #![no_std]
 #![no_main]
 #![deny(unsafe_code, clippy::undocumented_unsafe_blocks)]

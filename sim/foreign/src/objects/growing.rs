@@ -3,6 +3,9 @@
 //!
 //! An addition of unknown outcome took effect if its element was read, and can be ignored
 //! otherwise, so no search is needed.
+//!
+//! As in Adya's model, a **version** is one state of a list or a set. This module derives the
+//! sequence of each object's versions, and `order` checks that sequence against real time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -80,6 +83,10 @@ pub(super) fn judge(operations: &[Operation], growths: &[Vec<Growth>], shape: Sh
 }
 
 /// Groups accesses by object, and reports internally inconsistent operations.
+///
+/// An operation's own additions are expected at the end of its reads, which holds only for lists.
+/// So an operation must not read a set after adding to it. The importer of sets gives each access
+/// an operation of its own.
 fn group_by_object<'a>(
     operations: &'a [Operation],
     growths: &'a [Vec<Growth>],

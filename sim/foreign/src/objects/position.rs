@@ -11,8 +11,8 @@ use super::values::{UNOBSERVED, Value};
 pub(super) enum Supply {
     /// At most once, as in reality.
     Once,
-    /// Any number of times. If even this relaxation fails there is no order, and it has far fewer
-    /// states to memoize.
+    /// Any number of times. If the search finds no order even with this relaxation, then none
+    /// exists. Such a search need not count the uses, so it has far fewer states to memoize.
     Endless,
 }
 

@@ -1,7 +1,8 @@
 //! The linearizability search of Wing, Gong and Lowe: depth first over the operations that real
-//! time allows next, memoizing visited states.
+//! time allows next, memoizing visited states. To place an operation is to append it to the order.
+//! `states` defines required and optional operations, their classes, and when they fit.
 //!
-//! These rules prune it:
+//! These rules prune the search:
 //!
 //! - An operation that fits and writes nothing is placed at once.
 //! - A value is not overwritten while an unplaced operation must read it and none can write it
@@ -35,7 +36,7 @@ pub(super) enum Found {
 pub(super) struct Obstacle {
     /// The number of required operations placed.
     pub placed: usize,
-    /// The required operation that could not be placed.
+    /// The operation that could not be placed, as an index of `Machine::required`.
     pub item: usize,
     /// The history index of the write that the blocked operation would have seen.
     pub after: Option<usize>,

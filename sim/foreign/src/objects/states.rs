@@ -1,5 +1,9 @@
 //! Translates operations on registers and texts into the search's input: preconditions and effects
-//! on cells.
+//! on cells. A **cell** holds one value, and an operation **fits** if the cells meet all its
+//! preconditions.
+//!
+//! An operation that has completed is **required**: it must have a place in the order. One of
+//! unknown outcome is **optional**. Optional operations with the same steps form a **class**.
 //!
 //! A transaction is one atomic operation over all its cells. Reads of its own writes are checked
 //! here, and values that it overwrites itself are invisible to others. If versions are recorded,

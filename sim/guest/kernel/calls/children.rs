@@ -57,7 +57,8 @@ impl Kernel {
         self.spaces.current_mut().load(executable, process, &self.program, &mut self.entropy.stream)
     }
 
-    /// Reports a process event to the world, which follows the processes only of sidecars.
+    /// Reports a process event to the world, which follows the processes only of sidecars. A
+    /// sidecar is a guest that shares its host with a server.
     fn tell_of_sidecar(&mut self, call: &Call) {
         if self.program.is_sidecar {
             self.tell(call);

@@ -93,8 +93,8 @@ impl Kernel {
     }
 }
 
-/// File locks. A server and its sidecars are separate guests that share a disk, so the world must
-/// know their locks too.
+/// File locks. A sidecar is a program that runs on the host of a server. The two are separate
+/// guests that share a disk, so the world must know their locks too.
 impl Kernel {
     pub fn flock(&mut self, descriptor: u64, operation: u32) -> Outcome {
         const LOCK_NB: u32 = 4;
@@ -140,7 +140,7 @@ impl Kernel {
             };
         }
         // A server (`is_server`) does not ask. It only announces its exclusive locks, so that its
-        // sidecars are refused them.
+        // sidecars are refused them. It does not announce an explicit unlock.
         if let Some(handle) = on_host
             && wanted.kind == F_WRLCK
             && self.program.is_server

@@ -156,6 +156,8 @@ impl Kernel {
         }
     }
 
+    /// Serves `close_range`. Only `CLOSE_RANGE_CLOEXEC` is read from the flags, and a range whose
+    /// `first` exceeds its `last` closes nothing, where Linux fails with EINVAL.
     pub fn close_range(&mut self, first: u32, last: u32, flags: u32) -> Outcome {
         const CLOSE_RANGE_CLOEXEC: u32 = 4;
         let process = self.processes.current_index();
@@ -203,6 +205,8 @@ impl Kernel {
                 self.pipes.close_end(&mut self.pollers, &mut self.scheduler, inode, id)
             }
             Object::Timer => self.timers.close_timerfd(id),
+            // `pollers` has forgotten an epoll instance above. Devices, nodes, eventfds, signalfds
+            // and inotify instances have no state outside their descriptions.
             _ => {}
         }
     }

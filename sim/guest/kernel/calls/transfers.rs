@@ -27,6 +27,7 @@ impl Kernel {
                 for slice in to.slices() {
                     match device {
                         Device::Random => self.entropy.stream.fill(slice),
+                        // These are `/dev/zero` and `/dev/full`.
                         _ => slice.fill(0),
                     }
                 }
@@ -80,6 +81,7 @@ impl Kernel {
                 self.pollers.changed(&mut self.scheduler, id, counter.readiness());
                 Ok(count)
             }
+            // Directories, timerfds, signalfds, and inotify and epoll instances take no writes.
             _ => Err(EINVAL.into()),
         }
     }

@@ -9,7 +9,7 @@ use crate::layout::{HEAP, KERNEL};
 /// `MREMAP_MAYMOVE | MREMAP_FIXED`.
 pub const MAYMOVE_AND_FIXED: u64 = 3;
 
-/// Makes a system call.
+/// Makes a system call with at most six arguments. The missing ones are 0.
 ///
 /// # Safety
 ///

@@ -1,5 +1,8 @@
 //! Patches the program's system call instructions in memory to jump into the guest kernel. A jump
 //! is fifty times faster than trapping the call with a signal.
+//!
+//! Go functions are patched too, so that they can be counted or stalled. Each patch is a jump to a
+//! **stub**, which is a short piece of code that this module emits in the address range `STUBS`.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -78,7 +81,7 @@ impl Patches {
     /// Emits code that enters the kernel with all registers intact, and continues at `resume`.
     fn emit_entry(&mut self, cause: u32, resume: u64) {
         let operands = |to: *mut u64, value: u32| [to as u32, value].map(u32::to_le_bytes).concat();
-        // mov qword [rip], resume; mov dword [cause], cause; jmp enter
+        // mov qword [GATE.rip], resume; mov dword [GATE.cause], cause; jmp enter
         self.emit(&[0x48, 0xc7, 0x04, 0x25]);
         self.emit(&operands(GATE.rip.as_ptr(), resume as u32));
         self.emit(&[0xc7, 0x04, 0x25]);

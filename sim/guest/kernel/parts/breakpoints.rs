@@ -1,8 +1,9 @@
 //! Breakpoints in a server's code. Each removes itself when it is hit, so none needs a single step.
 //!
 //! A coverage breakpoint is set only once, and hitting it does not affect the run. A stall
-//! breakpoint is set again after a pause, called its rest. If an address has both, the stall
-//! breakpoint was set later, and is hit first.
+//! breakpoint marks a site at which the fault `stall` may delay a thread. It is set again after a
+//! pause, called its rest. If an address has both, the stall breakpoint was set later, and is hit
+//! first.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -78,7 +79,8 @@ impl Breakpoints {
 
     /// Lets a site rest after a stall of this length. The rest grows with the site's stalls and
     /// with the number of resting sites. So code that runs seldom stalls every time, while hot code
-    /// cannot bring the server to a halt.
+    /// cannot bring the server to a halt. A `span` of 0 means that the thread has passed the site
+    /// without a stall, and the site then does not rest.
     pub fn rest(&mut self, address: u64, now: u64, span: u64) {
         let count = self.counts.entry(address).or_default();
         *count += u64::from(span > 0);

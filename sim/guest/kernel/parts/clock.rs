@@ -1,4 +1,8 @@
 //! The program's virtual clocks, extrapolated from the values and rates that the simulator sends.
+//!
+//! The simulator lets the guest run in **turns**, each of which lasts at most one **quantum**
+//! (`QUANTUM_NS`) of virtual time. Virtual time is the simulation's own time, which no fault
+//! changes. The monotonic clock and the wall clock are those of the host, and may drift from it.
 
 use self::TimeFormat::{Timespec, Timeval};
 use crate::abi::EINVAL;

@@ -41,6 +41,8 @@ pub fn futex(
         WAIT_BITSET if is_realtime => scheduler.clock().until(CLOCK_REALTIME, timeout),
         WAIT_BITSET => scheduler.clock().until(CLOCK_MONOTONIC, timeout),
         WAKE_OP => return unsupported("serve FUTEX_WAKE_OP"),
+        // The remaining commands of futex(2) are those for priority inheritance. A number that
+        // Linux does not know fails in the same way.
         _ => return refuse("use futexes with priority inheritance", ENOSYS),
     };
     if scheduler.call().is_woken {

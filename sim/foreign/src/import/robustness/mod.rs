@@ -156,6 +156,7 @@ impl Report<'_> {
                 return Ok(());
             }
         };
+        // `Envelope::of` discards a return before the call, so this time is not negative either.
         let last = Time(returned.map_or(invoked, i64::unsigned_abs));
         self.ended = self.ended.max(last);
         let completed = if matches!(outcome, Outcome::Unknown(_)) { Time::NEVER } else { last };

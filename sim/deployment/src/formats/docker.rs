@@ -24,7 +24,7 @@ const SWITCHES: [&str; 10] = [
 ];
 
 /// The short options that take no value. They can be combined, as in `-it`.
-const SHORT_SWITCHES: &str = "ditP";
+const SHORT_SWITCHES: [char; 4] = ['d', 'i', 't', 'P'];
 
 /// Returns the Compose service that is equivalent to a command line, or `None` if the command runs
 /// no container. An option that Compose lacks, such as `--rm`, becomes a key of its own name.
@@ -38,15 +38,22 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     }
     let mut service =
         json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
-    while let Some(option) = words.next_if(|word| word.starts_with('-')) {
-        let option = option.trim_start_matches('-');
-        if SWITCHES.contains(&option)
-            || option.chars().all(|letter| SHORT_SWITCHES.contains(letter))
-        {
+    while let Some(word) = words.next_if(|word| word.starts_with('-')) {
+        let long = word.strip_prefix("--");
+        // Short switches do not affect a member. An option may follow them, as in `-dp 2379:2379`.
+        let option = long.unwrap_or(word[1..].trim_start_matches(SHORT_SWITCHES));
+        if option.is_empty() {
+            continue;
+        }
+        if SWITCHES.contains(&option) {
             service[option.replace('-', "_")] = true.into();
             continue;
         }
         let (name, value) = match option.split_once('=') {
+            // A short option's value may follow its letter directly, as in `-p2379:2379`.
+            _ if long.is_none() && option.len() > 1 => {
+                (option.get(..1)?, option[1..].trim_start_matches('='))
+            }
             Some(pair) => pair,
             None => (option, words.next()?),
         };
@@ -124,5 +131,23 @@ impl Reader<'_> {
         member.launcher.enable_restart =
             may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));
         Ok(Some(member))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn service(options: &str) -> Value {
+        let command = format!("docker run {options} etcd");
+        service_of(&Vec::from_iter(command.split(' ').map(str::to_owned))).expect("it runs etcd")
+    }
+
+    #[test]
+    fn short_options_can_be_combined_and_joined_to_their_values() {
+        let service = service("-it -dp 1:2 -p3:4 -eA=a -e=B=b -e C=c --env=D=d");
+        assert_eq!(service["ports"], json!(["1:2", "3:4"]));
+        assert_eq!(service["environment"], json!(["A=a", "B=b", "C=c", "D=d"]));
+        assert_eq!(service["image"], "etcd");
     }
 }

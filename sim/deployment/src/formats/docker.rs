@@ -36,8 +36,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     if !is_engine || !matches!(words.next(), Some("run" | "create")) {
         return None;
     }
-    let mut service =
-        json!({"environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": []});
+    let mut service = json!({
+        "environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": [],
+        "container_name": []
+    });
     while let Some(word) = words.next_if(|word| word.starts_with('-')) {
         let long = word.strip_prefix("--");
         // Short switches do not affect a member. An option may follow them, as in `-dp 2379:2379`.
@@ -149,5 +151,11 @@ mod tests {
         assert_eq!(service["ports"], json!(["1:2", "3:4"]));
         assert_eq!(service["environment"], json!(["A=a", "B=b", "C=c", "D=d"]));
         assert_eq!(service["image"], "etcd");
+    }
+
+    #[test]
+    fn a_container_may_have_several_aliases() {
+        let service = service("--network-alias a --network-alias b");
+        assert_eq!(service["container_name"], json!(["a", "b"]));
     }
 }

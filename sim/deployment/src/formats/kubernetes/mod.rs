@@ -51,7 +51,12 @@ impl Reader<'_> {
             if has_controller && owner.is("Pod") {
                 continue;
             }
-            let replicas = owner.value["spec"]["replicas"].as_u64().unwrap_or(1);
+            // The default is one replica. A value that is no count, such as `${N}`, becomes 0,
+            // which is refused.
+            let replicas = match &owner.value["spec"]["replicas"] {
+                Value::Null => 1,
+                given => given.as_u64().unwrap_or(0),
+            };
             if !(1..=REPLICAS_MAX).contains(&replicas) {
                 return owner
                     .at("replicas")

@@ -29,11 +29,10 @@ const REPLICAS_MAX: u64 = 9;
 
 /// The first container of a workload that runs etcd. One that is named `etcd` is preferred.
 fn etcd_container(workload: &Object) -> Option<&Value> {
-    // The list is reversed, because `max_by_key` returns the last of equals.
-    let containers = items(&workload.pod()["spec"]["containers"]).iter().rev();
-    containers
+    items(&workload.pod()["spec"]["containers"])
+        .iter()
         .filter(|container| is_etcd(container))
-        .max_by_key(|container| container["name"] == "etcd")
+        .min_by_key(|container| container["name"] != "etcd")
 }
 
 impl Reader<'_> {

@@ -147,7 +147,7 @@ impl Pool {
         id
     }
 
-    /// Notes that a call is over.
+    /// Notes that a call is over. `id` must be the connection that [`Pool::acquire`] gave it.
     pub fn release(&mut self, sockets: &mut impl Sockets, id: ConnectionId, call: OpId) {
         // A full connection becomes available again, because it is about to lose a call.
         if self.is_full(id) && !self.is_retired(id) {
@@ -155,9 +155,8 @@ impl Pool {
         }
         let calls = &mut self.connections[id].calls;
         // A linear search is fast here, because the call is usually among the oldest.
-        if let Some(at) = calls.iter().position(|other| *other == call) {
-            calls.remove(at);
-        }
+        let at = calls.iter().position(|other| *other == call).expect("a call is released once");
+        calls.remove(at);
         self.close_if_drained(sockets, id);
     }
 

@@ -47,6 +47,9 @@ impl Expected {
 
     /// Handles a message that has used `bytes` of its stream's flow-control window. Returns a frame
     /// for a streamed message. A unary response is kept until its call ends.
+    ///
+    /// The messages of a unary call are not counted. A second one replaces the first, and a call
+    /// that succeeds without one gets the response whose fields all have their default values.
     pub fn message(
         &mut self,
         op: OpId,
@@ -106,6 +109,9 @@ pub fn merge_chunk(all: &mut Option<Box<pb::RangeResponse>>, chunk: pb::RangeStr
 
 /// Whether this error is definite, meaning that the request had and will have no effect: it was
 /// rejected before being proposed, or identically by every member that applies it.
+///
+/// The list below has the errors after which the request may still take effect. Every other error
+/// is a refusal, so a new error that is not one must be added here.
 fn is_definite(error: ApiError) -> bool {
     !matches!(
         error,

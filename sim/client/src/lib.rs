@@ -189,6 +189,7 @@ impl Pending {
         }
     }
 
+    /// The outcome if the member responds. Only a response to `Leader` without its key is unusable.
     fn answered(&self, response: Response) -> Outcome {
         let wrong = || self.unanswered("a response of the wrong type");
         convert::reply(response).map_or_else(wrong, Outcome::Ok)

@@ -1,4 +1,7 @@
 //! Converts responses and watch messages to their form in the history.
+//!
+//! Protobuf lets a server leave out any nested message. A missing header, leader key or key-value
+//! pair of an event is recorded with zeros and empty strings, as Go's getters would read it.
 
 use detcd::api::{AuthResponse, Response};
 use detcd::proto::{authpb, etcdserverpb as pb, mvccpb};

@@ -170,6 +170,8 @@ fn dispatch(
             }
             (Captured::Cancelled, Occupied(rpc)) => rpc.remove().cancel(recorder),
             (Captured::Ended(ending), Occupied(rpc)) => rpc.remove().end(ending, recorder),
+            // An HTTP GET is not recorded, and `Taps::close` handles the end of a connection. An
+            // RPC has no entry if it has ended, or if `Rpc::new` has declined its method.
             (Captured::Page(..) | Captured::Closing, _) | (_, Vacant(_)) => {}
         }
     }

@@ -113,6 +113,8 @@ fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
             ParsedExtension::AuthorityKeyIdentifier(id) => {
                 issuer.key_id = id.key_identifier.as_ref().map(|id| id.0.to_vec());
             }
+            // Only the usages of TLS are kept. A certificate that has neither counts as
+            // unrestricted, although Go would refuse it.
             ParsedExtension::ExtendedKeyUsage(usage) if !usage.any => {
                 if usage.server_auth {
                     certificate.usages.push("server");

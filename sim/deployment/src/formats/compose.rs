@@ -202,6 +202,8 @@ impl Reader<'_> {
             .as_str()
             .map(|name| Setting::variable(text.at(line), "HOSTNAME", name));
         let variables = hostname.into_iter().chain(variables).collect();
+        // A container counts as one member. If its script starts etcd several times, only the last
+        // start is read.
         let Some(member) = self.launch(text, line, &with_program(words), variables)?.pop() else {
             return Ok(None);
         };

@@ -264,10 +264,8 @@ fn parse_flags(
     let mut flags = Vec::new();
     let mut words = words.iter().peekable();
     while let Some(word) = words.next() {
-        let (dashed, value) = match word.split_once('=') {
-            Some((flag, value)) => (flag, Some(value)),
-            None => (word.as_str(), None),
-        };
+        let (before_value, value) = word.split_once('=').unzip();
+        let dashed = before_value.unwrap_or(word);
         if let Some(what) = unknown_in(dashed) {
             unknown.push(what.to_owned());
             continue;

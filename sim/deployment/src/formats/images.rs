@@ -26,10 +26,11 @@ impl Reader<'_> {
         let name = plain(&container["image"]);
         let (_, tag) = image(container);
         // Kubernetes numbers its builds of a release, as in `3.6.5-0`.
-        let build = tag.split_once('-').map(|(_, build)| build.parse::<u8>());
+        let is_of_kubernetes =
+            tag.split_once('-').is_some_and(|(_, build)| build.parse::<u8>().is_ok());
         let is_plain =
             ["coreos/etcd", "etcd-development/etcd"].iter().any(|official| name.contains(official))
-                || build.is_some_and(|number| number.is_ok());
+                || is_of_kubernetes;
         if !is_plain {
             let name = name.strip_suffix(&format!(":{tag}")).unwrap_or(&name);
             let what = format!("The image {name} may add a script, variables or volumes.");

@@ -28,7 +28,7 @@ struct Alert {
     minutes: usize,
     /// The condition in PromQL, for the members of one cluster.
     query: &'static str,
-    /// Evaluates the same condition at one sample of the series.
+    /// Evaluates the same condition at one step of the series.
     holds: fn(&Series, usize) -> bool,
 }
 
@@ -56,14 +56,15 @@ const ALERTS: [Alert; 13] = [
         minutes: 20,
         query: "min(up) == 0 or \
                 max(sum by (To) (rate(etcd_network_peer_sent_failures_total[2m]))) > 0.01",
-        holds: |series, at| {
+        holds: |series, step| {
             let mut by_peer: BTreeMap<&str, f64> = BTreeMap::new();
-            for (name, increase) in series.increases("etcd_network_peer_sent_failures_total", at, 2)
+            for (name, increase) in
+                series.increases("etcd_network_peer_sent_failures_total", step, 2)
             {
                 *by_peer.entry(name.label("To")).or_default() += increase;
             }
             // The threshold is 0.01 failures a second, over the window of 120 seconds.
-            series.values("up", at).any(|up| up == 0.0)
+            series.values("up", step).any(|up| up == 0.0)
                 || by_peer.values().any(|failures| *failures > 0.01 * 120.0)
         },
     },
@@ -71,16 +72,16 @@ const ALERTS: [Alert; 13] = [
         name: "etcdInsufficientMembers",
         minutes: 3,
         query: "2 * sum(up) <= count(up)",
-        holds: |series, at| {
-            2.0 * series.values("up", at).sum::<f64>() <= series.values("up", at).count() as f64
+        holds: |series, step| {
+            2.0 * series.values("up", step).sum::<f64>() <= series.values("up", step).count() as f64
         },
     },
     Alert {
         name: "etcdNoLeader",
         minutes: 1,
         query: "min(etcd_server_has_leader) == 0",
-        holds: |series, at| {
-            series.values("etcd_server_has_leader", at).any(|has_leader| has_leader == 0.0)
+        holds: |series, step| {
+            series.values("etcd_server_has_leader", step).any(|has_leader| has_leader == 0.0)
         },
     },
     Alert {
@@ -88,10 +89,10 @@ const ALERTS: [Alert; 13] = [
         minutes: 5,
         query: "max(etcd_server_leader_changes_seen_total - \
                 min_over_time(etcd_server_leader_changes_seen_total[15m])) >= 4",
-        holds: |series, at| {
+        holds: |series, step| {
             // Unlike the query, this also counts the changes from before a member's restart.
             series
-                .increases("etcd_server_leader_changes_seen_total", at, 15)
+                .increases("etcd_server_leader_changes_seen_total", step, 15)
                 .any(|(_, increase)| increase >= 4.0)
         },
     },
@@ -99,36 +100,38 @@ const ALERTS: [Alert; 13] = [
         name: "etcdHighNumberOfFailedGRPCRequests",
         minutes: 5,
         query: "max(failed_calls) > 0.05",
-        holds: |series, at| failed_calls(series, at) > 0.05,
+        holds: |series, step| failed_calls(series, step) > 0.05,
     },
     Alert {
         name: "etcdHighNumberOfFailedGRPCRequests",
         minutes: 10,
         query: "max(failed_calls) > 0.01",
-        holds: |series, at| failed_calls(series, at) > 0.01,
+        holds: |series, step| failed_calls(series, step) > 0.01,
     },
     Alert {
         name: "etcdGRPCRequestsSlow",
         minutes: 10,
         query: "max(histogram_quantile(0.99, rate(grpc_server_handling_seconds_bucket\
                 {grpc_type='unary', grpc_method!='Defragment'}[5m])) > 0.15)",
-        holds: |series, at| series.slowest_p99("grpc_server_handling_seconds_bucket", at) > 0.15,
+        holds: |series, step| {
+            series.slowest_p99("grpc_server_handling_seconds_bucket", step) > 0.15
+        },
     },
     Alert {
         name: "etcdMemberCommunicationSlow",
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_network_peer_round_trip_time_seconds_bucket[5m])) > 0.15)",
-        holds: |series, at| series.slowest_p99(series::ROUND_TRIPS, at) > 0.15,
+        holds: |series, step| series.slowest_p99(series::ROUND_TRIPS, step) > 0.15,
     },
     Alert {
         name: "etcdHighNumberOfFailedProposals",
         minutes: 15,
         query: "max(rate(etcd_server_proposals_failed_total[15m])) > 5",
-        holds: |series, at| {
+        holds: |series, step| {
             // The threshold is 5 failures a second, over the window of 900 seconds.
             series
-                .increases("etcd_server_proposals_failed_total", at, 15)
+                .increases("etcd_server_proposals_failed_total", step, 15)
                 .any(|(_, increase)| increase > 5.0 * 900.0)
         },
     },
@@ -137,8 +140,8 @@ const ALERTS: [Alert; 13] = [
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m])) > 0.5)",
-        holds: |series, at| {
-            series.slowest_p99("etcd_disk_wal_fsync_duration_seconds_bucket", at) > 0.5
+        holds: |series, step| {
+            series.slowest_p99("etcd_disk_wal_fsync_duration_seconds_bucket", step) > 0.5
         },
     },
     Alert {
@@ -146,17 +149,17 @@ const ALERTS: [Alert; 13] = [
         minutes: 10,
         query: "max(histogram_quantile(0.99, \
                 rate(etcd_disk_backend_commit_duration_seconds_bucket[5m])) > 0.25)",
-        holds: |series, at| {
-            series.slowest_p99("etcd_disk_backend_commit_duration_seconds_bucket", at) > 0.25
+        holds: |series, step| {
+            series.slowest_p99("etcd_disk_backend_commit_duration_seconds_bucket", step) > 0.25
         },
     },
     Alert {
         name: "etcdDatabaseQuotaLowSpace",
         minutes: 10,
         query: "max(etcd_mvcc_db_total_size_in_bytes / etcd_server_quota_backend_bytes) > 0.95",
-        holds: |series, at| {
-            let quotas = series.values("etcd_server_quota_backend_bytes", at);
-            series.values(SIZE, at).zip(quotas).any(|(size, quota)| size / quota > 0.95)
+        holds: |series, step| {
+            let quotas = series.values("etcd_server_quota_backend_bytes", step);
+            series.values(SIZE, step).zip(quotas).any(|(size, quota)| size / quota > 0.95)
         },
     },
     Alert {
@@ -164,10 +167,10 @@ const ALERTS: [Alert; 13] = [
         minutes: 10,
         query: "max((etcd_mvcc_db_total_size_in_use_in_bytes > 104857600) / \
                 etcd_mvcc_db_total_size_in_bytes < 0.5)",
-        holds: |series, at| {
-            let used = series.values("etcd_mvcc_db_total_size_in_use_in_bytes", at);
+        holds: |series, step| {
+            let used = series.values("etcd_mvcc_db_total_size_in_use_in_bytes", step);
             series
-                .values(SIZE, at)
+                .values(SIZE, step)
                 .zip(used)
                 .any(|(size, used)| used > 104_857_600.0 && used < size / 2.0)
         },
@@ -175,10 +178,10 @@ const ALERTS: [Alert; 13] = [
 ];
 
 /// The largest share of failures among the calls of one method at one member, during the five
-/// minutes before the sample `at`.
-fn failed_calls(series: &Series, at: usize) -> f64 {
+/// minutes before `step`.
+fn failed_calls(series: &Series, step: usize) -> f64 {
     let mut calls: BTreeMap<(usize, &str), (f64, f64)> = BTreeMap::new();
-    for (name, increase) in series.increases("grpc_server_handled_total", at, 5) {
+    for (name, increase) in series.increases("grpc_server_handled_total", step, 5) {
         let (failed, all) = calls.entry((name.member, name.label("grpc_method"))).or_default();
         if FAILURES.contains(&name.label("grpc_code")) {
             *failed += increase;

@@ -10,7 +10,7 @@ use detsim_record::{Body, Call, History, Metrics, split_series};
 
 use crate::statistics::Estimate;
 
-/// The time between two samples.
+/// The time between two samples. A step is the index of a sample in its series.
 pub const STEP_SECONDS: usize = 15;
 /// How far the series are extrapolated beyond the run. This is longer than any alert's window and
 /// waiting time together.
@@ -176,20 +176,20 @@ impl Series {
     }
 
     /// A metric's values at a step, in the order of the members that are up.
-    pub(super) fn values(&self, metric: &str, at: usize) -> impl Iterator<Item = f64> {
-        self.named(metric).filter_map(move |(_, samples)| samples[at])
+    pub(super) fn values(&self, metric: &str, step: usize) -> impl Iterator<Item = f64> {
+        self.named(metric).filter_map(move |(_, samples)| samples[step])
     }
 
-    /// The increase of each series of a counter during the `minutes` before the sample `at`.
+    /// The increase of each series of a counter during the `minutes` before `step`.
     pub(super) fn increases(
         &self,
         metric: &str,
-        at: usize,
+        step: usize,
         minutes: usize,
     ) -> impl Iterator<Item = (&Name, f64)> {
         self.named(metric).map(move |(name, samples)| {
             let window =
-                samples[at.saturating_sub(minutes * 60 / STEP_SECONDS)..=at].iter().flatten();
+                samples[step.saturating_sub(minutes * 60 / STEP_SECONDS)..=step].iter().flatten();
             // A counter that decreases was reset to zero by a restart.
             let grown = |(before, after): (&f64, &f64)| {
                 if after < before { *after } else { after - before }
@@ -200,9 +200,9 @@ impl Series {
 
     /// The highest 99th percentile of the last five minutes among a metric's histograms, in
     /// seconds. Streams and `Defragment` calls are left out, as in the alert on slow requests.
-    pub(super) fn slowest_p99(&self, metric: &str, at: usize) -> f64 {
+    pub(super) fn slowest_p99(&self, metric: &str, step: usize) -> f64 {
         let mut histograms: BTreeMap<(usize, &str), Vec<(f64, f64)>> = BTreeMap::new();
-        for (name, count) in self.increases(metric, at, 5) {
+        for (name, count) in self.increases(metric, step, 5) {
             let is_excepted = name.label("grpc_type").ends_with("stream")
                 || name.label("grpc_method") == "Defragment";
             // A bucket's last label is its bound `le`, so the text before it names its histogram.

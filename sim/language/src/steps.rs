@@ -58,11 +58,15 @@ impl Script {
                     round.number += 1;
                     next = *body;
                 }
+                // The last round is over.
                 (Some(Repeat::End), _) => _ = open.pop(),
                 (Some(Repeat::Template { rounds, .. }), Some(repeat)) => {
+                    // The parser has made one statement for each round.
                     statement = rounds.get(repeat.round.number as usize - 1);
                 }
-                _ => {}
+                // The parser accepts `${round}` only inside a `repeat`. A line that code has moved
+                // out of its loop keeps its own statement, which is that of the first round.
+                (Some(Repeat::Template { .. }), None) | (None, _) => {}
             }
             let number = line.number;
             steps.extend(statement.map(|statement| Step { number, statement, round, is_pinned }));

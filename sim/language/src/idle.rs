@@ -31,7 +31,8 @@ pub fn refuse_idle(
 #[derive(Default)]
 struct Waiting<'a> {
     vocabulary: Vocabulary,
-    /// A plan's faults are generated, so shortening its `run` is expected to drop some.
+    /// Whether the script is the plan of an earlier run, which is recognized by its `seed` line. A
+    /// plan's faults are generated, so shortening its `run` is expected to drop some.
     is_plan: bool,
     /// The offsets of the `at` statements since the last `run`.
     timed: Vec<(u32, Duration)>,

@@ -52,7 +52,8 @@ pub fn value_for<T: Clone>(table: &[(&str, T)], word: &str) -> Option<T> {
 }
 
 /// Looks up a value's keyword. Returns the empty string if the table lacks the value. A table may
-/// leave out a value that scripts express by writing nothing, such as the mark of a plain line.
+/// leave out a value that scripts express by writing nothing. For example, the table of a line's
+/// prefixes, such as `?` and `either`, has no entry for a line without a prefix.
 pub fn word_for<T: PartialEq>(table: &[(&'static str, T)], value: &T) -> &'static str {
     table.iter().find(|(_, known)| known == value).map_or("", |(word, _)| word)
 }

@@ -187,7 +187,8 @@ impl Run {
     }
 }
 
-/// Adds the latencies, rates and errors of one kind of request.
+/// Adds the latencies, rates and errors of one kind of request. At least one request must have been
+/// due, or its missing percentiles would read as requests that were not served.
 fn add_request_figures(
     figures: &mut BTreeMap<String, Option<f64>>,
     kind: &str,

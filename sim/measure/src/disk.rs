@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-/// The options with which fio measures all that the model needs, in at most a minute. Its jobs
+/// The options with which fio takes all of the [`Measurements`], in at most a minute. Its jobs
 /// imitate the WAL, sync large writes, and keep many small requests in flight. [`read`] finds
 /// them by their names.
 pub const FIO_OPTIONS: &str = "--output-format=json --unlink=1 --runtime=20 --stonewall \\
@@ -152,7 +152,8 @@ fn sync_times_of_fio(jobs: &[Value]) -> Result<Distribution, String> {
     Ok(Distribution { count: count(&job), points })
 }
 
-/// The times of the syncs that [`HISTOGRAM`] has counted in a scrape.
+/// The times of the syncs that [`HISTOGRAM`] has counted in a scrape. A line whose numbers cannot
+/// be read is skipped. The counts are cumulative, so a skipped bucket merges into the next one.
 fn sync_times_of_metrics(metrics: &str) -> Result<Distribution, String> {
     let samples = |ending: &str| {
         let name = format!("{HISTOGRAM}{ending}");

@@ -81,8 +81,8 @@ pub struct Interval {
     pub offered: f64,
     /// The requests that were served, per second.
     pub achieved: f64,
-    /// The median latency of the requests that were due, in nanoseconds. If the median of the
-    /// writes alone is higher, that is used.
+    /// The median latency of the requests that were due, in nanoseconds. In a [`Measurement`], the
+    /// harness raises it to the median of the writes, so that quick reads hide no slow writes.
     pub p50: u64,
     /// The 99th percentile of the latency, in nanoseconds.
     pub p99: u64,
@@ -104,7 +104,7 @@ impl Interval {
 /// One run's figures.
 #[derive(Clone, Debug, Default)]
 pub struct Measurement {
-    /// The requests by kind, such as `put`, `write` or `all`.
+    /// The requests by kind, such as `put`, `write` or `all`. Kinds without requests are left out.
     pub requests: Vec<(&'static str, Requests)>,
     /// The outages of the cluster.
     pub outage: Option<OutageSummary>,

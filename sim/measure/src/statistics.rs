@@ -51,8 +51,8 @@ impl Estimate {
 /// How the samples of B compare with those of A.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Difference {
-    /// The difference is not significant. There are so few samples that no values could have been,
-    /// unless other figures differed too.
+    /// The difference is not significant, but more samples are needed to tell. With so few, even
+    /// samples that do not overlap at all would miss the strictest level of Holm's correction.
     TooFewSamples,
     /// The difference is not significant. A small real difference is still possible.
     NotShown,

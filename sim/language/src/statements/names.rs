@@ -84,8 +84,8 @@ pub const BINDING: Custom<String> = name(|parser| {
 });
 
 /// The syntax of a name that `parse` reads. The name is printed in quotes only if it would not read
-/// back as one word. Other text is quoted more often, but `backup` and `watch-cancel` accept only a
-/// name without quotes.
+/// back as one word. `TEXT` would also quote a name like `a|b`, and the printed script would then
+/// be invalid, because `backup` and `watch-cancel` accept only a name without quotes.
 pub const fn name(parse: Parse<String>) -> Custom<String> {
     custom(parse, |name| {
         let word = TokenKind::Word(name.clone());

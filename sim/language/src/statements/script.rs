@@ -258,6 +258,7 @@ const OF: &[Parameter] =
     &[parameter("of", ValueType::Words(&words(&RandomSource::ALL)), "the sources to reseed")];
 const SOURCES: Custom<Vec<RandomSource>> = Custom {
     parse: |parser| {
+        // This rejects every word that names no source, so the lookup below drops none.
         let given = OF.parse(parser)?;
         Ok(given
             .words("of")

@@ -43,13 +43,15 @@ const FAILURES: [&str; 7] = [
     "Unknown",
 ];
 
-/// A member that is up reports this gauge, its quota and the size in use. So the values of those
-/// gauges can be paired by their positions.
+/// The gauge of the database's size. Two alerts pair its values with those of the quota or of the
+/// size in use, by their positions. That matches the members, because `Series::values` keeps their
+/// order, and every member that is up reports all three gauges.
 const SIZE: &str = "etcd_mvcc_db_total_size_in_bytes";
 
 /// Each threshold appears in both `query` and `holds`. The test
-/// `promtool_and_detsim_find_the_same_alerts` compares the two. An alert with two thresholds has an
-/// entry for each. `failed_calls` in a query is a rule that [`promtool_rules`] records.
+/// `promtool_and_detsim_find_the_same_alerts` compares the two. An alert has two entries if its
+/// thresholds have different waiting times, because either may then fire first. `failed_calls` in a
+/// query is a rule that [`promtool_rules`] records.
 const ALERTS: [Alert; 13] = [
     Alert {
         name: "etcdMembersDown",

@@ -80,7 +80,8 @@ fn growth(scrapes: &[Scrape<'_>], last: &Metrics, series: &str) -> f64 {
         return 0.0;
     }
     if series.starts_with(ROUND_TRIPS) {
-        // Only the proportions between the buckets matter for a quantile, and this keeps them.
+        // Each bucket grows by its last count in every second. The rate is arbitrary, but it keeps
+        // the proportions between the buckets, and a quantile depends only on those.
         return value(last, series);
     }
     let rates = scrapes[scrapes.len() / 2..].windows(2).filter_map(|pair| {

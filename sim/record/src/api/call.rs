@@ -226,8 +226,8 @@ pub enum Call {
 
 /// Placeholder for a reply field that an imported history does not record.
 pub const UNRECORDED: i64 = i64::MIN;
-/// Placeholder for a create revision in an imported history that only shows that the key existed
-/// before a put.
+/// Placeholder for the create revision in a put's watch event, if an imported history says only
+/// that the put did not create the key. The real value is below the event's mod revision.
 pub const CREATED_EARLIER: i64 = UNRECORDED + 1;
 
 /// A key with its value and history counters.
@@ -318,6 +318,7 @@ pub enum Body {
         ids: Vec<i64>,
     },
     Members {
+        /// The new member's ID, in the response to `MemberAdd`.
         added: Option<u64>,
         members: Vec<MemberEntry>,
     },

@@ -181,15 +181,17 @@ pub fn shrink(
 
     // A guess runs only the checkers that found something, so the original checks are put back.
     let checked = small.lines.with_checks_of(&shrinker.original);
-    let mut small = shrinker.reproduce(checked, small.record.seed).unwrap_or(small);
+    let small = match shrinker.reproduce(checked, small.record.seed) {
+        Some(checked) => Version { fails: small.fails, ..checked },
+        None => small,
+    };
+    let small = shrinker.amplified(small, Lines::with_longer_stalls);
+    let Version { lines, record, .. } = shrinker.amplified(small, |lines| lines.repeated(ROUNDS));
 
-    // Fresh seeds measure the failure rate. A script that often passes is then amplified.
-    let others =
-        Vec::from_iter((1..).filter(|seed| *seed != small.record.seed).take(SAMPLE as usize));
-    (small.fails, _) = shrinker.run_with(&small.lines, &others);
-    let small = shrinker.amplified(small, Lines::with_longer_stalls, &others);
-    let Version { lines, record, fails } =
-        shrinker.amplified(small, |lines| lines.repeated(ROUNDS), &others);
+    // The script and its own seed are now final, so the seeds that measure the failure rate cannot
+    // influence either of them.
+    let others = Vec::from_iter((1..).filter(|seed| *seed != record.seed).take(SAMPLE as usize));
+    let (fails, _) = shrinker.run_with(&lines, &others);
     let failing_seeds = fails.into_iter().map(u64::from).sum();
     Shrunk {
         script: lines.script(record.seed).unwrap_or_else(|| script.clone()),
@@ -207,8 +209,7 @@ struct Version {
     lines: Lines,
     /// The record of a failing run, which has the seed.
     record: RunRecord,
-    /// Whether the script fails with each of the other seeds that were tried. These are the `SEEDS`
-    /// during the search, and the `SAMPLE` seeds for the result.
+    /// Whether the script fails with each of the `SEEDS`, as far as they were tried.
     fails: Vec<bool>,
 }
 
@@ -328,7 +329,7 @@ impl Shrinker<'_> {
     /// Applies edits until none is left that keeps the failure, or time runs out.
     fn reduce(&mut self, mut version: Version) -> Version {
         version = self.sampled(version);
-        version = self.amplified(version, Lines::with_longer_stalls, &SEEDS);
+        version = self.amplified(version, Lines::with_longer_stalls);
         let mut first = edits::settings(&version.lines, Pass::First, self.deadlines);
         first.extend(edits::coarse(&version.lines, Pass::First));
         version = self.apply_edits(version, first);
@@ -367,18 +368,13 @@ impl Shrinker<'_> {
     }
 
     /// Applies `change` to a script that often passes, and keeps the result if it fails with more
-    /// of these seeds.
-    fn amplified(
-        &mut self,
-        version: Version,
-        change: fn(&Lines) -> Lines,
-        seeds: &[u64],
-    ) -> Version {
+    /// of the `SEEDS`.
+    fn amplified(&mut self, version: Version, change: fn(&Lines) -> Lines) -> Version {
         let lines = change(&version.lines);
         if version.rate() > MOSTLY || lines.all == version.lines.all {
             return version;
         }
-        let (fails, record) = self.run_with(&lines, seeds);
+        let (fails, record) = self.run_with(&lines, &SEEDS);
         match record.map(|record| Version { lines, record, fails }) {
             Some(changed) if changed.rate() > version.rate() && self.judge.has_time() => changed,
             _ => version,

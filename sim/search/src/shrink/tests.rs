@@ -115,6 +115,15 @@ fn a_line_stays_if_other_seeds_need_it() {
 }
 
 #[test]
+fn an_amplified_script_is_not_chosen_with_the_seeds_that_measure_it() {
+    // Other seeds fail only if the body is repeated, because each round ends with `heal`.
+    let judge = &mut Words { for_other_seeds: "heal", ..needing(&["start all", "put k"]) };
+    let shrunk = shrunk("cluster n1\nstart all\nput k v\n", judge);
+    assert!(SEEDS.contains(&shrunk.record.seed), "{shrunk:?}");
+    assert_eq!(shrunk.failing_seeds, Some(8));
+}
+
+#[test]
 fn a_removed_line_takes_along_what_would_be_wrong_without_it() {
     let text = "cluster n1 n2\nstart all\nput a 1 as=first\nput a 2 as=second\nkill n1 n2\n\
                 start n1\nstart n2\ncompact second\nget a rev=second+1\n";

@@ -219,6 +219,17 @@ impl Version {
         self.fails.iter().filter(|fails| **fails).count() as f64 / self.fails.len().max(1) as f64
     }
 
+    /// Estimates the probability that the script's own seed still fails after a harmless edit.
+    ///
+    /// An edit that does not disturb the run fails for certain. One that does disturb it acts like
+    /// a new seed, and fails at the script's `rate`. The estimate is the weighted mean of these two
+    /// cases. It is at least one half, which limits how often an edit is retried for a rare race.
+    fn chance_to_fail_again(&self) -> f64 {
+        /// The assumed share of harmless edits that leave the run undisturbed.
+        const UNDISTURBED: f64 = 0.25;
+        (UNDISTURBED + (1.0 - UNDISTURBED) * self.rate()).max(0.5)
+    }
+
     /// Whether most seeds pass, or none was tried.
     fn is_rare(&self) -> bool {
         self.rate() < 0.5
@@ -384,9 +395,7 @@ impl Shrinker<'_> {
     /// Applies as many edits as keep the failure. If the result then fails with fewer seeds, this
     /// undoes the edits on which one of the lost seeds depends.
     fn apply_edits(&mut self, base: Version, edits: Edits) -> Version {
-        // The first try uses the seed that has failed, so it is more likely to fail than other
-        // seeds. It counts as one more failure among three other seeds, and as at least even odds.
-        let chance = (1.0 + 3.0 * base.rate()).max(2.0) / 4.0;
+        let chance = base.chance_to_fail_again();
         let (mut small, mut applied) = self.search(&base, edits, base.record.seed, chance);
         while !base.is_rare() && small.rate() < RELIABLE.min(base.rate()) {
             let mut outcomes = base.fails.iter().zip(&small.fails);

@@ -22,6 +22,9 @@ pub struct RunSummary {
     /// The real servers with their versions: `etcd 3.6.18`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<String>,
+    /// Whether the history comes from another tool, so that its servers are unknown.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_imported: bool,
     /// Whether the run has logs of real servers. The logs of a cluster that detsim did not start
     /// are not available.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -275,6 +278,7 @@ impl RunSummary {
             world: run.world.clone(),
             has_server_logs: !servers.is_empty() && !run.evidence.logs.is_empty(),
             servers,
+            is_imported: run.source.is_some(),
             compat_version: compat_version(run).map(str::to_owned),
             overruled: None,
             is_vacuous: run.is_vacuous,
@@ -312,8 +316,11 @@ impl RunSummary {
         self.small.as_ref().map_or(&self.explanation, |small| &small.explanation)
     }
 
-    /// The servers that the run tested, whether real or simulated.
+    /// The servers that the run tested, whether real or simulated. An imported history names none.
     pub fn tested(&self) -> Vec<String> {
+        if self.is_imported {
+            return Vec::new();
+        }
         or_simulated(self.servers.clone(), &self.world, self.compat_version.as_deref())
     }
 
@@ -423,6 +430,13 @@ mod tests {
         assert!(summary.explanation.starts_with("A linearizable read returned stale data"));
         let text = serde_json::to_string(&summary).unwrap();
         assert_eq!(serde_json::from_str::<RunSummary>(&text).unwrap(), summary);
+    }
+
+    #[test]
+    fn an_imported_history_names_no_server() {
+        let summary = RunSummary::of(&stale_read());
+        assert_eq!(summary.tested().len(), 1);
+        assert!(RunSummary { is_imported: true, ..summary }.tested().is_empty());
     }
 
     #[test]

@@ -112,7 +112,8 @@ impl RecordBuilder {
     }
 
     /// Completes a read. `saw` has the value and the revision that wrote it, or is `None` if the
-    /// key was absent.
+    /// key was absent. The key's other fields assume that it was created at revision 2, and is the
+    /// only key that was written since.
     pub fn read(&mut self, op: OpId, at: u64, revision: i64, key: &str, saw: Option<(&str, i64)>) {
         let kv = |(value, mod_revision): (&str, i64)| KeyValue {
             key: Blob::text(key),

@@ -334,7 +334,8 @@ impl RunSummary {
         (self.seed, &self.scenario)
     }
 
-    /// Whether the verdict is worse than a pass.
+    /// Whether the verdict is worse than `Accepted`. An undecided run counts as failed here, but a
+    /// skipped one does not.
     pub fn has_failed(&self) -> bool {
         self.verdict > Verdict::Accepted
     }

@@ -122,7 +122,9 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
     let mut edits = Vec::new();
     for (index, line) in changeable(lines) {
         let is_frame = FRAME.contains(&line.keyword()) || Some(index) == first_start;
-        // Few failures need more than a handful of lines, however often a kind of line occurs.
+        // A failure is assumed to need about five lines, however long the script is. They are
+        // spread evenly over the keywords, and then over the lines of each keyword. So one `put`
+        // among hundreds is less likely to be needed than the only `partition`.
         let share = 5.0 / kinds.len() as f64 / kinds[line.keyword()];
         let usual = if pass == Pass::First { share.min(0.25) } else { 0.6 };
         let risk = if is_frame || line.role == Role::Cited { 0.7 } else { usual };
@@ -161,6 +163,7 @@ pub fn settings(lines: &Lines, pass: Pass, deadlines: Deadlines) -> Edits {
             all.extend(items);
         }
     }
+    // At first, the failure is assumed to need about one of all the settings.
     let usual = if pass == Pass::First { (1.0 / all.len() as f64).min(0.3) } else { 0.4 };
     let risk = |word| if TIMING.contains(&name_of(word)) { 0.4 } else { usual };
     all.into_iter().map(|word| edit(Edit::Setting(word.to_owned()), risk(word), 0.3)).collect()
@@ -261,12 +264,14 @@ fn removable(line: &Line) -> Vec<Range<usize>> {
     let mut spans =
         Vec::from_iter(words.clone().filter(|at| !is_argument(at)).map(|at| at..at + 1));
     if line.keyword() == "txn" {
+        // In `txn then put a 1 and get b via=n1`, the spans are `put a 1` and `get b`.
         let ends_clause =
             |word: &String| CLAUSE_KEYWORDS.contains(&word.as_str()) || word.starts_with("via=");
         let ends = words.clone().filter(|at| ends_clause(&line.words[*at]));
         let ends = Vec::from_iter(ends.chain([words.end]));
         spans
             .extend(ends.windows(2).map(|pair| pair[0] + 1..pair[1]).filter(|span| span.len() > 1));
+        // An `and` goes only with one of its sides, in `remove_dangling_ands`.
         spans.retain(|span| line.words[span.start] != "and");
     }
     spans
@@ -278,6 +283,7 @@ pub fn apply(base: &Lines, edits: &[&Edit]) -> Lines {
     let mut gone = BTreeSet::new();
     let mut settings = BTreeSet::new();
     let mut members = BTreeSet::new();
+    // Words are only emptied and lines only marked, so that all edits' indices stay valid.
     for edit in edits {
         match edit {
             Edit::Line(index) => _ = gone.insert(*index),

@@ -52,7 +52,8 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
         parts.push(text);
     }
     // A workload is counted as a whole, because shrinking has not tested which of its requests
-    // matter.
+    // matter. Unlike faults, requests are counted in the whole plan, because the statement at which
+    // the run stopped may be the request that has failed.
     let mut workloads = 0;
     let mut requests = 0;
     for statement in plan.statements() {

@@ -149,7 +149,9 @@ impl<'a> Converter<'a> {
         }
     }
 
-    /// The request for an operation that is not a key-value request.
+    /// The request for an operation that is not a key-value request. Returns `None` for the calls
+    /// that [`is_rewritten`] does not list, such as a membership change. A guess has such a call
+    /// only if the original script has a line for it.
     fn other_request(&mut self, operation: &Operation) -> Option<Request> {
         Some(match operation.call {
             Call::Watch(ref watch) => self.watch(watch, operation)?,

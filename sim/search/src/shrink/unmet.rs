@@ -85,6 +85,7 @@ fn depends_on(unmet: &Statement, earlier: &Statement) -> bool {
             | Expect::Members { .. }
             | Expect::DifferentCluster { .. },
         ) => !is_load,
+        // Nothing is known about any other statement, so all earlier lines are kept.
         _ => true,
     }
 }

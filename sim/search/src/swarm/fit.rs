@@ -315,7 +315,8 @@ impl Swarm {
     }
 
     /// Adapts a nemesis so that it injects at least one fault in this cluster and phase. Returns
-    /// `None` if that is impossible.
+    /// `None` if that is impossible, or if the nemesis is not built in. Only random nemeses and
+    /// those of combined parts come here. A whole profile keeps its nemeses' waits as written.
     pub(super) fn fit_stage(&self, nemesis: Named, stage: &Stage) -> Option<Named> {
         let mut nemesis =
             nemesis::feasible(self.fit_nemesis(nemesis)?, stage.members, SPARE, stage.flags)?;

@@ -3,7 +3,8 @@
 //! Most seeds have three or five members, on which several families of faults act at once. The
 //! other seeds begin with a scripted procedure, or have another cluster size. Procedures and
 //! workloads rotate, so that each procedure is combined with each workload. Each feature has its
-//! own chance, and is added unless it conflicts with an earlier choice.
+//! own chance, and is added unless it conflicts with an earlier choice. [`Part`] defines these
+//! kinds of profiles, and the *start*, which prepares the state in which a procedure begins.
 
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::choices::Pairs;
@@ -133,6 +134,7 @@ impl<'a> Lineup<'a> {
 
     /// Whether a profile is compatible with the cluster's size and with the profiles chosen so far.
     fn admits(&self, other: &SwarmProfile) -> bool {
+        // Once the size is fixed, only parts with a single size are added. That size is a minimum.
         let fits = self.members == 0 || other.sizes[0] <= self.members;
         fits && self
             .turns

@@ -60,9 +60,10 @@ const IS_SERVICE: Applies = |baseline| baseline.lifetimes.is_empty();
 const WATCHES: Applies = |baseline| baseline.calls.contains("watch");
 const HAS_LEASE: Applies = |baseline| baseline.ttl.is_some();
 
-/// The themes through which seeds rotate. Each has a condition and its nemeses. Where there are two
-/// nemeses, the second hits the calls with which an application recovers from the first. `OUTAGE`
-/// is replaced with a duration that can outlast a lease.
+/// A theme is the main fault of a scenario, and consecutive seeds take the themes in turn. Each has
+/// a condition and its nemeses. Where there are two nemeses, the second hits the calls with which
+/// an application recovers from the first. `OUTAGE` is replaced with a duration that can outlast a
+/// lease.
 const THEMES: &[(Applies, &[&str])] = &[
     (ALWAYS, &["kill targets=one,leader"]),
     (WRITES, &["lost-answer"]),
@@ -305,6 +306,7 @@ impl AppSwarm<'_> {
     /// The lines that declare the cluster and the applications, and start the cluster.
     fn declarations(&self, mut given: ProfileLines, seed: u64, story: &str) -> Vec<String> {
         let mut lines = vec![format!("# {story}\nseed {seed}\noption warn={WARNINGS}")];
+        // The applications are under test, so etcd's internal limits are not lowered.
         given.keeps_limits = true;
         let servers = self.swarm.server_options(&Streams::new(seed), &given);
         let needs = given.needs.iter().map(|need| Statement::Needs(vec![*need]));

@@ -56,6 +56,7 @@ pub fn single_voter_left(run: &Evidence<'_>) -> Option<Time> {
     Some(facts.find(|fact| fact.at > removed && is_single(&fact.event))?.at)
 }
 
+/// Only a write that was invoked after the HashKV request counts.
 pub fn hash_beside_write(run: &Evidence<'_>) -> Option<Time> {
     run.success(|operation, reply| {
         matches!(reply.body, Body::HashKv { .. })

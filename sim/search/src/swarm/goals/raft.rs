@@ -44,6 +44,7 @@ pub fn split_vote(run: &Evidence<'_>) -> Option<Time> {
     None
 }
 
+/// This is an approximation, because a pre-candidate that is killed counts until it restarts.
 pub fn pre_vote_tied(run: &Evidence<'_>) -> Option<Time> {
     let mut asking = BTreeSet::new();
     for state in run.record.raft_states() {

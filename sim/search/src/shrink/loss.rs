@@ -37,7 +37,7 @@ impl Loss {
     /// The worst loss up to the run's failure.
     pub fn of(record: &RunRecord, plan: &Script) -> Loss {
         let losses = losses(&record.history);
-        let failed = record.findings.first().map_or(Time::NEVER, |finding| finding.at);
+        let failed = record.primary().map_or(Time::NEVER, |finding| finding.at);
         let forced = record.history.facts().processes.forced().find(|up| up.from <= failed);
         if let Some(forced) = forced {
             let is_intact =

@@ -395,8 +395,8 @@ impl Shrinker<'_> {
     /// Applies as many edits as keep the failure. If the result then fails with fewer seeds, this
     /// undoes the edits on which one of the lost seeds depends.
     fn apply_edits(&mut self, base: Version, edits: Edits) -> Version {
-        let chance = base.chance_to_fail_again();
-        let (mut small, mut applied) = self.search(&base, edits, base.record.seed, chance);
+        let (mut small, mut applied) =
+            self.search(&base, edits, base.record.seed, base.chance_to_fail_again());
         while !base.is_rare() && small.rate() < RELIABLE.min(base.rate()) {
             let mut outcomes = base.fails.iter().zip(&small.fails);
             let Some(lost) = outcomes.position(|(before, now)| *before && !*now) else { break };

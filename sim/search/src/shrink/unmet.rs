@@ -172,7 +172,7 @@ impl Unmet {
         if record.verdict != Verdict::Unmet {
             return None;
         }
-        let finding = record.findings.first()?;
+        let finding = record.primary()?;
         let statement = failed_at(plan).and_then(|at| plan.statements().nth(at)).cloned();
         let mut answer = None;
         let mut is_inexcusable = false;

@@ -35,7 +35,8 @@ pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
     // Replace all placeholders in one pass, because keys and messages may contain braces too.
     let mut parts = template.split('{');
     let mut text = parts.next().unwrap_or_default().to_owned();
-    for (name, rest) in parts.filter_map(|part| part.split_once('}')) {
+    for part in parts {
+        let (name, rest) = part.split_once('}').expect("the table closes every placeholder");
         text.push_str(&expand(run, finding, name));
         text.push_str(rest);
     }

@@ -180,7 +180,14 @@ impl Processes {
                     }
                 }
             }
-            _ => {}
+            // `Forced` is read together with `Started`, a tool is not the host's process, and
+            // `Faults::follow` records the faults.
+            FaultEvent::Forced(_)
+            | FaultEvent::ToolKilled(_)
+            | FaultEvent::Begins(_)
+            | FaultEvent::Narrows(_)
+            | FaultEvent::Ends { .. }
+            | FaultEvent::Happens { .. } => {}
         }
     }
 }

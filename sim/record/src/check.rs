@@ -85,7 +85,8 @@ impl Finding {
         let former_signatures =
             former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
         // The checker in a former signature matches only if it no longer exists. One that still
-        // exists does not answer for the rules that have moved out of it.
+        // exists does not match the rules that have moved out of it. For example, `log/lost-write`
+        // has become `linearizability/lost-write`, and the name `log` no longer matches it.
         let is_former_checker = current_name(name) != name;
         let matches_name = |full: &str| match full.split_once('/') {
             Some((checker, rule)) => {

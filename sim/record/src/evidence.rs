@@ -125,8 +125,8 @@ pub fn members_directory(html_report: &str) -> String {
     format!("{}.members", html_report.strip_suffix(".html").unwrap_or(html_report))
 }
 
-/// The name of a member's files: `STEM.log` is its log, `STEM/` holds its disks. Members have
-/// different stems, whatever their names.
+/// The name of a member's files: `STEM.log` is its log, `STEM/` holds its disks. Unsafe characters
+/// become `_`, and the member's index is then appended, so different names get different stems.
 pub fn file_stem(name: &MemberName, member: MemberIndex) -> String {
     let is_plain =
         |character: char| character.is_ascii_alphanumeric() || matches!(character, '-' | '_');

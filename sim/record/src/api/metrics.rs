@@ -53,6 +53,7 @@ impl Metrics {
                 "counter" => &mut metrics.counters,
                 _ if name.ends_with("_count") => &mut metrics.counters,
                 _ if BUCKETS.contains(&name) => &mut metrics.buckets,
+                // Sums, quantiles and the buckets of other histograms are not recorded.
                 _ => continue,
             };
             if series.starts_with("etcd_") || (series.starts_with("grpc_") && value != 0) {

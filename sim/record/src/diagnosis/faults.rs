@@ -57,8 +57,9 @@ struct FaultPhrase<'a> {
 /// A clause that names the faults before a finding: ` after the disks of n1 and n2 were wiped`. For
 /// a shrunk run it lists all causes, if they are few, and otherwise it is a [`summary`].
 ///
-/// If members were only started, the clause is `, without any fault`, except for an external
-/// cluster or a failed expectation. It is empty in all other cases, and if the harness has failed.
+/// If the only earlier events are starts of members, the clause is `, without any fault`, except
+/// for an external cluster or a failed expectation. Otherwise it is empty if there is no fault to
+/// name. It is always empty for a failure of the harness.
 pub fn before(run: &RunRecord, finding: &Finding) -> String {
     let history = &run.history;
     if finding.severity == Severity::Harness {
@@ -227,7 +228,8 @@ fn of_fault(fault: &Fault) -> Option<FaultPhrase<'_>> {
         FaultKind::DiskError => ["the disk of # became faulty", "the disks of # became faulty"],
         FaultKind::Damage | FaultKind::BitRot => DAMAGED,
         FaultKind::Clock => ["the clock of # was skewed", "the clocks of # were skewed"],
-        // A crash point or a stop is described by the event in which the process ends.
+        // A crash point or a stop is described by the event in which the process ends. An
+        // `Operation` is no fault.
         FaultKind::CrashPoint | FaultKind::Stop | FaultKind::Operation => return None,
     };
     let links = if fault.kind == FaultKind::Partition { &fault.links[..] } else { &[] };

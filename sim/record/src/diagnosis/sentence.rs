@@ -9,8 +9,9 @@ use crate::{Finding, Operation, Rule, RunRecord};
 const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost: {revisions}";
 /// The sentence for a rule that is not built in.
 const UNKNOWN: &str = "A check failed{after}: {why}";
-/// Rules that show actual harm, the most serious first. Such a finding replaces "… at risk" in the
-/// sentence.
+/// Rules that show actual harm, the most serious first. If a run also violates one of these, a
+/// sentence that begins with `Acknowledged writes are at risk:` names the harm instead, as in
+/// `An acknowledged write was lost:`.
 const HARMS: [Rule; 3] = [Rule::LostWrite, Rule::ReplicaDivergence, Rule::StaleRead];
 /// Maximum number of characters shown of a request.
 pub(super) const CALL_CHARS_MAX: usize = 40;

@@ -1,5 +1,6 @@
 //! Records users' programs that run as clients ("applications"), and the assertions and lock
-//! acquisitions that they print ("claims").
+//! acquisitions that they print ("claims"). A "sidecar" is an application that shares a member's
+//! machine and disk, such as a backup script.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -228,7 +229,8 @@ pub struct Tenure<'a> {
 }
 
 impl App {
-    /// The intervals in which the application held resources. `ended` is the end of the run.
+    /// The intervals in which the application held resources. One that is still open lasts until
+    /// `ended`, the end of the run. A release without an earlier acquisition ends no interval.
     pub fn tenures(&self, ended: Time) -> Vec<Tenure<'_>> {
         let mut all = Vec::new();
         let mut open = BTreeMap::new();

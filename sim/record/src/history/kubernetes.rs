@@ -75,7 +75,7 @@ pub struct Object(pub Value);
 
 impl Object {
     /// The objects under these keys that show what users and controllers have done. Events, Leases,
-    /// objects whose owners are gone, and the API server's own objects are left out.
+    /// ServiceCIDRs, objects whose owners are gone, and the API server's own objects are left out.
     pub fn all(keys: &[KeyValue]) -> Vec<Object> {
         let garbage = Object::garbage(keys);
         let live = keys.iter().filter(|key| !garbage.contains(key)).filter_map(Object::read);

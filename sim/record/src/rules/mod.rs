@@ -17,7 +17,8 @@ pub use self::table::Rule;
 pub use self::unknown::Unknown;
 use serde::{Deserialize, Serialize};
 
-/// How bad a finding is; decides the exit code.
+/// The kind of failure that a finding shows. It decides the exit code. The order of the variants is
+/// not their rank: to find the worse of two, convert them to [`Verdict`](crate::Verdict)s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Severity {
@@ -50,13 +51,15 @@ pub struct Entry {
     exemptions: &'static [&'static [Exemption]],
     /// What a violation means to the user, with these placeholders:
     ///
-    /// * `[one|# many]`: by the number of findings, if there is one for each such thing.
+    /// * `[A client|# clients]`, only at the start: the first form if the rule has one finding, and
+    ///   otherwise the second, with the number of findings in place of `#`.
     /// * `{who}`: the members concerned.
     /// * `{first}`, `{last}`: the first and the last operation of the evidence.
     /// * `{revisions}`: how the revision changed from the first to the last.
     /// * `{exit}`: the error message with which the process exited.
     /// * `{why}`: the checker's explanation.
-    /// * `{after}`: the faults that preceded the finding. They come last unless they are placed.
+    /// * `{after}`: the faults that preceded the finding. If a sentence lacks this placeholder, the
+    ///   faults are appended to it.
     ///
     /// If the run also shows actual harm, such as a lost write, that replaces the words up to
     /// `at risk:`.

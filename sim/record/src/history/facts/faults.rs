@@ -93,6 +93,7 @@ impl Faults {
             FaultEvent::Happens { fault, .. } => {
                 self.instant.push(InstantFault { fault: fault.clone(), at });
             }
+            // The other events change a process or its data, which `Processes::follow` records.
             _ => {}
         }
     }

@@ -81,8 +81,8 @@ impl Call {
         matches!(self, Call::Put(_) | Call::DeleteRange(_) | Call::Txn(_)) && !self.is_read()
     }
 
-    /// Names a maintenance or membership request for use in a sentence: `a compaction`. `None` for
-    /// other calls.
+    /// Names an operator's request that reports list beside the faults: `a compaction`. `None` for
+    /// all other calls, including some of etcd's `Maintenance` service, such as `Downgrade`.
     pub fn maintenance(&self) -> Option<&'static str> {
         Some(match self {
             Call::Compact { .. } => "a compaction",

@@ -36,6 +36,7 @@ impl BucketChange {
     }
 }
 
+/// Lets a commit take borrowed changes as well as owned ones.
 impl From<&BucketChange> for BucketChange {
     fn from(change: &BucketChange) -> BucketChange {
         change.clone()

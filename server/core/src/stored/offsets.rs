@@ -1,7 +1,8 @@
 //! A map from rows to their offsets in a file, which takes about six bytes for each row.
 //!
-//! Consecutive rows form a block. It has three varints for each row: the bits in which its main
-//! revision, its sub revision and its offset differ from those of the row before.
+//! Consecutive rows form a block, which has three varints for each row: its main revision, its sub
+//! revision and its offset. Each number is XORed with that of the row before, or with 0 in a
+//! block's first row. Neighbouring rows mostly share their high bits, so the varints are short.
 
 use std::collections::BTreeMap;
 use std::iter::from_fn;
@@ -11,7 +12,8 @@ use prost::encoding::{decode_varint, encode_varint};
 
 use super::RowId;
 
-/// The rows per block. A lookup decodes half a block on average.
+/// The most rows in a block. Larger blocks take less memory for each row, but a lookup decodes half
+/// a block on average.
 const BLOCK_ROWS: usize = 48;
 /// Enough for a usual row, so that encoding a block rarely reallocates.
 const ROW_BYTES_USUAL: usize = 8;

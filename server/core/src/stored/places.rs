@@ -3,9 +3,10 @@
 //! A read holds a shared lock, and the database worker takes the exclusive one to record a move.
 //! So a page is not reused during a read of it.
 //!
-//! A view from before a compaction can still read the rows that the compaction removes. The views
-//! between two compactions share an **era**. A row that is removed while earlier eras are in use
-//! is handed to those eras, and the database keeps the row's page until they end.
+//! A **view** (`mvcc::View`) shows the store as it was when the view was taken, so it must still be
+//! able to read the rows that a later compaction removes. The views that are taken between two
+//! compactions share an **era**. A row that is removed while earlier eras are in use is handed to
+//! those eras, and the database keeps the row's page until they end.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard, Weak};

@@ -135,7 +135,8 @@ impl Pager {
         self.file.len().map_err(BoltError::io("stat", &*self.path))
     }
 
-    /// Writes the pages of an empty database: two metas, an empty freelist, an empty bucket.
+    /// Writes an empty database. Pages 0 and 1 are the meta pages, page 2 is an empty freelist, and
+    /// page 3 is the root bucket's empty leaf.
     pub fn format(&mut self, page_bytes: u32) -> Result<(), BoltError> {
         assert!(is_page_size(page_bytes), "the page size is a power of two within bounds");
         self.page_bytes = page_bytes as usize;
@@ -423,6 +424,8 @@ impl Pager {
         self.file.write_at(at, bytes).map_err(BoltError::io("write", &*self.path))
     }
 
+    /// Extends the file. It must not shorten it, because the mapping and the read-ahead buffer are
+    /// kept.
     pub fn set_len(&mut self, len: u64) -> Result<(), BoltError> {
         self.file.set_len(len).map_err(BoltError::io("truncate", &*self.path))
     }

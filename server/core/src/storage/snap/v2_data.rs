@@ -108,6 +108,7 @@ impl V2Data {
         }
     }
 
+    /// Adds the nodes that a request may create, or extends their expiry.
     fn write(&mut self, request: &Request) {
         // An update fails without an existing node. etcd looks at `prevExist` first, and otherwise
         // takes a comparison for an update.
@@ -116,6 +117,7 @@ impl V2Data {
             "PUT" if is_update && !self.may_exist(request.path()) => return,
             "PUT" => request.path().to_owned(),
             "POST" => posted_path(request.path()),
+            // `DELETE` and `SYNC` can only remove nodes, and the other methods only read.
             _ => return,
         };
         for parent in parents(&path) {
@@ -193,7 +195,9 @@ fn parents(path: &str) -> impl Iterator<Item = &str> {
     path.match_indices('/').map(|(at, _)| &path[..at])
 }
 
-/// A node as a client of the v2 API knows it.
+/// A node as a client of the v2 API knows it: `/1/a` is `key /a`, and `/2/users/root` is
+/// `user root`. The nodes directly below `/2`, such as `/2/users`, have no name, because v2
+/// authentication leaves them behind.
 fn name(path: &str, node: V2Node) -> Option<String> {
     if let Some(rest) = path.strip_prefix("/2/") {
         let (kind, name) = rest.split_once('/')?;

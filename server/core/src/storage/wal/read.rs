@@ -5,6 +5,9 @@
 //! frame that disagrees with an intact body, or nonzero bytes in the rest of a seemingly lost
 //! sector. These are corruption, and the log is refused.
 //!
+//! A record's **frame** is its length prefix, and its **body** is the rest, including the padding.
+//! Each record's checksum continues that of the record before, which forms the **chain**.
+//!
 //! A record that is cut off in an earlier segment also gives `UnexpectedEof`. Opening such a log
 //! fails, because only the last segment is repaired, but `next_unless_torn` stops there.
 

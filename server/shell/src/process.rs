@@ -1,4 +1,8 @@
 //! The event loop: owns the sockets, reports events to the node and performs its actions.
+//!
+//! The **node** is the member with its wire protocols, and does no I/O. A **turn** is one iteration
+//! of the loop: it polls, accepts connections, continues TLS handshakes, and then runs some steps.
+//! A **step** reads from the sockets, runs the node once, and writes to the sockets.
 
 use std::io;
 use std::net::SocketAddr;
@@ -202,7 +206,8 @@ impl Process {
                 Ok(accepted) => accepted,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return,
                 Err(_) => {
-                    // Leave the rest in the backlog and retry later.
+                    // The cause, such as a lack of file descriptors, may pass. It is not logged,
+                    // and the other connections stay in the backlog until the retry.
                     self.accept_retry_in.get_or_insert(ACCEPT_RETRY);
                     return;
                 }

@@ -43,9 +43,10 @@ use crate::telemetry::collector::Collector;
 use crate::telemetry::metered;
 use crate::telemetry::profile;
 
-/// The queues of slow work, with the name and the number of their threads. All later entries wait
-/// for the job of an entry, so that queue needs only one. In the others, a second thread keeps one
-/// slow job from blocking the queue, and more would take CPU time from the event loop.
+/// The queues of slow work, with the name and the number of their threads. `WorkQueue::Entries`
+/// needs only one thread, because no later Raft entry is applied until the job of a large entry is
+/// done. In the other queues, a second thread keeps one slow job from blocking the queue, and more
+/// would take CPU time from the event loop.
 const HELPERS: [(WorkQueue, &str, usize); 4] = [
     (WorkQueue::Entries, "entries", 1),
     (WorkQueue::Passwords, "passwords", 2),
@@ -246,7 +247,8 @@ fn start_collector(config: &Config, mailbox: &Mailbox) -> io::Result<Sender<Byte
 const LOCK_LOG_INTERVAL: u32 = 100;
 const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Waits until no other process holds the database lock, as etcd does.
+/// Waits until no other process holds the database lock, as etcd does. Any other error ends the
+/// wait: a new member has no database yet, and opening the data directory reports the rest.
 fn wait_for_lock(config: &Config, mailbox: &Mailbox) {
     let path = format!("{}/db", config.snap_dir());
     let is_locked = || {

@@ -54,9 +54,9 @@ fn is_twin(one: &str, other: &str) -> bool {
     strip_scheme(one) == strip_scheme(other) && Security::of(one) != Security::of(other)
 }
 
-/// Binds the addresses of `urls`. On a client port, an address that is listed both with and without
-/// TLS gets one listener for both. On peer and metrics ports it is bound twice, which fails, as in
-/// etcd.
+/// Binds the addresses of `urls`. On a client port, an address that is listed several times gets
+/// one listener, which serves both TLS and plain text if both schemes are listed. On peer and
+/// metrics ports such an address is bound twice, which fails, as in etcd.
 fn bind(config: &Config, port: Port, urls: &[String], tls: &Tls) -> io::Result<Vec<Listener>> {
     let may_mix = matches!(port, Port::Clients(role) if role != PortRole::Metrics);
     let mut listeners = Vec::new();

@@ -74,7 +74,8 @@ impl Listener {
         if parsed.is_unix() {
             let path = url.split_once(':').map_or(url, |(_, path)| path);
             let path = path.strip_prefix("//").unwrap_or(path);
-            // Remove a stale socket file left by a previous process. If it stays, `bind` fails.
+            // A previous process may have left its socket file, which would make `bind` fail. As in
+            // etcd, any file at the path is removed, even a socket that is still in use.
             let _ = std::fs::remove_file(path);
             let socket = UnixListener::bind(path).map(Listening::Unix)?;
             return Ok(Listener { socket, security });

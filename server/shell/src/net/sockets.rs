@@ -1,4 +1,8 @@
 //! The sockets of the process, keyed by the node's connection numbers.
+//!
+//! The event loop in `process` calls `shake_hands` once in each iteration, or **turn**, and `read`
+//! and `write` once in each of the turn's steps. Each call has a budget of time or bytes, so that
+//! no connection can starve the others. What a call leaves over waits for the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -27,16 +31,17 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// once.
 const TURN_HANDSHAKE_TIME: Duration = Duration::from_millis(5);
 
-/// How long a turn of the loop may spend reading from clients. Decoding takes time, and so does
-/// freeing what was queued for a connection that has closed.
+/// How long one call of `Sockets::read` may spend reading from clients. Decoding takes time, and so
+/// does freeing what was queued for a connection that has closed.
 const TURN_READ_TIME: Duration = Duration::from_millis(10);
 
-/// How many bytes a turn of the loop writes to connections with more output than their share.
+/// How many bytes one call of `Sockets::write` writes to backlogged connections. It also determines
+/// a connection's **share**, which is how much it may write before the others get to write.
 const TURN_BACKLOG_BYTES: usize = 4 * TURN_BYTES;
 
-/// How long a turn of the loop may spend on each of its two write phases: clients with new output,
-/// and backlogged connections. Bytes alone do not bound the time: encoding small keys as JSON takes
-/// 30 ms per megabyte, and rendering the metrics takes 1 ms.
+/// How long one call of `Sockets::write` may spend on each of its two phases: clients with new
+/// output, and backlogged connections. Bytes alone do not bound the time: encoding small keys as
+/// JSON takes 30 ms per megabyte, and rendering the metrics takes 1 ms.
 const TURN_WRITE_TIME: Duration = Duration::from_millis(10);
 
 /// How long the remote end has to close a connection after this end has shut down its write side.
@@ -211,13 +216,13 @@ impl Sockets {
         }
     }
 
-    /// Reads a bounded amount from each readable peer, and from as many clients as the turn has
-    /// time for. Leaves handshakes to `shake_hands`.
+    /// Reads a bounded amount from each readable peer, and from as many clients as
+    /// `TURN_READ_TIME` allows. Leaves handshakes to `shake_hands`.
     pub fn read(&mut self, node: &mut Node, clock: Clock) {
         let now = clock.now();
         let readable = std::mem::take(&mut self.readable);
         // Clients must wait if the member is behind with its inputs, or once the time is used up.
-        // The time limit spares the first connection, so that every turn makes progress.
+        // The time limit spares the first connection, so that every call makes progress.
         let mut defers_clients = node.core.is_behind();
         for (index, number) in in_turn(&readable, self.next_reader).enumerate() {
             if !defers_clients
@@ -322,7 +327,7 @@ impl Sockets {
     }
 
     /// Writes a bounded amount to each socket that has new output, and to as many backlogged ones
-    /// as the turn's budget allows. Without the budget, peers and small responses would wait for
+    /// as the budget allows. Without the budget, peers and small responses would wait for
     /// all large responses.
     pub fn write(&mut self, node: &mut Node, clock: Clock) {
         let now = clock.now();
@@ -366,7 +371,7 @@ impl Sockets {
     }
 
     /// Serves a connection until its socket is full or it has used more than `share` bytes of the
-    /// turn's budget. Returns the budget used: the bytes written, plus a whole share for each
+    /// budget. Returns the budget used: the bytes written, plus a whole share for each
     /// metrics response.
     ///
     /// Finishing a response can unblock the next request, so each round first delivers buffered
@@ -385,7 +390,7 @@ impl Sockets {
                 Some(request) => {
                     node.provide_metrics(number, request, &process_metrics(request), now);
                     // Rendering is expensive even if the response is small, so it uses up the
-                    // share, and the next request waits for another turn.
+                    // share, and the next request waits for another call.
                     total += share;
                 }
                 None => {}

@@ -142,6 +142,7 @@ fn is_valid_extension(extension: &X509Extension<'_>) -> bool {
             let name = &point.distribution_point;
             matches!(name, Some(DistributionPointName::NameRelativeToCRLIssuer(_)))
         }),
+        // For the other extensions, it is enough that `x509-parser` could decode the value.
         _ => true,
     }
 }

@@ -270,6 +270,8 @@ impl Rules {
     }
 }
 
+/// Refuses an RSA key that is too long, before any signature is checked with it. A key that cannot
+/// be read does not get here, because `certificate::parse` refuses it.
 fn check_key_length(certificate: &Certificate<'_>) -> Result<(), String> {
     match KeyType::of(certificate.public_key()) {
         Ok(KeyType::Rsa(bits)) if bits > RSA_BITS_MAX => Err(format!(

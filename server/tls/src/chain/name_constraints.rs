@@ -79,6 +79,7 @@ impl<'a> Name<'a> {
             }
             GeneralName::URI(text) => (text.into(), domain_of_uri(text).map(Name::Uri)),
             GeneralName::IPAddress(bytes) => {
+                // This skips no name: `certificate::parse` refuses an address of another length.
                 let address = address(bytes)?;
                 let is_mapped = address.is_ipv4() && bytes.len() > 4;
                 (address.to_string(), (!is_mapped).then_some(Name::Ip(bytes)))
@@ -123,7 +124,8 @@ fn domain_of_uri(text: &str) -> Option<String> {
 }
 
 /// Whether a name is `base` or a subdomain of it. A `base` with a leading dot matches only
-/// subdomains. On the excluded list, a wildcard also matches if it could stand for `base`.
+/// subdomains, and an empty one matches every name. On the excluded list, a wildcard also matches
+/// if it could stand for `base`: excluding `a.example.com` also excludes `*.example.com`.
 fn is_under(name: &str, base: &str, list: List) -> bool {
     let name = name.to_ascii_lowercase();
     let base = base.to_ascii_lowercase();

@@ -28,7 +28,7 @@ impl Countdown {
 }
 
 /// Whether a chain, leaf first, meets its policy constraints. The trusted CA's constraints are
-/// ignored.
+/// ignored, so a chain passes if it consists only of a trusted leaf.
 pub fn are_met(chain: &[&Certificate<'_>]) -> bool {
     let [leaf, intermediates @ .., _] = chain else { return true };
     // The RFC's state: `explicit_policy`, `policy_mapping`, `inhibit_anyPolicy`, and the lowest

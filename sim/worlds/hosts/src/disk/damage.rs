@@ -38,7 +38,10 @@ pub enum Change {
 pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
     let is_target = |name: &&String| match damage {
         FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
-        _ => *name == DATABASE,
+        FileDamage::RotValue
+        | FileDamage::RotMeta
+        | FileDamage::ZeroDatabase
+        | FileDamage::LoseDatabase => *name == DATABASE,
     };
     names.iter().filter(is_target).max().cloned()
 }

@@ -147,18 +147,22 @@ impl Sockets {
                 socket.input.extend_from_slice(&bytes);
                 socket.is_starved = false;
             }
-            // The node still gets the input that came before an orderly close.
-            Event::Closed(_, CloseReason::Eof) => socket.is_ended = true,
             Event::Closed(_, reason) => {
                 let why = match reason {
+                    // The node still gets the input that came before an orderly close.
+                    CloseReason::Eof => {
+                        socket.is_ended = true;
+                        return self.serve(kernel, node, number, now);
+                    }
                     CloseReason::Refused => "connect: connection refused",
                     CloseReason::TimedOut => "connection timed out",
-                    _ => "connection reset by peer",
+                    CloseReason::Reset => "connection reset by peer",
                 };
                 return self.close_with_reason(kernel, node, number, why, now);
             }
-            // The socket has become writable, which only `serve` cares about.
-            _ => {}
+            // `serve` sends the output that has waited for room.
+            Event::Writable(_) => {}
+            _ => unreachable!("{event:?} is not for an open connection"),
         }
         self.serve(kernel, node, number, now);
     }

@@ -112,7 +112,8 @@ pub fn watches_of<'a>(history: &'a History, app: &'a App) -> Vec<AppWatch<'a>> {
     let mut messages = responses(history);
     let watches = history.calls_of(app).filter_map(|operation| {
         let request = operation.watch()?;
-        // If the first response is a cancellation, the member has refused the watch.
+        // `responses` has no empty lists. If the first response is a cancellation, the member has
+        // refused the watch.
         let messages = messages.remove(&operation.id).filter(|it| !it[0].message.canceled)?;
         let first = if request.start_revision > 0 {
             request.start_revision

@@ -90,6 +90,7 @@ impl<S: Simulator> HostedWorld<S> {
             match (self.answers.get(&socket), bytes) {
                 // If the send fails, the relay task has already reported the connection as ended.
                 (Some(answers), Some(bytes)) => drop(answers.send(bytes)),
+                // The member has closed the socket, or the application has hung up already.
                 _ => {
                     self.answers.remove(&socket);
                     self.sockets.retain(|_, open| *open != socket);

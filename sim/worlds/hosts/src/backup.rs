@@ -328,7 +328,8 @@ fn content_of(image: &DatabaseImage) -> Result<Imported, Box<dyn Error>> {
     })
 }
 
-/// Damages a file, unless it is empty.
+/// Damages a file, unless it is empty. `NoHash` cuts off the bytes in which a saved snapshot has
+/// its hash, without checking that this file has one.
 pub fn corrupt_backup(file: &mut Vec<u8>, damage: BackupDamage) {
     let middle = file.len() / 2;
     match damage {

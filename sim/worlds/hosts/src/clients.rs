@@ -199,6 +199,7 @@ impl KernelSockets<'_> {
         match (*encoding, open.get_mut(id)) {
             (Encoding::Bytes, Some(Some(connection))) => connection.flush(self.kernel),
             (Encoding::BatchedBytes, _) => unflushed.push(id),
+            // A closed connection has no output, and typed frames are never buffered.
             _ => {}
         }
     }

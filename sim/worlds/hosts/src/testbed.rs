@@ -181,7 +181,8 @@ impl Testbed {
         self.kernel.incarnation(host_of(member)) - 1
     }
 
-    /// The random stream of the process with this number on a host.
+    /// The random stream of one process on a host. `incarnation` is the kernel's number for that
+    /// process, which begins at 1, unlike [`Testbed::restart_count`].
     pub fn entropy(&self, member: MemberIndex, incarnation: u32) -> Stream {
         let kind = if self.hosts[member].is_app { "app" } else { "member" };
         self.kernel.streams().stream(&format!("{kind}/{}/{incarnation}", self.names[member].0))
@@ -238,7 +239,7 @@ impl Testbed {
         Err(self.error(member, &format!("runs {app}, which has its disk open: stop it first")))
     }
 
-    /// The effects that faults have had so far.
+    /// The effects that faults have had so far. A member whose host has not been added has none.
     pub fn effect_counts(&self, target: FaultTarget) -> EffectCounts {
         match target {
             FaultTarget::Link(from, to) => self.kernel.link_effects(host_at(from), host_at(to)),

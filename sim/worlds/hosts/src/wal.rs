@@ -68,7 +68,7 @@ pub struct WalReader {
     offset: u64,
     /// Where the current segment is; `None` until there is one.
     inodes: Option<Inodes>,
-    /// The checksum of the last record.
+    /// The checksum of the last record, from which the checksum of the next record continues.
     chain: u32,
     /// The terms of the member's entries, by index.
     terms: BTreeMap<u64, u64>,
@@ -155,6 +155,7 @@ impl WalReader {
                 self.last = (entry.term(), entry.index());
                 return Some(Appended { cluster: self.cluster, entry, previous_term });
             }
+            // `next_record` has handled a `CRC` record. Any other type is unknown, and is skipped.
             _ => {}
         }
         None

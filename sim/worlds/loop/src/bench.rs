@@ -84,8 +84,9 @@ pub fn saturated(seed: u64, operations: u64, clients: u32) -> Measurement {
     Benchmark::saturate(&name, seed, operations, clients).finish()
 }
 
-/// Checks linearizability with the log as witness. One operation in twenty has an unknown outcome.
-/// Generating the history is not measured.
+/// Times the linearizability check when the members' log serves as its witness, that is, when the
+/// log supplies the order of the writes. One operation in twenty has an unknown outcome. Generating
+/// the history is not measured.
 pub fn witness(seed: u64, operations: u64) -> Measurement {
     let mut benchmark = Benchmark::saturate("witness, 5 % unknown", seed, operations, 256);
     for operation in benchmark.history.operations.iter_mut().step_by(20) {
@@ -178,7 +179,9 @@ impl Benchmark {
                     let client = benchmark.history.operations[op.0 as usize].client;
                     benchmark.invoke_put_or_get(client, u64::from(op.0));
                 }
+                // No event is left, so the measurement has fewer operations than were asked for.
                 WorldEvent::Reached => break,
+                // The other events need no reaction, because they do not end an operation.
                 _ => {}
             }
         }

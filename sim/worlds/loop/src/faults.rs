@@ -13,7 +13,8 @@ use detsim_world::WorldError;
 
 use super::{LoopWorld, Process, Shared};
 
-/// The class of a raft message, if it has one.
+/// The class of a raft message, if it has one. Only `MessageClass::All` covers the other messages,
+/// such as forwarded proposals and transfers of leadership.
 fn class_of(kind: MessageType) -> Option<MessageClass> {
     use MessageType as Kind;
     match kind {
@@ -112,6 +113,7 @@ impl LoopWorld {
             }
             // The identity moves to the copy, so that `index_of` finds the member on its new host.
             Fault::CopyDisk(from, to) => hosts[to].identity = hosts[from].identity.take(),
+            // `detsim_hosts::faults` performs the other faults without this world's help.
             _ => {}
         }
         Ok(())

@@ -43,7 +43,7 @@ const LOOKUP_TIME: Duration = Duration::from_millis(1);
 const WORK_TIME_MIN: Duration = Duration::from_micros(10);
 const WORK_TIME_MAX: Duration = Duration::from_micros(200);
 
-/// How often the node is stepped before the kernel has its turn again, as in the shell.
+/// How often the node is stepped before the kernel has its turn again, as in `server/shell`.
 const STEPS_PER_TURN_MAX: usize = 8;
 
 /// The reason for ending a member's process.
@@ -116,8 +116,9 @@ impl Detcd {
         self.node.core.reseed(world.entropy(self.index));
     }
 
-    /// Handles an event, and those that are ready with it, as one iteration of the shell's loop.
-    /// An error means that the process has ended, and the caller must remove it from its host.
+    /// Handles an event, and those that are ready with it, as one iteration of the event loop in
+    /// `server/shell` does. An error means that the process has ended, and the caller must remove
+    /// it from its host.
     pub(crate) fn turn(&mut self, world: &mut Shared, first: Event) -> Result<(), End> {
         let host = host_of(self.index);
         let now = now(&world.testbed.kernel, host);
@@ -148,6 +149,7 @@ impl Detcd {
         match event {
             Event::Message(socket, Frame::Raft(message)) => {
                 let number = *world.testbed.kernel.token(socket);
+                // The message is lost unless the node still reads a raft stream on this connection.
                 if let Some(from) = self.node.wire.peers.bypassed_from(number, now) {
                     self.node.core.queues.peer_inputs.push(Input::Raft { from, message });
                 }
@@ -265,6 +267,7 @@ impl Detcd {
                 world.observer.internals.ready.push(Ready { at: world.now(), member: self.index });
                 self.sockets.serve_backlog(world, &mut self.node, &mut self.typed, now);
             }
+            // This world has no OpenTelemetry collector to receive the spans.
             NodeAction::Trace(_) => {}
         }
         Ok(())

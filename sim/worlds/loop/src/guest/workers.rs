@@ -1,5 +1,6 @@
-//! A process's two disk workers, one for the log and one for the database, each in a lane of the
-//! host's disk. A job's code runs at once, and the node gets its result when the disk is done.
+//! A process's two disk workers, one for the log and one for the database. Each has its own *lane*
+//! of the host's disk, which stands for one thread that does blocking I/O. A job's code runs at
+//! once, and the node gets its result when the simulated disk has completed the job's operations.
 
 use std::sync::Arc;
 
@@ -95,6 +96,9 @@ impl Workers {
 
     /// Starts a job. On a hung disk, the job waits for `resume`. If it fails, the node is told at
     /// once and decides to exit. From then on, all jobs are dropped.
+    ///
+    /// The job's worker must be idle. The node ensures that, because it issues a lane's next job
+    /// only after it has received the result of the previous one.
     pub fn run(&mut self, world: &mut Shared, job: Job, node: &mut Node) {
         let lane = if matches!(job, Job::Database(_)) { Lane::Database } else { Lane::Log };
         let host = host_of(self.index);

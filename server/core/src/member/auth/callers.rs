@@ -128,8 +128,21 @@ impl Callers<'_> {
                 if is_outdated { Err(ApiError::AuthRevisionOld) } else { Ok(()) }
             }
             ReadWaiter::ElectionLeader(_, credentials, name) => self.may_observe(credentials, name),
-            // The other waiters carry no credentials. Their own parts check them, if needed.
-            _ => Ok(()),
+            // The lock, election and range services hold the credentials of these readers, and
+            // check them before they send a key.
+            ReadWaiter::Contender(_)
+            | ReadWaiter::Observer(_)
+            | ReadWaiter::RangeStream(_)
+            // These readers return no keys. `authorize` has checked those that need a user.
+            | ReadWaiter::MemberList(_)
+            | ReadWaiter::Downgrade(_)
+            | ReadWaiter::Login(_)
+            // A lease task checks its client's access to the keys that it lists.
+            | ReadWaiter::LeaseTask(_)
+            // These reads serve a peer or the member itself.
+            | ReadWaiter::DowngradeEnabled(_)
+            | ReadWaiter::LeaseScan
+            | ReadWaiter::CorruptionCheck => Ok(()),
         }
     }
 

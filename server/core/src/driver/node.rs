@@ -391,9 +391,10 @@ impl Node {
                     self.has_logged_fatal |= line.level == Level::Fatal;
                     actions.push(NodeAction::LogLine(line));
                 }
-                Output::Note(note @ Note::Role { .. }) => {
+                Output::Note(Note::Role { role, term, leader }) => {
                     // A member that stopped in this step has no ID any more, and is logged as 0.
-                    let lines = self.roles.record(member.id().unwrap_or_default(), &note);
+                    let lines =
+                        self.roles.record(member.id().unwrap_or_default(), role, term, leader);
                     actions.extend(lines.into_iter().map(NodeAction::LogLine));
                 }
                 Output::Note(_) => {}

@@ -2,7 +2,7 @@
 //! differently, so its log is discarded and these lines are derived from `Note::Role`.
 
 use crate::id::MemberId;
-use crate::member::io::{Note, Role};
+use crate::member::io::Role;
 use crate::report::LogLine;
 
 const NO_LEADER: MemberId = MemberId(0);
@@ -16,10 +16,14 @@ pub struct RoleLog {
 }
 
 impl RoleLog {
-    /// Records a `Note::Role` of the member `id`, and returns a line for each change. Other notes
-    /// give no lines.
-    pub fn record(&mut self, id: MemberId, note: &Note) -> Vec<LogLine> {
-        let Note::Role { term, leader, role } = *note else { return Vec::new() };
+    /// Records the role, term and leader of the member `id`, and returns a line for each change.
+    pub fn record(
+        &mut self,
+        id: MemberId,
+        role: Role,
+        term: u64,
+        leader: MemberId,
+    ) -> Vec<LogLine> {
         let before = self.role.replace((role, term));
         let leader_before = std::mem::replace(&mut self.leader, leader);
         let mut lines = Vec::new();
@@ -66,8 +70,7 @@ mod tests {
     fn each_change_is_logged_once_in_etcds_words() {
         let mut log = RoleLog::default();
         let mut note = |role, term, leader| {
-            let note = Note::Role { term, leader: MemberId(leader), role };
-            let lines = log.record(MemberId(0xa), &note).into_iter();
+            let lines = log.record(MemberId(0xa), role, term, MemberId(leader)).into_iter();
             lines.map(|line| line.message).collect::<Vec<_>>().join("; ")
         };
         assert_eq!(

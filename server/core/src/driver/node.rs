@@ -3,6 +3,9 @@
 //! Production and simulation run the same node. The calling code (the host) owns threads and
 //! clocks. It reports events, calls `Node::step`, and performs the resulting actions. A `Transport`
 //! connects the node to clients and peers.
+//!
+//! One call of `Node::step` is a turn. A turn runs several rounds, because the member's outputs can
+//! cause new inputs. Each round gives the member the inputs that are queued when it begins.
 
 use bytes::Bytes;
 
@@ -397,6 +400,7 @@ impl Node {
                         self.roles.record(member.id().unwrap_or_default(), role, term, leader);
                     actions.extend(lines.into_iter().map(NodeAction::LogLine));
                 }
+                // The other notes are for observers, which have seen them in `on_output`.
                 Output::Note(_) => {}
                 Output::Stop(stopped) => stop = Some(stopped),
                 Output::Reply { .. }
@@ -511,7 +515,8 @@ impl Node {
         }
     }
 
-    /// Reports the result of a `NodeAction::CloseLog`.
+    /// Reports the result of a `NodeAction::CloseLog`. If the node has failed meanwhile, a
+    /// successful close does not replace that exit.
     pub fn log_closed(&mut self, closed: Result<(), Failure>) {
         if let Phase::Closing(stop) = &self.phase {
             self.phase = Phase::Exited(stop.clone());

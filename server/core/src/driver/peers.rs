@@ -256,7 +256,8 @@ impl<C: Copy + PartialEq> Peers<C> {
         });
     }
 
-    /// Applies a change to the set of peers.
+    /// Applies a change to the set of peers. An update or a removal of an unknown peer has no
+    /// effect.
     pub fn change(&mut self, change: PeerChange, out: &mut Vec<PeerAction<C>>) {
         match change {
             PeerChange::Add { id, urls } => {
@@ -366,7 +367,7 @@ impl<C: Copy + PartialEq> Peers<C> {
     /// Handles a broken stream, and redials it if this member is the reader. `read_for` is how
     /// long it has read the stream. That time counts towards `REDIAL`, so a stream that has lasted
     /// longer is redialed at once. This matters because a refused dial may be the only way in which
-    /// a member learns that it was removed.
+    /// a member learns that it was removed. A stream that no peer uses any more is ignored.
     pub fn broken(&mut self, conn: C, read_for: Duration, out: &mut Vec<PeerAction<C>>) {
         for peer in &mut self.peers {
             let id = peer.id;

@@ -68,8 +68,9 @@ impl RequestIds {
     }
 
     /// Skips a random number of IDs, so that this process is unlikely to reuse the IDs of an
-    /// earlier one, even if the clock went back. IDs must be unique: raft returns only the ID with
-    /// a read index, and two entries can have equal content.
+    /// earlier one, even if the clock went back. With a reused ID, a late result for the earlier
+    /// process could answer a new request. Only its ID ties a read index to its request, and the
+    /// ID may be all that tells two entries apart.
     #[must_use]
     pub fn skipping(self, random: u64) -> RequestIds {
         RequestIds { suffix: self.suffix.wrapping_add(random), ..self }

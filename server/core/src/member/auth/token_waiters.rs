@@ -87,6 +87,7 @@ impl TokenWaiters {
             | Input::StreamClose(id) => {
                 return self.opening(*id).map(|opening| opening.wait);
             }
+            // No other input carries a token or belongs to a client's stream.
             _ => return None,
         };
         let index = Tokens::index(token)?;
@@ -107,8 +108,8 @@ impl TokenWaiters {
             input,
             Input::Request { .. } | Input::StreamOpen { .. } | Input::PeerCall { .. }
         );
-        // Later inputs of a waiting stream must stay behind its `StreamOpen`, so they have a higher
-        // limit.
+        // A new call can skip a full queue. A later input of a waiting stream cannot, because it
+        // must stay behind its `StreamOpen`. At the higher limit, the whole queue is released.
         if starts_call && self.waiting.len() >= WAITING_MAX {
             return Admission::Now(input);
         }
@@ -139,6 +140,7 @@ impl TokenWaiters {
             Input::Request { id, .. } => Some(Action::Reply(id, Err(error))),
             Input::StreamOpen { id, .. } => Some(Action::EndStream(id, Err(error.into()))),
             Input::PeerCall { id, .. } => Some(promotions::refuse(Promoter::Peer(id), error)),
+            // The rest are later inputs of streams, which end with their `StreamOpen` above.
             _ => None,
         };
         self.waiting.drain(..).filter_map(fail).collect()

@@ -33,6 +33,9 @@ pub fn oldest_of(name: &[u8]) -> pb::RangeRequest {
 }
 
 /// A request for the newest key under `name` that was created before the revision `created`.
+///
+/// A `max_create_revision` of 0 would mean no limit. It does not occur, because `created` belongs
+/// to a key, and the first write to a store makes revision 2.
 pub fn predecessor_of(name: &[u8], created: i64) -> pb::RangeRequest {
     pb::RangeRequest {
         sort_order: SortOrder::Descend as i32,

@@ -63,6 +63,8 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
         Request::Lock(lock) => check::version_cost(&lock.name, b""),
         Request::Campaign(campaign) => check::version_cost(&campaign.name, &campaign.value),
         Request::Proclaim(proclaim) => check::version_cost(b"", &proclaim.value),
+        // The quota refuses no other request. In particular, a client can still delete, compact,
+        // defragment and disarm the alarm, which is how it recovers space.
         _ => 0,
     }
 }

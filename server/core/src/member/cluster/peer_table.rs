@@ -110,6 +110,7 @@ impl PeerTable {
             MemberChange::Update { id, peer_urls } if *id != own => {
                 PeerChange::Update { id: *id, urls: peer_urls.clone() }
             }
+            // A member is not its own peer, and a promotion changes no connection.
             _ => return,
         };
         self.change(change, out);

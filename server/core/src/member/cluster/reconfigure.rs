@@ -26,6 +26,7 @@ pub struct Reconfigure<'a> {
 }
 
 impl Reconfigure<'_> {
+    /// Checks a `MemberAdd` request, and proposes the new member under a fresh ID.
     pub fn add(
         &self,
         id: RequestId,
@@ -54,6 +55,7 @@ impl Reconfigure<'_> {
         Ok(Action::Configure(MemberChange::Add(member), ProposalWaiter::Client(id)))
     }
 
+    /// Checks a `MemberRemove` request, and proposes the removal.
     pub fn remove(
         &self,
         id: RequestId,
@@ -69,6 +71,7 @@ impl Reconfigure<'_> {
         Ok(Action::Configure(MemberChange::Remove(member), ProposalWaiter::Client(id)))
     }
 
+    /// Checks a `MemberUpdate` request, and proposes the member's new peer URLs.
     pub fn update(
         &self,
         id: RequestId,

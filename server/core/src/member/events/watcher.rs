@@ -1,4 +1,7 @@
 //! One watcher, and the table of all of them.
+//!
+//! A watcher is one watch that a client has created on a stream. The hub (`WatchHub`) owns the
+//! table, and decides when each watcher gets its events.
 
 use std::borrow::Cow;
 

@@ -87,7 +87,8 @@ struct Task {
     stage: LeaseStage,
     /// The header as of the task's start, so that its revision is never newer than the renewal.
     header: pb::ResponseHeader,
-    /// This member started the task as the leader.
+    /// This member has begun to serve the task itself instead of forwarding it. It does so for a
+    /// client's task, the only kind for which this field is read, only while it is the leader.
     began_as_leader: bool,
 }
 
@@ -473,6 +474,8 @@ impl LeaseTasks {
             (LeaseRequest::TimeToLive { .. }, _) if is_not_found => {
                 Outcome::TimeToLive(not_found(task.lease, facts))
             }
+            // The callee is unreachable, no longer leads, or gave no usable answer. The task is
+            // retried until it times out.
             _ => return self.wait(id, LeaseStage::Pausing(facts.now.after(CALL_PAUSE))),
         };
         self.finish(id, outcome, auth, out)

@@ -60,7 +60,8 @@ impl Faults for ProcessWorld {
                 effects.add_many(FaultEffect::OperationSlowed, hardware.slowed() as i64);
                 effects
             }
-            _ => EffectCounts::default(),
+            // Without relays, no fault can affect a link.
+            (FaultTarget::Link(..), None) => EffectCounts::default(),
         }
     }
 }
@@ -155,6 +156,8 @@ impl ProcessWorld {
             DiskFault::FileDamage(kind) => damage::damage_file(&member.snap_dir, *kind),
             DiskFault::Remember => return member.host.remember().map_err(io_error(wal_dir)),
             DiskFault::RollBack => member.host.roll_back(),
+            // The other faults change how single disk operations behave, which a real disk does not
+            // allow.
             _ => return Err(self.unsupported(Capability::DiskFaults)),
         };
         if has_damaged.map_err(io_error(wal_dir))? {

@@ -424,11 +424,11 @@ impl ExternalWorld {
             }
             return Ok(());
         }
-        // kine refuses that request. It deletes only as Kubernetes does: one key, if it has not
-        // changed.
+        // kine, which serves etcd's API from an SQL database, refuses that request. It deletes only
+        // as Kubernetes does: one key, if it has not changed.
         let list = Call::Range(Range { key, range_end, ..Range::default() });
         let Body::Range(found) = self.call_with_retries(&list, Duration::ZERO)?.body else {
-            return Ok(());
+            unreachable!("the client decodes the response to a range as a range");
         };
         for kv in found.kvs {
             self.call_with_retries(&delete_if_unchanged(kv.key, kv.mod_revision), Duration::ZERO)?;
@@ -493,14 +493,19 @@ impl Hosts for ExternalWorld {
         Ok(MemberIndex(self.names.len() - 1))
     }
 
+    /// Does nothing, because the members already run. [`refusal`] rejects a script whose `start`
+    /// would wipe a member or change its flags.
     fn start(&mut self, _: MemberIndex, _: &Launch) -> Result<(), WorldError> {
         Ok(())
     }
 
+    /// Reports every member as ready, without asking it. [`ExternalWorld::connect`] has checked
+    /// only that some endpoint serves.
     fn status(&mut self, _: MemberIndex) -> MemberStatus {
         MemberStatus { running: true, ready: true, ..MemberStatus::default() }
     }
 
+    /// Returns false, because this world cannot read the members' logs.
     fn log_contains(&mut self, _: MemberIndex, _: &str) -> bool {
         false
     }

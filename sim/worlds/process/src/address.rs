@@ -49,7 +49,8 @@ pub struct Addresses {
 }
 
 impl Addresses {
-    /// Reserves a block of free ports. Each process and each call starts at a different block.
+    /// Reserves a block of free ports. The search starts at a block that depends on the process ID
+    /// and on the number of earlier searches, so that worlds seldom try the same block.
     pub(crate) fn find() -> Result<Addresses, WorldError> {
         Addresses::search_from(std::process::id() + SEARCHES.fetch_add(1, Ordering::Relaxed))
     }

@@ -37,6 +37,7 @@ impl ProcessWorld {
             let mut lines = VecDeque::new();
             let mut dropped = 0;
             for (incarnation, (process, text)) in (0..).zip(member.host.logs()) {
+                // A process has no end only if it could not be started.
                 let span = (time(process.started), time(process.ended.unwrap_or(process.started)));
                 let mut state = None;
                 for line in events(&text, span, self.began_unix_ns) {

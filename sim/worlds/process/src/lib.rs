@@ -2,7 +2,7 @@
 //! validates the simulation and the scenarios' expectations against real servers.
 //!
 //! Time is real, and runs are not deterministic. Clients are those of the loop world, on real
-//! sockets. Processes are started, signalled and reaped on the world's own thread, and none
+//! sockets. Processes are signalled and reaped only on the world's own thread, and none of them
 //! outlives the world. Links can be broken if they go through relays, logs can be damaged, syncs
 //! can be delayed, and with root, disks can be throttled and filled. The harness's own requests
 //! bypass the relays.

@@ -359,6 +359,7 @@ impl Relay {
             if self.shared.lock().is_over {
                 return;
             }
+            // A failed `accept` loses at most one connection, and the listener remains usable.
             let Ok(downstream) = downstream else { continue };
             let relay = self.clone();
             // An error, as when the member does not listen, only closes the connection.

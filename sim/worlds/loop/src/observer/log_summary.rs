@@ -1,5 +1,7 @@
 //! Summaries of members' logs: the first index of each term, the last index, and the indices of
-//! configuration changes. Each log has a staged and a durable summary.
+//! configuration changes. Each log has two summaries. The *staged* one includes every write that
+//! the member has issued, and the *durable* one only those that the disk has confirmed. A *run* is
+//! a sequence of consecutive entries with the same term.
 //!
 //! By raft's log matching property, a summary identifies a log. Tracking a write takes one scan of
 //! its entries' terms, and memory only where a term begins.
@@ -36,7 +38,8 @@ impl LogSummary {
         (self.runs[..earlier].to_vec(), self.end_of_runs(earlier))
     }
 
-    /// The last index of the common prefix of two logs.
+    /// The last index of the common prefix of two logs. Their runs are compared from the first one,
+    /// so the result may be too low if either summary begins at a snapshot.
     pub fn common_prefix_end(&self, other: &LogSummary) -> u64 {
         let shared = self.shared_runs(other);
         if shared == 0 { 0 } else { self.end_of_runs(shared).min(other.end_of_runs(shared)) }

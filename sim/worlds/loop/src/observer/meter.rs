@@ -3,6 +3,8 @@
 //!
 //! The member's own statistics are checked against these counts. The meter follows the flow control
 //! windows of watch and snapshot streams. Of the other streams it keeps only the number.
+//!
+//! The *apply lag* is the number of entries that a member has committed but not applied yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 

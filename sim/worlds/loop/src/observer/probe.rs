@@ -225,8 +225,9 @@ impl Probe {
         let counted = self.meter.reading();
         let files = workers.files;
         let queued = node.queues.disk.transfers();
-        // A transfer may be known to the node, to the worker or to both, so the larger count holds.
-        // A pin that raft has not decided to send yet is no transfer.
+        // A pin holds a state of the database for sending, and a receipt is a database that is
+        // arriving. Each may be known to the node, to the worker or to both, so the larger count
+        // holds. The `offers` are pins that raft has not decided to send yet, and do not count.
         let held = Held {
             pins: workers.held.pins.max(queued.pins as u64).saturating_sub(stats.offers),
             receipts: workers.held.receipts.max(queued.arriving as u64),

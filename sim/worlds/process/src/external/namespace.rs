@@ -53,6 +53,7 @@ impl Namespace {
             }
             // An XOR with the salt is its own inverse.
             Field::Lease(_) => self.outward(field),
+            // Responses have no range ends, and `renumber` translates revisions after the run.
             _ => {}
         }
     }

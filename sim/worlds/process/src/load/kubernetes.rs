@@ -1,7 +1,10 @@
 //! The load of a Kubernetes API server, in phases that build on each other: objects of 2 to 8 KB
 //! are created and updated by transactions while each kind is watched, then they are read and
-//! listed, and the database is saved, compacted and defragmented. Objects and events are counted,
-//! so that a server cannot be fast by leaving some out.
+//! listed, and the database is saved, compacted and defragmented. Objects and watch events are
+//! counted, so that a server cannot be fast by leaving some out.
+//!
+//! Here an *Event* is a Kubernetes object of the kind `events`, and an *event* is etcd's report of
+//! a change to a watcher.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,17 +21,19 @@ use prost::Message;
 use super::caller::Caller;
 use super::{CallId, STRIDE, send_and_receive};
 
-/// Object number n has the kind `KINDS[n % 6]`, so half of all objects are pods. Events have a
-/// lease.
+/// Object number n has the kind `KINDS[n % 6]`, so half of all objects are pods. Only the Event
+/// objects have a lease.
 const KINDS: [&str; 6] = ["pods", "pods", "pods", "secrets", "configmaps", "events"];
-/// The ID of the lease that all events share.
+/// The ID of the lease that all Event objects share.
 const LEASE: i64 = 1;
 /// The range of the sizes of values, in bytes.
 const VALUE_MIN: usize = 2_048;
 const VALUE_MAX: usize = 8_192;
 
-/// The concurrency of the load. Both numbers are chosen, and changing them changes its results.
+/// The number of connections over which calls and watches are spread. Results are comparable only
+/// between runs with the same values of this constant and of `WRITERS`.
 const CONNECTIONS: usize = 4;
+/// The number of calls that are under way at a time while objects are written or read one by one.
 const WRITERS: usize = 32;
 /// The page size of Kubernetes' clients.
 const PAGE: i64 = 500;
@@ -154,7 +159,7 @@ impl ApiServer {
             writes: 0,
             pod_writes: 0,
         };
-        // The lease lasts a day, so that no event expires during the load.
+        // The lease lasts a day, so that no Event object expires during the load.
         let grant = pb::LeaseGrantRequest { id: LEASE, ttl: 24 * 3_600 };
         server.call::<pb::LeaseGrantResponse>("/etcdserverpb.Lease/LeaseGrant", &grant)?;
         Ok(server)
@@ -363,7 +368,9 @@ impl ApiServer {
                 waiting.insert((index, stream), (number, Instant::now()));
             }
             for (index, event) in self.exchange()? {
+                // Only responses matter here, because `exchange` has failed if any call has.
                 let ChannelEvent::Message { stream, message, .. } = event else { continue };
+                // A message for no waiting call is a late one of a cancelled watch.
                 let Some((number, began)) = waiting.remove(&(index, stream)) else { continue };
                 latencies.push(began.elapsed().as_nanos() as u64);
                 on_response(self, number, A::decode(message)?)?;

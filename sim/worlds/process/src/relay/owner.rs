@@ -20,7 +20,8 @@ const REQUEST_BYTES: usize = 56;
 const INODE_AT: usize = HEADER + 68;
 
 /// The inode of the socket at `here` that is connected to `there`. Returns `None` if the socket is
-/// gone, or the kernel does not tell. The relay then treats the dialer as unknown.
+/// gone, or the kernel does not tell. A relay for peers then treats the dialer as unknown, and a
+/// relay for clients takes it for a program outside the run.
 pub fn socket_between(here: SocketAddr, there: SocketAddr) -> Option<u64> {
     let (SocketAddr::V4(here), SocketAddr::V4(there)) = (here, there) else { return None };
     let flags = SocketFlags::CLOEXEC;

@@ -129,6 +129,9 @@ impl Settings {
             })?;
             requested.insert(name, on);
         }
+        // A gate's own value overrides `AllAlpha` and `AllBeta` in any order, because those set
+        // only the gates that have no value yet. Every known name leaves an entry in `gates`, which
+        // is how an unknown name is detected.
         for (name, on) in requested {
             for gate in GATES.iter().filter(|gate| gate.first <= self.compat) {
                 if name == gate.name {

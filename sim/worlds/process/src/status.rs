@@ -25,7 +25,9 @@ const REFUSALS: [&str; 4] = [
 ];
 
 impl ProcessWorld {
-    /// A member's status; `None` if it does not answer.
+    /// A member's status. Returns `None` if `probe` does not ask the member, or if the call fails
+    /// for another reason than authentication. If authentication refuses the call, the revision and
+    /// the applied index are unknown, and stay 0.
     pub(crate) fn ask_status(&mut self, member: MemberIndex) -> Option<MemberStatus> {
         let mut status = MemberStatus { running: true, ..MemberStatus::default() };
         let leader = match self.probe(member)? {

@@ -1,11 +1,11 @@
 //! Lets runs that begin alike share their guests' work, as the attempts of a shrink do.
 //!
-//! A guest's answer is a function of the batches of events that it has received. So while a run
-//! sends a guest the same batches as an earlier run did, it gets the recorded answers, and no
-//! process runs. At the first new batch, the guest is forked from its latest **checkpoint**: a
-//! process that waits after one of those batches. It catches up from there, and leaves more
-//! checkpoints on the way. None of this changes a run. Only batches are compared, so the runs need
-//! not have the same scenario.
+//! In each **turn**, a guest receives a batch of events, and answers with its calls. The answer is
+//! a function of the batches that the guest has received. So while a run sends a guest the same
+//! batches as an earlier run did, it gets the recorded answers, and no process runs. At the first
+//! new batch, the guest is forked from its latest **checkpoint**: a process that waits after one of
+//! those batches. It catches up from there, and leaves more checkpoints on the way. None of this
+//! changes a run. Only batches are compared, so the runs need not have the same scenario.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -25,7 +25,8 @@ const INTERVAL: usize = 1_000;
 const LAST_INTERVAL: usize = 100;
 /// The most checkpoints that are kept. A checkpoint of etcd has about 15 MB of private memory.
 const CHECKPOINTS_MAX: usize = 64;
-/// The most bytes of answers in each of two generations.
+/// The size above which `Answers::young` counts as full. The answers take about twice this much
+/// memory in all, and a higher limit would let more runs reuse them.
 const GENERATION_BYTES: usize = 64 << 20;
 /// The estimated memory that a stored answer needs besides its own bytes.
 const OVERHEAD_BYTES: usize = 64;

@@ -4,6 +4,9 @@
 //!
 //! The same bytes also occur in operands and in data. So the code is decoded from the entry of each
 //! function. The entries come from unwind tables, symbols or Go's function table.
+//!
+//! Throughout, `patched` is the set of instructions to find. It has the bits that `INTERCEPTED`
+//! assigns to them, so 0 means that nothing is patched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read;
@@ -47,7 +50,7 @@ pub struct Image {
     pub is_opaque: bool,
     /// Whether the file has Go's function table.
     pub is_go: bool,
-    /// The addresses of its `POLLS`.
+    /// The addresses, in a guest's memory, of the functions that `POLLS` names.
     pub polls: Vec<u64>,
 }
 

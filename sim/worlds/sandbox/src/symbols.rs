@@ -88,8 +88,9 @@ pub fn short(name: &str) -> &str {
 
 /// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
 pub fn is_etcds(name: &str) -> bool {
-    // Generated protobuf packages end with `pb`. For a method, the text before `.(` is its package.
-    // Other names are not split, so there the package is followed by a dot.
+    // The names of generated protobuf packages end with `pb`. A method such as
+    // `raftpb.(*Entry).Size` is cut at `.(`, which leaves text that ends with `pb`. Any other name,
+    // such as `raftpb.init`, stays whole, and so contains `pb.`.
     let package = name.strip_prefix("go.etcd.io/").and_then(|rest| rest.split(".(").next());
     package.is_some_and(|package| !package.ends_with("pb") && !package.contains("pb."))
 }

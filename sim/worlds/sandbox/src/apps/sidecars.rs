@@ -1,5 +1,5 @@
-//! Runs applications on the hosts of members, and gives them what an operator's script expects
-//! there: the server's tools, `sudo` and `systemctl`.
+//! A **sidecar** is an application that runs on the host of a member. This module gives it what an
+//! operator's script expects there: the server's tools, `sudo` and `systemctl`.
 //!
 //! `systemctl` is a small script, which sends its command line over the host's loopback. The
 //! listener belongs to the sidecar's own process in the kernel, so it ends with it.
@@ -116,6 +116,7 @@ impl<W: OnKernel> WithApps<W> {
             }
             Event::Bytes(_, bytes) => {
                 kernel.consume(socket, bytes.len() as u64);
+                // Bytes that arrive for a command that is no longer open are dropped.
                 let Open { id, received, .. } = commands.open.get_mut(&socket)?;
                 received.extend(bytes);
                 if received.ends_with(b"\n") {
@@ -127,6 +128,8 @@ impl<W: OnKernel> WithApps<W> {
                     self.queue_events(app, vec![event]);
                 }
             }
+            // The socket has become writable, or the script has closed its end. Neither withdraws
+            // the command, and `answer` closes the socket.
             _ => {}
         }
         None

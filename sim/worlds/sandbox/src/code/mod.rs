@@ -29,12 +29,13 @@ pub struct Code {
     pub functions: Vec<Function>,
     /// The lines of all functions. A line that was inlined is here once for each function.
     pub lines: Vec<Line>,
-    /// The address of each basic block, once with the index of each of its lines. A call ends a
-    /// block too, because it may never return.
+    /// The start address of each basic block, paired with each line that has instructions in the
+    /// block, in ascending order. A call ends a block too, because it may never return.
     blocks: Vec<Location>,
     /// The addresses at which threads can stall, ascending, each with the index of its line.
     sites: Vec<Location>,
-    /// The index of the line of each conditional jump, with that of a line to which it can lead.
+    /// Pairs of indices into `lines`: the line of a conditional jump, and another line on which
+    /// execution continues if the jump is taken, or if it is not.
     outcomes: Vec<(usize, usize)>,
 }
 

@@ -71,6 +71,8 @@ impl Script {
             Rename { .. } => DiskOperation::Rename,
             Remove { .. } => DiskOperation::Removal,
             Sync { .. } | SyncDirectory { .. } | SyncAll {} => DiskOperation::Sync,
+            // The disk numbers all its operations except file reads. Each of the remaining ones is
+            // recorded as a write, even if it only lists a directory.
             _ => DiskOperation::Write,
         };
         self.commands[*command].operations.extend(numbers.map(|number| (number, kind)));

@@ -27,8 +27,8 @@ use crate::{cannot, symbols};
 
 /// What every release logs when it begins to serve.
 const READY: &str = "ready to serve client requests";
-/// What a server logs when clients begin to see a leader's snapshot. A slow member finishes
-/// installing it much later.
+/// What a server logs once clients can read the data of a snapshot that its leader has sent. A slow
+/// member finishes installing that snapshot much later.
 const RESTORED: &str = "\"restored mvcc store\"";
 
 const PEER_PORT: u16 = 2380;
@@ -380,6 +380,8 @@ impl SandboxWorld {
                 monitor.changed(&mut self.testbed.kernel);
                 self.read_wal(member);
             }
+            // The observer reads only the WALs of servers. Only applications are tapped, and only
+            // their refusals are recorded. A server or a tool just gets the error number.
             (Report::Synced, None) | (Report::Traffic(..) | Report::Refused(_), _) => {}
             (Report::Stalled(thread, span, stack), _) => self.stalled(member, thread, span, &stack),
             (Report::Exited(status), _) => self.exited(member, status),

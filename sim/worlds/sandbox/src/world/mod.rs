@@ -187,6 +187,8 @@ impl OnKernel for SandboxWorld {
 
     fn dispatch(&mut self, host: HostId, event: Event) {
         match host {
+            // If the clients cannot decode a server's bytes, they treat the connection as closed.
+            // Unlike the loop world, this world does not report that as a bug of the member.
             CLIENTS => _ = self.testbed.dispatch_to_clients(event),
             _ => self.handle(member_on(host), event),
         }
@@ -216,6 +218,8 @@ impl OnKernel for SandboxWorld {
             Fault::Cores(member, cores) => members[member].cores = Some(cores),
             Fault::Install(end, ref item) => self.install(end, item),
             Fault::CopyDisk(from, to) => members[to].identity = members[from].identity.take(),
+            // The other faults need nothing from this world. The caller applies them to the kernel,
+            // and calls `killed` for each process that they end.
             _ => {}
         }
         Ok(())

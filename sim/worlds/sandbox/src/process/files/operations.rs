@@ -22,9 +22,10 @@ fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
 }
 
 impl Files {
-    /// Whether an operation is answered without waiting for the disk. That holds for files beside
-    /// the disk, and for `execve`, `fstat` and locks on any file. Resolving a path may mount the
-    /// targets of the real machine's links, which is why this takes `&mut self`.
+    /// Whether an operation is answered without waiting for the disk. That holds for looking up,
+    /// reading and syncing the read-only files that are not on the disk, and for `execve`, `fstat`
+    /// and locks on any file. Resolving a path may mount the targets of the real machine's links,
+    /// which is why this takes `&mut self`.
     pub(super) fn is_immediate(&mut self, operation: &Operation) -> bool {
         match operation {
             Operation::Open { path, .. }
@@ -39,6 +40,8 @@ impl Files {
                 matches!(self.open.get(handle), Some(Open::Fixed(_)))
             }
             Operation::Execute { .. } | Operation::StatOpen { .. } | Operation::Lock { .. } => true,
+            // The remaining operations change or sync the file system. They wait for the disk even
+            // if they will then be refused.
             _ => false,
         }
     }
@@ -128,6 +131,8 @@ impl Files {
         Ok(self.tree.list(&path))
     }
 
+    /// The open file on the disk with this handle. Fails with EROFS for a read-only file that is
+    /// not on the disk, and with EINVAL for an unknown handle.
     fn file(&mut self, handle: u32) -> Result<&mut File, Errno> {
         match self.open.get_mut(&handle).ok_or(EINVAL)? {
             Open::OnDisk(file) => Ok(file),
@@ -135,8 +140,8 @@ impl Files {
         }
     }
 
-    /// Takes a file's exclusive lock. A file that is not on the disk is shared with no other
-    /// process, so it needs none.
+    /// Takes a file's exclusive lock. It succeeds without one if the handle names no file on the
+    /// disk, because only those are shared with other processes.
     pub fn lock(&mut self, handle: u32) -> Result<(), Errno> {
         let Ok(file) = self.file(handle) else { return Ok(()) };
         file.try_lock().or(Err(EAGAIN))

@@ -74,7 +74,8 @@ impl Observer {
     }
 
     /// Notes that a member's server has ended. Its WAL is no longer read, because the disk may get
-    /// other content.
+    /// other content. The call must directly follow `read_wal` for this member, because only the
+    /// last recorded sync can be withdrawn.
     pub fn ended(&mut self, now: Time, member: MemberIndex) {
         // A write in progress is already visible in the WAL, but the end of the process may undo
         // it.

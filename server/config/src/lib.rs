@@ -147,9 +147,10 @@ pub struct Config {
     pub compaction_sleep_interval: Duration,
     /// How long changes are collected for one commit of the database.
     pub backend_batch_interval: Duration,
-    /// The maximum number of changes in one commit. The default is a tenth of etcd's: a row in
-    /// flight holds its entry and its page in memory. Where the disk is too slow for that many
-    /// commits, the driver joins the batches that wait.
+    /// The number of changes that make a batch of the database full. The default is a tenth of
+    /// etcd's, to save memory: until a change is committed, both its log entry and its database
+    /// page stay in memory. If the disk cannot keep up with that many commits, the driver commits
+    /// the waiting batches together.
     pub backend_batch_limit: usize,
     /// How long a peer may be silent on a stream, or take to answer a request.
     pub raft_read_timeout: Duration,
@@ -193,8 +194,10 @@ pub struct Config {
     /// request so that more reads can share it, and as a leader it sends the confirming heartbeats
     /// to the fastest quorum first. etcd does neither.
     pub thrifty_reads: bool,
-    /// Whether lease renewals avoid three waits that they have in etcd: for a defragmentation of
-    /// the leader, for its unapplied entries if they are forwarded, and for a deposed leader.
+    /// Whether lease renewals avoid three waits that they have in etcd. A renewal then does not
+    /// wait for the end of the leader's defragmentation. A forwarded renewal also benefits from
+    /// `fast_lease_keep_alive`. And a member stops waiting for the answer of an old leader as soon
+    /// as it knows a new one.
     pub prompt_renewals: bool,
     /// `None` keeps all values in memory.
     pub archiving: Option<Archiving>,

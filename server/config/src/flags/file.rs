@@ -80,8 +80,9 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// Reads the keys whose paths begin with `prefix`, in the order of their bytes: of two
-    /// spellings, the later one wins.
+    /// Reads the keys of one section, whose paths begin with `prefix`. Names may differ only in
+    /// case, as `Name` and `name` do. The one that sorts last by its bytes then wins, unless its
+    /// value is null.
     fn section(&mut self, prefix: &str, map: &'a Map<String, Json>) -> Result<(), String> {
         for (name, value) in map.iter().collect::<BTreeMap<_, _>>() {
             let path = format!("{prefix}{name}");
@@ -219,7 +220,9 @@ fn convert(
     })
 }
 
-/// Prints a URL that is given as the fields of Go's `url.URL`.
+/// Prints a URL that is given as the fields of Go's `url.URL`. Only `Scheme`, `Host` and `Path` are
+/// read, and one that is not a string counts as missing. A missing scheme means `http`. The caller
+/// parses the result, and so refuses an HTTP URL without a host and a port.
 fn url(parts: &Json) -> String {
     let part = |expected: &str| {
         let (_, value) =

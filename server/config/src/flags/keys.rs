@@ -54,7 +54,8 @@ pub enum Shape {
 /// The effect of a key's value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The value is assigned to this setting. Of two keys for one setting, the later one wins.
+    /// The value is assigned to this setting. If a file has two keys for one setting, the one that
+    /// `file_keys` lists later wins, whatever their order in the file.
     Sets(&'static str),
     /// The value has no effect, because etcd overwrites it or does not use it.
     Unused,

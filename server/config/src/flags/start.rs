@@ -111,7 +111,8 @@ pub(super) fn check_and_parse_compaction(settings: &Settings) -> Result<AutoComp
 }
 
 /// Parses the retention. An integer means hours or revisions, depending on the mode. Anything else
-/// is a duration; revision mode uses its nanoseconds as the number of revisions.
+/// is a duration; revision mode uses its nanoseconds as the number of revisions. An amount that is
+/// zero or negative, such as `-1h`, turns compaction off.
 fn retention(mode: &str, text: &str) -> Result<AutoCompaction, String> {
     const HOUR: i64 = 3_600_000_000_000;
     let text = if text.is_empty() { "0" } else { text };

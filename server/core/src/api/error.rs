@@ -1,6 +1,9 @@
 //! etcd's errors. The exact text is the contract, since clients match on it. Source:
-//! contract-api.md, section 7. etcd sends two errors with the code `Unknown`, although its package
-//! `rpctypes` gives them other codes. detcd follows `rpctypes` (contract-api.md, section 13).
+//! contract-api.md, section 7.
+//!
+//! etcd sends `TooManyRequests` and `NotEnoughStarted` with the code `Unknown`, although its
+//! package `rpctypes` gives them other codes. detcd follows `rpctypes` (contract-api.md, section
+//! 13).
 
 use std::fmt;
 
@@ -67,7 +70,7 @@ macro_rules! errors {
                 self.text().trim_start_matches("etcdserver: ")
             }
 
-            /// The gRPC code that etcd 3.6 returns.
+            /// The gRPC code since etcd 3.6, with the two exceptions in the module's header.
             pub const fn code(self) -> Code {
                 match self { $(ApiError::$name => Code::$code,)* }
             }

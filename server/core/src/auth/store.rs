@@ -506,7 +506,9 @@ fn everything() -> Permission {
     }
 }
 
-/// Decodes the hash in a request. The error for invalid base64 is misleading, but it is etcd's.
+/// Decodes the hash in a request. The member that proposes a request has already replaced its
+/// password with this hash, so the store never reads the field `password`. An empty text gives an
+/// empty hash. The error for invalid base64 is misleading, but it is etcd's.
 fn decode_hash(hashed_password: &str) -> Result<Bytes, ApiError> {
     BASE64.decode(hashed_password).map(Bytes::from).map_err(|_| ApiError::NoPasswordUser)
 }

@@ -99,7 +99,8 @@ fn cluster_rows(
     Ok((DatabaseImage::read_buckets(&tx, &names)?, bucket::missing(&tx.buckets()?)))
 }
 
-/// Why another cluster may have the new one's token.
+/// Why another cluster may have the new one's token. An invalid `--initial-cluster` gives no
+/// reason, because the restore itself refuses it.
 fn shared_token(image: &DatabaseImage, settings: &RestoreSettings) -> Option<&'static str> {
     let RestoreSettings { initial_cluster, token, .. } = settings;
     // Member IDs are derived from the peer URLs and the token.

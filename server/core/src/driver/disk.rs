@@ -7,6 +7,9 @@
 //! An install involves both lanes: the log records the snapshot, the received database replaces the
 //! member's, and only then is the member notified that the record is durable. After a crash at any
 //! point in between, recovery finds the snapshot record and a database that covers it.
+//!
+//! A **pin** keeps one state of the database readable while later writes are committed, so that the
+//! state can be sent in chunks to a client or a peer.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -276,7 +279,8 @@ pub struct DiskQueue {
 
 impl DiskQueue {
     /// Queues a log write. A write that installs a snapshot also drops the pending commits to the
-    /// database that it replaces, unless a pin or a hash is queued.
+    /// database that it replaces, unless a pin or a hash is queued. The dropped commits get no
+    /// receipt of their own.
     pub fn log(&mut self, write: Staged) {
         let LogNumber(number) = write.number();
         self.log_progress.queue(number);

@@ -167,7 +167,10 @@ impl Server {
             (StreamKind::Range, StreamMessage::Range(request)) => {
                 self.range_request_arrived(id, request, now, out);
             }
-            // A message of another method cannot arrive on this one.
+            // A snapshot's request has no fields, so `stream_open` has already acted on it.
+            (StreamKind::Snapshot, StreamMessage::Snapshot(_)) => {}
+            // A message of another method is ignored. No client can send one over gRPC, because the
+            // transport decodes each message as the request type of its stream's method.
             _ => {}
         }
     }

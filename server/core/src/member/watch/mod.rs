@@ -260,7 +260,7 @@ impl WatchHub {
         for slot in slots {
             self.remove(slot);
         }
-        let stream = self.streams.remove(&id).expect("the caller passes an open stream");
+        let stream = self.streams.remove(&id).expect("the stream was found above");
         assert!(stream.unsynced == 0 && stream.parked.is_empty(), "no watcher outlives its stream");
         assert_eq!(stream.ticker.listeners, 0, "a stream ticks only for its watchers");
     }

@@ -16,12 +16,13 @@ use crate::proto::etcdserverpb as pb;
 use crate::state::{Fork, Forked};
 use crate::stored::{Pins, ReadError, StoredRow};
 
-/// Units a step may spend, whatever its input: a unit is one key, entry, event or watcher visited,
-/// or a kibibyte of values. A slice of work begins only while less than half of the budget is
-/// spent.
+/// The most work that one step of the member may do, whatever its input. A *unit* of this budget is
+/// one key, entry, event or watcher visited, or a kibibyte of values. Longer work is divided into
+/// *slices*, and a slice begins only while less than half of the budget is spent.
 ///
-/// One revision is exempt, since its events go to each watcher as a whole. If it has more changes
-/// than `Config::step_keys_max`, a worker makes them, and the step only passes them on.
+/// The largest piece of a step that cannot be divided is exempt (see `Outputs::exempt`). One such
+/// piece is a revision, whose events go to each watcher as a whole. If a revision has more changes
+/// than `Config::step_keys_max`, a worker makes its events, and the step only passes them on.
 pub const STEP_BUDGET: u64 = 20_000;
 
 /// The most that a request or a slice of background work may cost within a step. A larger request
@@ -29,11 +30,11 @@ pub const STEP_BUDGET: u64 = 20_000;
 pub const SLICE_BUDGET: u64 = STEP_BUDGET / 4;
 const _: () = assert!(crate::config::STEP_KEYS_MAX as u64 <= SLICE_BUDGET);
 
-/// Names a unit of work; chosen by the member.
+/// Identifies a `Work` and its result. The member chooses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WorkId(pub u64);
 
-/// A unit of work.
+/// A job, with everything that the driver needs to queue and run it.
 #[derive(Debug)]
 pub struct Work {
     /// Identifies the result.
@@ -111,7 +112,7 @@ impl Hash for Garbage {
     fn hash<H: Hasher>(&self, _: &mut H) {}
 }
 
-/// The result of a unit of work.
+/// The result of a `Work`.
 #[derive(Debug)]
 pub struct WorkDone {
     /// The ID of the `Work`.

@@ -165,6 +165,8 @@ impl Store {
                     let response = self.execute_txn(request, path, lessor, execution)?;
                     Some(Response::ResponseTxn(Box::new(response)))
                 }
+                // A range that no client waits for has no effect, and neither has an empty
+                // operation.
                 Some(Request::RequestRange(_)) | None => None,
             };
             if execution.is_answered {
@@ -180,6 +182,7 @@ impl Store {
         request: &pb::RangeRequest,
         execution: Execution,
     ) -> Result<pb::RangeResponse, ApiError> {
+        // Planted defect: the range reads the state from before the transaction.
         if self.state.defect.is(Defect::TxnStaleRange) && request.revision == 0 {
             let before =
                 pb::RangeRequest { revision: execution.revision_before, ..request.clone() };
@@ -230,6 +233,7 @@ impl Store {
         };
         let old_lease = self.record(execution, &request.key, Some(Put { value, lease }));
         if old_lease != lease {
+            // Planted defect: the key also stays attached to its old lease.
             if old_lease != 0 && !self.state.defect.is(Defect::LeaseNeverDetached) {
                 lessor.detach(old_lease, &request.key);
             }

@@ -36,7 +36,8 @@ impl Store {
         self.moves = Some(Vec::new());
     }
 
-    /// Takes the recorded moves in order, and stops recording.
+    /// Takes the recorded moves in order, and stops recording. There are none if recording was
+    /// never started, as in a fork that only deletes the keys of a revoked lease.
     pub fn take_moves(&mut self) -> Vec<LeaseMove> {
         self.moves.take().unwrap_or_default()
     }

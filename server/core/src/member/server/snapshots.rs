@@ -1,6 +1,13 @@
 //! Raft snapshots: taking them, sending them to lagging peers, and installing received ones
 //! (contract-cluster.md, sections 4.5 and 5.7).
 //!
+//! A *mark* is a snapshot's position in the log: its index, term and raft configuration. A *pin* is
+//! a read transaction on the database, which keeps one state readable while it is being sent.
+//!
+//! When raft needs a snapshot for a peer, the member pins the database, and *offers* raft the mark
+//! of the pinned state. Raft then produces a snapshot message, which the driver sends together with
+//! that state. The pin is released when the transfer ends or times out.
+//!
 //! The log is compacted only up to an index that is durable in the database, and not while a peer
 //! is being sent a snapshot. At most one install runs at a time, and none while the database is
 //! being defragmented.
@@ -220,6 +227,7 @@ impl Server {
         if self.snapshots.holds_log(now.monotonic) {
             return out.log(LogLine::info("skip compaction since there is an inflight snapshot"));
         }
+        // Planted defect: the log is never compacted.
         if self.config.planted.is(Defect::RaftLogKept) {
             return;
         }
@@ -344,6 +352,7 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
+        // The message comes from the network, so it may lack a snapshot. It is dropped then.
         let Some(snapshot) = message.snapshot() else { return };
         let is_busy = self.consensus.is_installing() || self.maintenance.tasks.is_defragmenting();
         let is_foreign = message.to() != self.id() || self.state.membership.is_removed(from);
@@ -422,6 +431,7 @@ impl Server {
         self.snapshots.saving = None;
         // Tokens may have been invalidated by the entries that this member skipped.
         self.logins.log_out_all();
+        // Planted defect: the member keeps its own alarms instead of the snapshot's.
         if self.config.planted.is(Defect::SnapAlarmsKept) {
             recovered.state.alarms = self.state.alarms.clone();
         }

@@ -39,6 +39,7 @@ impl Server {
         match kind {
             StreamKind::Watch => self.hub.open(id, window_bytes, now.monotonic),
             StreamKind::Snapshot => {
+                // Planted defect: the snapshot lacks the changes that are not written yet.
                 let pin = if self.config.planted.is(Defect::BackupStaleSave) {
                     self.pin_written(out)
                 } else {
@@ -125,7 +126,8 @@ impl Server {
         Ok(())
     }
 
-    /// Routes a client's message to the service of its stream.
+    /// Routes a client's message to the service of its stream. A message for a stream that is not
+    /// open is dropped, because the client may have sent it before it learned of the stream's end.
     pub(super) fn stream_message(
         &mut self,
         id: StreamId,
@@ -146,7 +148,10 @@ impl Server {
                     Some(RequestUnion::CreateRequest(create)) => {
                         callers.may_watch(&stream.credentials, create)
                     }
-                    _ => Ok(()),
+                    // Cancellations and progress requests concern only watchers that were already
+                    // authorized, and the hub ignores an empty request.
+                    Some(RequestUnion::CancelRequest(_) | RequestUnion::ProgressRequest(_))
+                    | None => Ok(()),
                 };
                 let store = &self.state.store;
                 match allowed {

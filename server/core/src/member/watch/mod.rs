@@ -168,11 +168,15 @@ pub struct WatchHub {
     watchers: Watchers,
     /// The revision up to which synced watchers have been notified.
     notified: i64,
+    /// The synced watchers, indexed by their key ranges.
     synced: Matcher<Slot>,
-    /// The secret seed of `synced`, and of the matcher of each turn.
+    /// The secret seed of `synced`, and of the matchers that `sync` builds to read history.
     matcher_seed: u64,
+    /// The queue of the unsynced watchers that can read history. An unsynced watcher whose stream's
+    /// window is exhausted is instead *parked*, in `Stream::parked`.
     waiting: Waiting,
-    /// Streams with parked watchers whose window has reopened; some may be closed.
+    /// The streams whose window has reopened, and whose parked watchers have yet to move to
+    /// `waiting`. A stream may have been closed since it was added.
     thawing: VecDeque<StreamId>,
     /// The last place in the queue that was given to a watcher. No place is given twice.
     last_place: u64,
@@ -191,7 +195,8 @@ impl WatchHub {
     /// `entropy`.
     pub fn new(settings: WatchSettings, entropy: ChaCha8Rng, revision: i64) -> WatchHub {
         let fragment_bytes = settings.max_request_bytes + FRAGMENT_MARGIN;
-        // Use a separate random stream: clients see the jitter, and its draws must not shift.
+        // Clients can observe the jitter, so the secret seed comes from another random stream. This
+        // also leaves the sequence of jitters as `entropy` gives it.
         let mut separate = entropy.clone();
         separate.set_stream(!entropy.get_stream());
         let matcher_seed = separate.next_u64();
@@ -251,7 +256,8 @@ impl WatchHub {
         assert!(replaced.is_none(), "a stream is opened once");
     }
 
-    /// Closes a stream and removes its watchers.
+    /// Closes a stream and removes its watchers. Like `message` and `grow_window`, it ignores an
+    /// unknown stream, because the hub may have ended that stream itself (see `take_ended`).
     pub fn close(&mut self, id: StreamId) {
         let Some(stream) = self.streams.get(&id) else {
             return;
@@ -308,6 +314,7 @@ impl WatchHub {
                 self.cancel(stream, cancel.watch_id, history, out);
             }
             Some(RequestUnion::ProgressRequest(_)) => self.request_progress(stream, out),
+            // As in etcd, a request of an unknown kind is ignored.
             None => {}
         }
     }
@@ -364,6 +371,7 @@ impl WatchHub {
     /// not notified of.
     pub fn resync_all(&mut self, history: &impl History, now: Monotonic) {
         let notified = std::mem::replace(&mut self.notified, history.revision());
+        // Planted defect: the watchers stay synced, and so miss the revisions in between.
         if self.settings.defect.is(Defect::WatchRestoreSilent) {
             return;
         }
@@ -386,7 +394,8 @@ impl WatchHub {
                 }
                 self.attach(slot, now.after(self.settings.sync_period));
             } else if watcher.next > self.notified {
-                // The new store is behind the old one, which had diverged: nothing is to be read.
+                // The watcher is ahead of the new store, which happens only if the old store had
+                // diverged. It has no history left to read, so attaching it again makes it synced.
                 self.detach(slot);
                 self.attach(slot, now);
             }
@@ -436,6 +445,7 @@ impl WatchHub {
         stream: StreamId,
         request: &WatchCreateRequest,
     ) -> Result<(i64, KeyRange), &'static str> {
+        // Planted defect: a negative start revision is accepted.
         if request.start_revision < 0 && !self.settings.defect.is(Defect::WatchNegRev) {
             return Err(ApiError::Compacted.text());
         }
@@ -451,11 +461,13 @@ impl WatchHub {
         Ok((id, range))
     }
 
+    /// Cancels a watcher at its client's request. As in etcd, an unknown ID gets no response.
     fn cancel(&mut self, stream: StreamId, id: i64, history: &impl History, out: &mut Outputs) {
         let open = self.streams.get(&stream).expect("the caller passes an open stream");
         let Some(&slot) = open.watchers.get(&id) else {
             return;
         };
+        // Planted defect: the canceled watcher is never removed.
         if !self.settings.defect.is(Defect::WatchLeak) {
             self.remove(slot);
         }
@@ -485,6 +497,7 @@ impl WatchHub {
     fn attach(&mut self, slot: Slot, sync_at: Monotonic) {
         let watcher = self.watchers.get_mut(slot);
         if watcher.next > self.notified {
+            // Planted defect: a watcher of a future revision gets earlier events.
             if self.settings.defect.is(Defect::WatchFutureRev) {
                 watcher.next = self.notified + 1;
             }

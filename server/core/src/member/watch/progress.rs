@@ -15,6 +15,7 @@ impl WatchHub {
     /// unsynced or has not reached its start revision.
     pub(super) fn request_progress(&mut self, id: StreamId, out: &mut Outputs) {
         let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
+        // Planted defect: the notification overtakes the events of unsynced watchers.
         if self.settings.defect.is(Defect::WatchProgressBypass) {
             return self.sender.send(stream, empty_response(NO_WATCHER, self.notified), out);
         }
@@ -61,7 +62,7 @@ impl WatchHub {
     fn tick_stream(&mut self, id: StreamId, budget: u64, out: &mut Outputs) -> u64 {
         let stream = self.streams.get_mut(&id).expect("the caller passes an open stream");
         let from = stream.ticker.resume.take().unwrap_or(i64::MIN);
-        // A stream cannot have more than `usize::MAX` watchers, so that is no limit.
+        // A budget that does not fit into a `usize` suffices for all watchers of any stream.
         let limit = budget.try_into().unwrap_or(usize::MAX);
         let mut rest = stream.watchers.range(from..);
         let slots: Vec<Slot> = rest.by_ref().take(limit).map(|(_, &slot)| slot).collect();

@@ -9,6 +9,9 @@
 //! An unsynced watcher is *waiting* in the queue for its turn, or *parked* while its stream's
 //! window is exhausted. When the window reopens, the stream *thaws*: its parked watchers join the
 //! queue, a limited number at a time.
+//!
+//! A *slice* is the catching up that one step of the member does, and may have several turns. Its
+//! budget is counted in the units of `work::STEP_BUDGET`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -460,6 +463,7 @@ impl WatchHub {
             turn.readers[at].last_revision = Some(revision);
         }
         let mut event = self.watchers.get(slot).event(change, history);
+        // Planted defect: an event from history lacks its previous value.
         if self.settings.defect.is(Defect::WatchHistoryNoPrev) {
             event.prev_kv = None;
         }
@@ -488,6 +492,7 @@ impl WatchHub {
         assert_ne!(watcher.sync_state, SyncState::Synced, "only watchers behind read history");
         let next = reader.blocked_at.unwrap_or(up_to.saturating_add(1));
         assert!(watcher.next <= next, "a turn never rewinds a watcher");
+        // Planted defect: a watcher that has found no event never becomes synced.
         let is_starved =
             self.settings.defect.is(Defect::WatchProgressStarve) && reader.last_revision.is_none();
         watcher.next = if is_starved { next.min(self.notified) } else { next };

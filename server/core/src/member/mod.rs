@@ -81,6 +81,8 @@ pub struct DiskImage {
 }
 
 /// One member, for the lifetime of its process.
+///
+/// The methods marked "White box" show internal state to tests and to the simulator's checkers.
 pub struct Member {
     config: Config,
     seed: [u8; 32],

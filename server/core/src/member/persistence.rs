@@ -1,4 +1,5 @@
-//! The member's database writes: the rows that entries change, together with the consistent index.
+//! The member's database writes: the rows that entries change, together with the consistent index,
+//! which is the index of the last entry that the database includes.
 //!
 //! Changes are collected for `--backend-batch-interval`, and issued as one write.
 //! The backlog of writes that are not yet durable is bounded: when it is full, applying pauses, and
@@ -55,7 +56,9 @@ struct Reclaim {
 /// An amount of data, in bytes and rows.
 #[derive(Clone, Copy, Debug, Default)]
 struct Load {
+    /// The size of the keys and values in the changes.
     bytes: u64,
+    /// The number of rows that are put or deleted.
     changes: usize,
     /// The size of the rows that are deleted.
     deleted_bytes: u64,
@@ -109,7 +112,7 @@ pub(super) struct DatabaseQueue {
     durable_index: u64,
     /// The current batch.
     collected: Vec<BucketChange>,
-    /// Where the last entry's changes begin in `collected`.
+    /// Where the last entry's changes begin in `collected`. Only planted defects use this.
     last_entry_at: usize,
     /// The size of the current batch.
     load: Load,

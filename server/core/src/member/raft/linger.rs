@@ -1,4 +1,5 @@
-//! When a busy member starts its next round of reads.
+//! When a busy member starts its next round of reads. A round requests one read index, and then
+//! serves the batch of readers that were waiting when it began (see `reads`).
 //!
 //! Busy clients send their next read as soon as they are served. A round that started at once would
 //! just miss them, so each read would wait for two rounds, each with half of the readers. After a
@@ -18,18 +19,15 @@ const LINGER_MAX: Duration = Duration::from_millis(1);
 /// clients that wait for a whole burst of reads before they send more.
 const BACKOFF: Duration = Duration::from_millis(10);
 
+/// Whether the next round waits for more readers.
 #[derive(Clone, Copy, Debug, Default)]
 pub(in crate::member) enum Linger {
     #[default]
     Idle,
     /// The next round starts when `readers` wait, or at `until`.
-    Waiting {
-        readers: usize,
-        until: Monotonic,
-    },
-    BackingOff {
-        until: Monotonic,
-    },
+    Waiting { readers: usize, until: Monotonic },
+    /// The last wait ran out before enough readers came, so no round lingers before `until`.
+    BackingOff { until: Monotonic },
 }
 
 impl Linger {

@@ -50,7 +50,8 @@ impl Server {
         self.concurrency.observers.insert(id, Observer { window, ..Observer::default() });
     }
 
-    /// Handles the request that names the election to observe.
+    /// Handles the request that names the election to observe. `Election.Observe` takes one
+    /// request, so later ones on the same stream are ignored.
     pub(super) fn observe(&mut self, id: StreamId, name: Bytes, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id)
             && observer.name.is_none()

@@ -26,7 +26,8 @@ use crate::time::Monotonic;
 #[derive(Debug)]
 pub struct PeriodicCheck {
     interval: Duration,
-    /// The next tick; `None` if the check is disabled.
+    /// The next tick of the check's own timer, which ticks once per `interval`. It is `None` if the
+    /// check is disabled.
     next_at: Option<Monotonic>,
     /// A tick is pending. Ticks that arrive during a check coalesce into one.
     has_tick: bool,
@@ -237,6 +238,7 @@ fn compare(
                 blamed = blamed.or(Some(peer.member));
                 continue;
             }
+            // A missing hash is no evidence of corruption, and the survey has logged the failure.
             Err(_) => continue,
         };
         checked += 1;

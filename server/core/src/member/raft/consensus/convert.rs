@@ -35,7 +35,7 @@ pub(super) fn to_hard_state(state: &eraftpb::HardState) -> HardState {
 }
 
 /// Converts an entry for the log, which has one kind for all configuration changes. etcd proposes
-/// no `EntryConfChangeV2`.
+/// no `EntryConfChangeV2`. If a peer sent one, it would be read back as an `EntryConfChange`.
 pub(in crate::member) fn into_log_entry(entry: Entry) -> LogEntry {
     LogEntry {
         kind: match entry.entry_type {

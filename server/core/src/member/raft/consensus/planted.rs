@@ -43,11 +43,13 @@ impl Consensus {
     pub(super) fn misinterpret(&mut self, message: &mut Message) {
         let raft = &mut self.node.raft;
         match message.msg_type {
+            // Every candidate's log looks up to date, so a candidate that lacks entries gets votes.
             MessageType::MsgRequestVote | MessageType::MsgRequestPreVote
                 if self.defect.is(Defect::RaftVoteShortLog) =>
             {
                 message.log_term = u64::MAX;
             }
+            // An acknowledgement from an earlier term counts for the entry now at its index.
             MessageType::MsgAppendResponse
                 if self.defect.is(Defect::RaftAsyncAckAba)
                     && raft.state == StateRole::Leader
@@ -56,6 +58,7 @@ impl Consensus {
             {
                 message.term = raft.term;
             }
+            // An append whose entries the log already holds still truncates the log after them.
             MessageType::MsgAppend
                 if self.defect.is(Defect::RaftTruncateAlways) && message.term == raft.term =>
             {

@@ -29,8 +29,9 @@ impl Consensus {
         }
     }
 
-    /// With one voter left, raft-rs assumes that it is the leader and skips the quorum check, even
-    /// if the leader was removed and replaced (`findings/raft/rust/raft-removed-leader-reads.sh`).
+    /// Whether raft may be given a read index request. A removed leader must drop it: with one
+    /// voter left, raft-rs takes this member for that voter and skips the quorum check, although
+    /// that voter may lead by now (`findings/raft/rust/raft-removed-leader-reads.sh`).
     pub(super) fn may_confirm_reads(&self) -> bool {
         !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
     }
@@ -40,7 +41,8 @@ impl Consensus {
     /// A read index is safe once a quorum is known to have been in no later term when the read
     /// began (Ongaro's thesis, section 6.4). The leader vouches for itself by answering, and the
     /// follower by accepting the answer, because raft drops messages of earlier terms. So a round
-    /// of heartbeats would add nothing, and two messages do the work of six.
+    /// of heartbeats would add nothing. In a cluster of three, skipping it saves two heartbeats and
+    /// their two responses.
     pub(super) fn may_answer_directly(&self, follower: u64) -> bool {
         let raft = &self.node.raft;
         let is_quorum = || {
@@ -52,6 +54,7 @@ impl Consensus {
         self.direct_follower_reads && is_follower && raft.commit_to_current_term() && is_quorum()
     }
 
+    /// Answers a follower's request with the commit index, without a round of heartbeats.
     pub(super) fn answer_directly(&mut self, request: Message) {
         let raft = &mut self.node.raft;
         let answer = Message {
@@ -67,7 +70,7 @@ impl Consensus {
     }
 }
 
-/// Appends a unique number to a request's context.
+/// Appends a unique number to a request's context, which is the data of its first entry.
 pub(super) fn append_number(request: &mut Message, number: u64) {
     if let Some(entry) = request.entries.first_mut() {
         entry.data = [&entry.data[..], &number.to_be_bytes()].concat().into();

@@ -49,7 +49,8 @@ impl Consensus {
         self.node.mut_store().install(mark.index, mark.term);
         self.to_apply.clear();
         self.installing = Some(mark.index);
-        // The ready is not durable until the hard state that follows is written too.
+        // This write counts as part of the previous ready. Raft must not take this ready for
+        // durable until its hard state, which the next write stores, is durable too.
         let before = ready.number() - 1;
         self.stage(before, LogWrite::Snapshot(Box::new(mark.clone())), Vec::new(), now, out);
         mark

@@ -1,10 +1,11 @@
 //! Thrifty reads: a busy leader confirms a read index with a bare quorum instead of all followers
 //! ("thrifty" as in Moraru et al., "There is more consensus in egalitarian parliaments", 2013).
 //!
-//! The heartbeats of a round go to the followers that confirmed the previous round. The heartbeats
-//! for the other followers are withheld, and sent only if the round is slow. To raft they are
-//! delayed or lost messages, so safety is unaffected. The first round after each tick goes to all
-//! followers, to find the fastest ones.
+//! Raft confirms each read index with a round of heartbeats. Here the heartbeats of a round go to
+//! the followers that confirmed the previous round. The heartbeats for the other followers are
+//! withheld, and sent only if the round is slow. To raft they are delayed or lost messages, so
+//! safety is unaffected. The first round after each tick goes to all followers, to find the fastest
+//! ones.
 
 use std::mem::take;
 
@@ -64,6 +65,8 @@ impl Consensus {
         if is_same_tick && raft.prs().has_quorum(&quorum.iter().copied().collect()) {
             let others =
                 raft.msgs.extract_if(first.., |message| !quorum.contains(&message.to)).collect();
+            // This drops any heartbeats still withheld from an earlier round. Raft confirms all
+            // earlier reads together with a later one, so they are not needed.
             thrifty.withheld = Some((now.after(self.tick_interval / WITHHOLD_DIVISOR), others));
         }
     }

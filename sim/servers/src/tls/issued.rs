@@ -53,8 +53,8 @@ fn parameters(
     for usage in &certificate.usages {
         parameters.extended_key_usages.push(match usage.as_str() {
             "server" => ExtendedKeyUsagePurpose::ServerAuth,
-            // The only other usage is `client`.
-            _ => ExtendedKeyUsagePurpose::ClientAuth,
+            "client" => ExtendedKeyUsagePurpose::ClientAuth,
+            other => unreachable!("the parser does not accept the usage `{other}`"),
         });
     }
     Ok(parameters)

@@ -30,13 +30,23 @@ impl Access {
 
     /// Whether an entry about keys or leases is permitted in the state `model`.
     pub fn permits(&self, entry: &Committed, model: &Model) -> bool {
+        use Command::*;
         let (mut needs, leases) = match &entry.command {
             _ if !self.users.is_enabled => return true,
-            Command::LeaseExpired { id } | Command::Client(Call::LeaseRevoke { id }) => {
+            LeaseExpired { id } | Client(Call::LeaseRevoke { id }) => {
                 (Vec::new(), BTreeSet::from([*id]))
             }
-            Command::Client(call) => (key_needs(call), leases_of(call)),
-            _ => return true,
+            Client(call) => (key_needs(call), leases_of(call)),
+            // These entries are not requests about keys or leases, so they need no permission.
+            TermStart
+            | ConfChange { .. }
+            | Attributes { .. }
+            | ClusterVersion(_)
+            | Downgrade(_)
+            | LeaseCheckpoints(_)
+            | Internal { .. }
+            | Restored { .. }
+            | Imported(_) => return true,
         };
         let caller = entry.caller.as_deref();
         // Revoking a lease, or attaching a key to it, needs write access to all of its keys. Root

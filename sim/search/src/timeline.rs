@@ -34,8 +34,8 @@ pub(crate) fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
 /// The steps of a run in their order, without `seed`, `nemesis`, `run` and `wait`.
 pub fn steps(record: &RunRecord, vocabulary: Vocabulary) -> Vec<Step> {
     let plan = plan_of(record, vocabulary);
-    // The record has a start time for each executed statement, except for those that the first
-    // `match` handles by name.
+    // The record has a start time for each executed statement, except for `seed`, `option`,
+    // `nemesis` and `at`.
     let mut times = record.execution.statements.iter().copied().peekable();
     let mut scheduled = Vec::new();
     let mut steps = Vec::new();

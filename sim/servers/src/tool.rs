@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use crate::{Server, ServerError, ask};
 
-/// The flags of `snapshot restore` that take no value.
+/// The flags of `snapshot restore` that take no value. A scenario cannot give them one either.
 const SWITCHES: [&str; 2] = ["mark-compacted", "skip-hash-check"];
 
 /// The arguments that restore a data directory from the snapshot in `file`.

@@ -71,7 +71,7 @@ pub fn differing(one: &KeyValue, other: &KeyValue) -> (String, String) {
 
 /// A value, truncated if long.
 fn value(value: &Blob) -> String {
-    // A value of up to this many bytes is shown whole. Of a longer one, a quarter as many show.
+    // A value of up to this many bytes is shown whole. A longer one is cut to a quarter of that.
     const SHOWN_MAX: usize = 400;
     match value.0.len() {
         ..=SHOWN_MAX => format!("{value:?}"),

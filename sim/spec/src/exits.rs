@@ -58,6 +58,7 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
             ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
             ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
             ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),
+            // Only an application has this cause, and the checker of applications handles it.
             ExitCause::FailedStart => return None,
         };
         is_explained.then_some(exemption)

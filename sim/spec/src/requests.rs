@@ -87,6 +87,8 @@ impl<'a> Taken<'a> {
         taken
     }
 
+    /// Adds the steps of the branch that a transaction took. A response that is missing, or of the
+    /// wrong kind, yields no step. `Answer::disagreement` is what finds such a reply wrong.
     fn txn(&mut self, txn: &'a Txn, reply: &'a TxnReply) {
         if reply.succeeded {
             self.held.extend(&txn.compare);

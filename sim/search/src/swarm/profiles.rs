@@ -325,6 +325,9 @@ impl Turn<'_> {
 }
 
 /// A flag's name and value, or those of each of its feature gates.
+///
+/// A choice written as `{a|b}` is already resolved here. One written as `a|b` is resolved only by
+/// the runner, and the generator sees only its first value.
 fn flag_values(flag: &Flag) -> Vec<(&str, &str)> {
     match flag.name.as_str() {
         "feature-gates" => {

@@ -71,6 +71,8 @@ pub fn settings(entry: &Entry, scale: &Scale, streams: &Streams, path: &str) -> 
     for parameter in entry.parameters {
         let mut stream = streams.stream(&format!("{path}/{}", parameter.name));
         let choices = find(scale.parameters, entry.name, parameter);
+        // A value of the scale does not parse if this parameter only shares its name, and has
+        // another type. The parameter is then drawn like one that the scale does not list.
         let mut chosen = choices.and_then(|all| parameter.kind.read(stream.pick::<&str>(all)));
         if chosen.is_none() && stream.one_in(2) {
             chosen = value(entry.name, parameter, &mut stream);

@@ -39,7 +39,8 @@ pub struct Timing {
 
 impl Timing {
     /// Chooses the latency and the timeouts at random, except for those that a profile's flags set.
-    /// A profile's values are taken as they are, even if they do not fit the latency.
+    /// A profile's values are taken as they are, even if they do not fit the latency. If a flag
+    /// leaves the runner a choice, as in `election-timeout=500|1000`, only its first value counts.
     pub fn draw(streams: &Streams, scale: &Scale, given: &[Flag]) -> Timing {
         let latency_us = *streams.stream("swarm/latency").weigh(&LATENCIES_US);
         let (_, slowest_us) = latency_us;

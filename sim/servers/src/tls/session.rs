@@ -199,7 +199,8 @@ impl Tls {
 
 impl Connector for Tls {
     /// All members have the same certificate, so the host is ignored. The session uses the real
-    /// clock, and offers only HTTP/2: see [`NO_HTTP`](super::NO_HTTP).
+    /// clock, and offers only HTTP/2: see [`NO_HTTP`](super::NO_HTTP). A configuration from
+    /// [`Tls::of_client`] must use [`Tls::session_with`] instead, which verifies the host's name.
     fn connect(&self, _host: &str, _now: Duration, _protocol: &str) -> Box<dyn Encryption> {
         Box::new(self.session())
     }

@@ -77,12 +77,14 @@ impl Access {
                 // A span has no bounds if its end is not after its start.
                 !key.is_empty() && Span::new(key, range_end).bounds().is_some()
             }
+            // Any other change can fail only for its caller, or through `Users::refusal`.
             _ => true,
         };
         is_valid && self.may(caller, Need::Root) && self.users.refusal(change).is_none()
     }
 
-    /// Applies a change of users or roles, unless it fails.
+    /// Applies a change of users or roles, unless it fails. `change` must not be a read such as
+    /// `UserGet`, which would count as a change. The record has no such call in a log entry.
     pub fn apply(&mut self, change: &AuthCall, caller: Option<&Caller>) {
         if !self.accepts(change, caller) {
             return;

@@ -55,7 +55,8 @@ impl Leases {
         self.journal.push(Undo::Restore { id, ttl_s: lease.ttl_s });
     }
 
-    /// Moves a key from one lease to another; 0 means no lease.
+    /// Moves a key from one lease to another; 0 means no lease. A lease that does not exist is
+    /// skipped, because the keys of an imported snapshot are not checked against its leases.
     pub fn reattach(&mut self, key: &Blob, from: i64, to: i64) {
         if from == to {
             return;

@@ -226,6 +226,8 @@ impl Model {
             Call::LeaseRevoke { id } if self.leases.get(*id).is_none() => {
                 refusals.push(Refusal::LeaseNotFound);
             }
+            // The state is no reason to refuse a delete, or a renewal or a read of leases. etcd
+            // reports an unknown lease in the reply to such a call.
             _ => {}
         }
         refusals
@@ -332,12 +334,12 @@ impl Model {
     }
 
     /// The reply to a read of the keys at `revision` and of the current leases. The compact
-    /// revision is not checked.
+    /// revision is not checked. A transaction must have only ranges, because any other operation is
+    /// missing from the reply.
     ///
     /// # Panics
     ///
-    /// If the call is neither a range, a transaction nor a read of leases. A transaction must have
-    /// only ranges.
+    /// If the call is neither a range, a transaction nor a read of leases.
     pub fn read_at(&self, call: &Call, revision: i64) -> Answer {
         Answer::new(call, revision, self.read(call, revision))
     }

@@ -20,6 +20,8 @@ pub(super) fn validate(call: &Call, max_txn_ops: usize) -> Result<(), Refusal> {
             Ok(())
         }
         Call::LeaseGrant { ttl_s, .. } if *ttl_s > TTL_MAX_S => Err(Refusal::LeaseTtlTooLarge),
+        // The model's other calls have no invalid form, and it judges no call that it does not
+        // cover.
         _ => Ok(()),
     }
 }

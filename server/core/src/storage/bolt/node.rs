@@ -157,15 +157,7 @@ impl TreeNode {
     /// Encodes this node as an inline bucket, if it is a leaf without nested buckets that fills at
     /// most a quarter of a page.
     pub fn encode_inline(&self, sequence: u64, page_bytes: usize) -> Option<Bytes> {
-        if !self.is_leaf() || self.size() > page_bytes / 4 {
-            return None;
-        }
-        let has_buckets = match &self.elements {
-            Elements::EditedLeaf(edit) => edit.has_buckets(),
-            Elements::Leaf(rows) => rows.iter().any(|row| row.is_bucket),
-            _ => false,
-        };
-        if has_buckets {
+        if self.size() > page_bytes / 4 {
             return None;
         }
         let mut value = BytesMut::with_capacity(BUCKET_HEAD + self.size());
@@ -174,9 +166,12 @@ impl TreeNode {
         value.put_u64_le(sequence);
         let location = PageLocation { id: 0, overflow: 0 };
         match &self.elements {
-            Elements::EditedLeaf(edit) => edit.encode(&mut value, location),
-            Elements::Leaf(rows) => encode_leaf(&mut value, location, rows),
-            _ => unreachable!("only a leaf is inlined"),
+            Elements::EditedLeaf(edit) if !edit.has_buckets() => edit.encode(&mut value, location),
+            Elements::Leaf(rows) if !rows.iter().any(|row| row.is_bucket) => {
+                encode_leaf(&mut value, location, rows);
+            }
+            // The node is a branch, or a leaf with nested buckets.
+            _ => return None,
         }
         assert_eq!(value.len(), BUCKET_HEAD + self.size(), "a bucket is encoded in its size");
         Some(value.freeze())

@@ -1,5 +1,6 @@
-//! The permissions that each request needs (contract-api.md, section 6.5). Entries are checked when
-//! they are applied, identically on every member.
+//! The permissions that are checked when an entry is applied, identically on every member
+//! (contract-api.md, section 6.5). They cover keys, the leases of keys, and users and roles. The
+//! member that receives a request checks the other permissions, in `Callers::authorize`.
 
 use pb::request_op::Request as Op;
 
@@ -27,6 +28,8 @@ impl State {
             Command::DeleteRange(delete) => self.allows_delete(delete, caller),
             Command::Txn(txn) => self.allows_txn(txn, caller),
             Command::DeepTxn(txn) => self.allows_txn(&txn.all_paths(), caller),
+            // Planted defect: a member that imitates 3.5 skips the check, so that members of
+            // different versions disagree on whether a revocation is permitted.
             Command::LeaseRevoke(_)
                 if self.store.defect().is(Defect::AuthLeaseVersion)
                     && compat == CompatVersion::V3_5 =>
@@ -35,7 +38,19 @@ impl State {
             }
             Command::LeaseRevoke(revoke) => self.allows_use_of(revoke.id, caller),
             Command::Auth(request) => self.allows_auth(request, caller, compat),
-            _ => Ok(()),
+            // The member that proposes one of these for a client has checked the request first:
+            // the password of a login, and the caller of the others in `Callers::authorize`.
+            Command::Compact(_)
+            | Command::LeaseGrant(_)
+            | Command::Alarm(_)
+            | Command::Downgrade(_)
+            | Command::Authenticate(_) => Ok(()),
+            // Members propose these on their own behalf.
+            Command::LeaseCheckpoint(_) | Command::ClusterVersion(_) | Command::Attributes(..) => {
+                Ok(())
+            }
+            // These neither reveal nor change any state.
+            Command::VersionTest(_) | Command::NoOp | Command::Unknown => Ok(()),
         }
     }
 

@@ -36,7 +36,9 @@ pub enum RestoreError {
 /// A store builder. Add all pairs of the bucket in order, then call `finish`.
 pub struct Restore {
     store: Store,
+    /// The revision of the last compaction that was begun, whether or not it has finished.
     scheduled: i64,
+    /// The revision of the last row that was added.
     last: Revision,
     /// Keys that were put with a lease.
     leased: Vec<Bytes>,
@@ -47,6 +49,7 @@ impl Restore {
     /// `finishedCompactRev` and `scheduledCompactRev`. An unfinished compaction is resumed.
     pub fn new(mut store: Store, mut finished: Option<i64>, mut scheduled: Option<i64>) -> Restore {
         assert_eq!(store.key_count(), 0, "only an empty store is restored into");
+        // Planted defect: the compacted revision is lost.
         if store.defect().is(Defect::CompactForgotten) {
             finished = None;
             scheduled = None;
@@ -88,6 +91,7 @@ impl Restore {
         self.last = revision;
         let change = Change::of_row(Stamp::new(revision, is_delete), row);
         let change = change.map_err(|_| RestoreError::Value(revision))?;
+        // Planted defect: a tombstone is dropped if its key's earlier versions were compacted.
         if is_delete
             && self.store.defect().is(Defect::MvccRestoreDropTombstone)
             && self.store.state.keys.get(change.key()).is_none()
@@ -108,7 +112,8 @@ impl Restore {
         let finished = store.state.compact_revision;
         // An empty store is at revision 1.
         store.state.revision = last.main.max(finished).max(1);
-        // An unfinished compaction may already have removed the rows of the latest revision.
+        // An unfinished compaction may already have removed the rows of the latest revision, so the
+        // scheduled revision counts too. A planted defect ignores it.
         if !store.defect().is(Defect::MvccRevFromRows) {
             store.state.revision = store.state.revision.max(scheduled);
         }
@@ -121,6 +126,7 @@ impl Restore {
             later,
             "the digest covers the uncompacted changes"
         );
+        // Planted defect: no key is attached to its lease.
         if store.defect().is(Defect::LeaseRestoreKeyless) {
             leased.clear();
         }

@@ -98,7 +98,8 @@ impl Store {
         Store { is_archiving: archiving.is_some(), ..self }
     }
 
-    /// Archives some of the changes that are due. Values that were in memory may then need a pin.
+    /// Drops the values of some older changes from memory (see `log`). A step must then load such a
+    /// value from the database's file before it reads it (see `pins`).
     pub fn archive(&mut self) {
         self.state.log.archive(&mut self.state.keys);
     }
@@ -123,7 +124,7 @@ impl Store {
         self.state.compact_revision
     }
 
-    /// Pins the current state, in constant time.
+    /// A read-only view of the current state, which is taken in constant time.
     pub fn view(&self) -> View {
         View { state: self.state.clone() }
     }

@@ -173,6 +173,7 @@ pub(super) fn check(
     if state.checks_puts_first {
         walk(request, path, &|operation| match operation {
             Request::RequestPut(put) => check_put(state, put, lessor),
+            // The second walk checks the ranges.
             _ => Ok(()),
         })?;
         path.rewind();
@@ -180,6 +181,7 @@ pub(super) fn check(
     walk(request, path, &|operation| match operation {
         Request::RequestPut(put) => check_put(state, put, lessor),
         Request::RequestRange(range) => range::check_in_txn(state, range),
+        // A deletion is valid in every state, and `walk` itself descends into transactions.
         _ => Ok(()),
     })
 }

@@ -10,7 +10,7 @@ use super::txn;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
 
-/// An immutable view of the store, pinned at the revision at which it was taken.
+/// An immutable view of the store, as of the revision at which it was taken.
 #[derive(Clone, Debug)]
 pub struct View {
     pub(super) state: StoreState,

@@ -251,6 +251,7 @@ impl State {
 
     /// Applies a request of the auth service, and records the rows that it changes.
     fn apply_auth(&mut self, request: AuthRequest, compat: CompatVersion) -> Applied {
+        // Planted defect: revoking a user's role is not written to the database.
         let is_unsaved = self.store.defect().is(Defect::AuthRevokeUnsaved)
             && matches!(request, AuthRequest::UserRevokeRole(_));
         let Outcome { mut response, changed } = match self.auth.apply(request, compat) {
@@ -426,6 +427,7 @@ impl State {
         let line = self.membership.apply(change, identity);
         match self.membership.get(id).map(schema::member_saved) {
             Some(row) => self.record(|| row),
+            // Planted defect: the removal is applied in memory, but not to the database.
             None if self.store.defect().is(Defect::MemberDualStore) => {}
             None => {
                 for row in schema::member_removed(id) {

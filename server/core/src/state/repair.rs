@@ -62,6 +62,7 @@ impl Repair {
         let covered = record.entries.partition_point(|entry| entry.index <= mark.index);
         let entries = &record.entries[..covered];
         let conf_state = record.snapshot.conf_state.clone().unwrap_or_default();
+        // The planted defect leaves a removed member in the database, and a replay would undo that.
         let is_trusted = image.has_storage_version() || config.planted.is(Defect::MemberDualStore);
         let actual = match record.v2_members {
             Some(v2_members) if !is_trusted => {
@@ -121,6 +122,8 @@ fn promoted(stored: &Membership, conf_state: &ConfState, entries: &[LogEntry]) -
             MemberChange::Promote(id) if learners.contains(&id) => {
                 voters.insert(id);
             }
+            // A promotion of an ID that was never a learner was rejected. Removals and updates
+            // promote nobody.
             _ => {}
         }
     }

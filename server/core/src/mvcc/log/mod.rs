@@ -4,6 +4,9 @@
 //! database has committed, and that is no longer recent, is **archived**: its changes become the
 //! records of a segment, and their values leave memory. The index then points to such a record
 //! too, unless it keeps that key's current value in memory.
+//!
+//! An **era** is the time between two compactions. A view of the store holds on to the era in which
+//! it was taken, and that keeps the rows that later compactions remove readable for the view.
 
 pub(super) mod segment;
 
@@ -173,7 +176,7 @@ impl Log {
     }
 
     /// Archives the oldest closed chunks while the unarchived changes exceed the limits of `sizes`,
-    /// up to `ARCHIVED_MAX` changes. Values that were in memory may then need a pin.
+    /// up to `ARCHIVED_MAX` changes. Their values may then have to be read from the database.
     pub fn archive(&mut self, keys: &mut Index) {
         for _ in 0..ARCHIVED_MAX / self.sizes.segment_changes {
             let Some(era) = &self.era else { return };

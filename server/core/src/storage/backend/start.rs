@@ -66,6 +66,7 @@ fn recover_storage(
     let dir = &*layout.snap_dir;
     let wal_dir = &*layout.wal_dir;
     let defect = settings.planted;
+    // Planted defect: a partly written temporary file becomes the database.
     if defect.is(Defect::SnapTmpUsed) {
         let taken =
             files::make_dir(&**disk, dir).and_then(|()| files::take_temporary(&**disk, dir));
@@ -246,6 +247,7 @@ fn choose(
 ) -> Result<Chosen, Failure> {
     let mut marks = wal::snapshots(disk, &layout.wal_dir).map_err(Failure::fatal(START_FAILED))?;
     let last = marks.last().cloned().unwrap_or_default();
+    // Planted defect: only the last snapshot is tried, and the start fails below if it has no file.
     if defect.is(Defect::SnapOrder) {
         marks.retain(|mark| mark.index == last.index);
     }
@@ -256,7 +258,9 @@ fn choose(
     let chosen = match layout.compat {
         CompatVersion::V3_5 | CompatVersion::V3_6 => newest_file()?,
         CompatVersion::V3_7 if meta.has_storage_version() => without_file,
-        // 3.7 needs no file, but an older database needs the v2 store in it.
+        // 3.7 can start without a `.snap` file. But if an older version wrote the database, its
+        // membership may need a repair from the v2 store in that file, so the file is read if the
+        // last snapshot has one.
         CompatVersion::V3_7 => {
             let file = newest_file()?;
             if file.mark.index == last.index { file } else { without_file }

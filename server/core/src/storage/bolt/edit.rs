@@ -2,7 +2,11 @@
 //! or same-sized values, and most branches only get new child page IDs. The new page is then the
 //! old page's bytes, shifted and patched.
 //!
-//! Any other change unpacks the page first (`node`). Both paths produce identical bytes.
+//! A page consists of a header, a *table* with one fixed-size *element* per row or child, and then
+//! the keys and values. Each element holds the offset from itself to its key.
+//!
+//! A change that does not fit the fast path unpacks the page first (`node`). Both paths produce
+//! identical bytes.
 
 use bytes::{Bytes, BytesMut};
 
@@ -185,8 +189,9 @@ impl BranchEdit {
     }
 }
 
-/// The pages that replace each changed child of a branch, sorted by the child's
-/// element index.
+/// The pages that replace each changed child of a branch, sorted by the child's element index. As
+/// in bbolt, to *spill* a changed node is to write it to new pages: several if it is split, and
+/// none if it has become empty.
 pub(super) type Spilled = [(usize, Vec<StoredChild>)];
 
 /// A branch page whose only changes are new child page IDs and appended children.

@@ -25,7 +25,8 @@ pub(super) struct Meta {
     /// The first page that was never allocated.
     pub high_water: u64,
     pub txid: u64,
-    /// See `checksums`. bbolt does not read it, and writes 0.
+    /// The sum of the checksums of this state's pages (see `checksums`). This field is detcd's own:
+    /// bbolt does not read it and writes 0, and the meta page's checksum does not cover it.
     pub pages_sum: u64,
 }
 
@@ -107,7 +108,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_meta_page_round_trips_and_detects_any_bit_flip() {
+    fn a_meta_page_round_trips_and_detects_damage_to_each_byte_of_bbolts_fields() {
         let meta = Meta {
             page_bytes: 4096,
             root: 3,

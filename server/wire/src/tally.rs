@@ -18,8 +18,9 @@ const VERSION_BYTES_MAX: usize = 32;
 pub(crate) struct MessageCounts {
     pub received: u64,
     pub sent: u64,
-    /// Messages that were malformed or too large. Each one ends its call.
-    pub unreadable: u64,
+    /// Calls that failed while receiving a message: it was malformed, cut off, too large or
+    /// invalid, or its connection buffered too much. The metrics show one count for all of these.
+    pub receive_failures: u64,
     /// The bytes of received messages. As in etcd, sizes are uncompressed and exclude the prefix.
     pub received_bytes: u64,
     pub sent_bytes: u64,
@@ -35,7 +36,7 @@ impl MessageCounts {
     pub fn add(&mut self, other: &MessageCounts) {
         self.received += other.received;
         self.sent += other.sent;
-        self.unreadable += other.unreadable;
+        self.receive_failures += other.receive_failures;
         self.received_bytes += other.received_bytes;
         self.sent_bytes += other.sent_bytes;
     }

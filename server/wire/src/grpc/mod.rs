@@ -457,10 +457,9 @@ impl GrpcConnection {
                 }
             }
             Err(status) => {
-                let call = self.calls.remove(stream).expect("the call has just taken data");
-                self.tally.entry(call.method.path()).unreadable += 1;
-                inputs.extend(cancellation(id, &call));
-                self.end(stream, &call, status);
+                let call = self.calls.get_mut(stream).expect("the call has just taken data");
+                self.tally.entry(call.method.path()).receive_failures += 1;
+                self.finish_stream(stream, status, inputs);
             }
         }
     }

@@ -398,13 +398,13 @@ impl Metrics {
                 page.line(name, &method_labels(path), count);
             }
         }
-        let unreadable = self.messages.by_path(|counts| counts.unreadable);
+        let failures = self.messages.by_path(|counts| counts.receive_failures);
         let rows = [
             ("/etcdserverpb.Lease/LeaseKeepAlive", "lease-keepalive"),
             ("/etcdserverpb.Watch/Watch", "watch"),
         ];
         let rows = rows.into_iter().filter_map(|(path, api)| {
-            Some(([api, "receive"], *unreadable.get(path).filter(|count| **count > 0)?))
+            Some(([api, "receive"], *failures.get(path).filter(|count| **count > 0)?))
         });
         let name = "etcd_network_server_stream_failures_total";
         page.table(name, Kind::Counter, "Streams ended by a bad message.", ["API", "Type"], rows);

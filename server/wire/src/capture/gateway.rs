@@ -86,7 +86,8 @@ impl Direction {
         Ok(values)
     }
 
-    /// The head of the next message, once it is complete. The previous body must have ended.
+    /// The head of the next message, once it is complete. The previous body must have ended, and
+    /// any text after its last JSON value is discarded.
     fn head(&mut self) -> Result<Option<Head>, Opaque> {
         self.body.clear();
         Ok(self.reader.begun(&mut self.input)?.cloned())

@@ -34,6 +34,8 @@ impl GrpcCapture {
                     call.requests.feed(frame.payload, each).map_err(unreadable)?;
                 }
                 (Some(Kind::ResetStream), Some(_)) => self.end(stream, Captured::Cancelled, events),
+                // Other frames manage the connection, are a request's trailers, which gRPC does not
+                // use, or belong to a call that has ended or names no etcd method.
                 _ => {}
             }
         }
@@ -77,6 +79,8 @@ impl GrpcCapture {
                         unprocessed.map(|stream| (stream, Captured::Ended(Ending::Unprocessed))),
                     );
                 }
+                // Other frames manage the connection, are the headers that precede a response's
+                // messages, or belong to a call that has ended or names no etcd method.
                 _ => {}
             }
         }

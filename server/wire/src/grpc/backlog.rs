@@ -135,6 +135,7 @@ fn estimated_values(request: &Request) -> usize {
         Request::Txn(txn) if !check::is_read_only(txn) => txn_values(txn),
         // A user or a role, or a list of them, is estimated at one value.
         Request::Auth(_) => 1,
+        // Any other request is a read, or its response holds no stored value.
         _ => 0,
     }
 }

@@ -176,9 +176,11 @@ pub struct GrpcConnection {
     /// The bytes that `receive` has decompressed. Beyond `INFLATED_BYTES_MAX`, `receive` pauses
     /// until `tick` resets this count.
     inflated: usize,
-    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them. Events
-    /// that are added while those two run are dropped. Only the health service sends data then, and
-    /// its streams have no window credit to return to the member.
+    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them.
+    ///
+    /// `receive` drops the events that its own handlers add here, by answering a health request or
+    /// ending a call. Their own streams need no window credit. But if output was written since the
+    /// last `drained`, they also resume other streams, whose credit is then lost.
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
     pinged_at: Option<Monotonic>,
@@ -190,7 +192,7 @@ pub struct GrpcConnection {
     pub(crate) tally: Tally,
     /// Trace data of finished calls.
     pub traced: Vec<(Handled, Traced)>,
-    /// Unary calls that have ended since the last `drained`.
+    /// Unary calls that have ended, and whose duration `time_calls` has yet to measure.
     untimed: Vec<UnaryCall>,
     /// Slow unary calls that have ended and are not logged yet.
     pub slow: Vec<UnaryCall>,

@@ -12,7 +12,7 @@ use prost::Message;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint, key_len};
 
 /// Values of at least this size are sent from the member's buffers without copying, except within
-/// watch events.
+/// watch events. A smaller value is copied into its part, so that parts do not become tiny.
 pub(super) const SHARED_BYTES: usize = 4 << 10;
 
 /// A part ends once it has this size.
@@ -263,7 +263,9 @@ impl Divisible for pb::RangeStreamResponse {
     }
 }
 
-/// For messages whose last field is their only list.
+/// Implements `Divisible` for messages whose last field is their only list. A row names the
+/// message, that field and its protobuf number. An optional field, such as `prev_kv`, is encoded
+/// like a list of at most one element.
 macro_rules! divisible {
     ($($message:ident.$list:ident = $tag:literal;)*) => {$(
         impl Divisible for pb::$message {

@@ -266,12 +266,15 @@ impl Caller {
                 match self.requests.get_mut(&id) {
                     Some(request) => request.window += more,
                     None if id == 0 => self.window += more,
+                    // An update may still arrive after its stream has closed.
                     None => {}
                 }
                 self.flush();
             }
             Some(Kind::PushPromise) => return Err(Broken("unexpected PUSH_PROMISE")),
             Some(Kind::Continuation) => unreachable!("it is part of a header block"),
+            // Late headers of a closed stream, acknowledgements, priorities and frames of unknown
+            // types need no action.
             Some(Kind::Headers | Kind::Settings | Kind::Ping | Kind::Priority) | None => {}
         }
         Ok(())
@@ -311,6 +314,8 @@ impl Caller {
                         request.window += more;
                     }
                 }
+                // The client sends frames of the size that every server accepts, and leaves it to
+                // the server to enforce its other limits. Unknown settings must be ignored.
                 _ => {}
             }
         }

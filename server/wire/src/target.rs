@@ -60,6 +60,7 @@ pub fn normalize(target: &str) -> Option<(Option<&str>, String)> {
 fn unescape(target: &str) -> Option<String> {
     let mut parts = target.split('%');
     let mut plain = parts.next()?.to_owned();
+    let mut is_in_query = plain.contains('?');
     for part in parts {
         let digits =
             part.get(..2).filter(|digits| digits.bytes().all(|byte| byte.is_ascii_hexdigit()));
@@ -70,9 +71,10 @@ fn unescape(target: &str) -> Option<String> {
             }
             // A malformed escape is an error only in the path. The query is merely searched for
             // known parameters.
-            None if !plain.contains('?') => return None,
+            None if !is_in_query => return None,
             _ => plain.extend(["%", part]),
         }
+        is_in_query |= part.contains('?');
     }
     Some(plain)
 }

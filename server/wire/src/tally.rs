@@ -47,8 +47,8 @@ impl MessageCounts {
 pub(crate) struct Tally {
     /// Keyed by the address of the path string, so a path may appear more than once.
     pub methods: Vec<(&'static str, MessageCounts)>,
-    /// The results of health checks. They are collected in every turn, because the metrics show the
-    /// latest result.
+    /// The results of health checks. They are collected whenever the connection's output is taken,
+    /// because the metrics show the latest result.
     pub checks: Vec<CheckResult>,
     /// The log lines of failed health checks, collected together with `checks`.
     pub warnings: Vec<LogLine>,

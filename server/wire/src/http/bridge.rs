@@ -62,7 +62,8 @@ impl BridgedRequest {
             if written.is_empty() {
                 return;
             }
-            // `http` writes a head in one piece, so it is complete here.
+            // `http` writes a head in one piece, so it is complete here. It can still be malformed,
+            // because a redirect repeats the client's path, which may contain control characters.
             if !self.response.is_in_body() {
                 let Ok(Some(head @ Head { start: Start::Response { status }, .. })) =
                     self.response.head(&mut written)
@@ -185,6 +186,8 @@ impl OtherStreams for Bridge {
                 (stream, &[][..], *is_whole)
             }
             Event::Data { stream, data, is_last } => (stream, &data[..], *is_last),
+            // The gRPC layer takes its own requests, and counts pings and sent data. `sweep` finds
+            // a stream of the bridge that was reset.
             _ => return false,
         };
         let Some(BridgedRequest { http, request, .. }) = self.requests.get_mut(stream) else {

@@ -304,6 +304,7 @@ impl HttpConnection {
         self.counts.start(method);
         match method {
             Method::Unary(unary) => {
+                // As over gRPC, a unary call ignores messages after the first.
                 let message = messages.into_iter().next().expect("even an empty body is a message");
                 self.counts.received(&message);
                 let request = Box::new((unary.decode)(message).expect("it was encoded here"));
@@ -447,6 +448,7 @@ impl HttpConnection {
                 health.record(&request, result);
                 self.continue_health(*health, inputs);
             }
+            // No other exchange waits for a reply, so this one is for a request that has ended.
             (other, _) => self.exchange = other,
         }
     }
@@ -562,6 +564,8 @@ impl HttpConnection {
                 socket.close(self.output.tail());
                 self.is_closing = true;
             }
+            // Only `Form::Lines` is left. Its body ends with the connection, and `negotiate_form`
+            // has set `is_last` for that.
             _ => {}
         }
         self.uncredited_bytes = 0;

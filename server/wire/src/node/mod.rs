@@ -1,5 +1,7 @@
-//! Combines a member's node (`detcd::driver`) with the wire protocols, without I/O. The caller owns
-//! the sockets, threads and clocks: it reports events to the node and performs the node's actions.
+//! Combines a member's node (`detcd::driver`) with the wire protocols, without I/O. The caller,
+//! called the host, owns the sockets, threads and clocks: it reports events to the node and
+//! performs the node's actions. A connection is "touched" if it may have new output for the host
+//! to write.
 
 mod clients;
 mod metrics;

@@ -1,5 +1,10 @@
 //! The peer transport. `driver::peers` decides what to dial, post and close; this module handles
 //! the bytes. Source: contract-cluster.md, section 5.
+//!
+//! A member sends four kinds of HTTP requests to its peers. A *dial* opens a raft stream: the peer
+//! sends its raft messages in the body of the response, which does not end. A *post* carries one
+//! raft message, or a snapshot with its database. A *call* is a request outside raft, such as a
+//! forwarded lease renewal. A *probe* measures the round-trip time and the clock drift.
 
 mod bypass;
 mod databases;

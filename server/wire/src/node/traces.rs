@@ -15,8 +15,8 @@ use rand_chacha::rand_core::{RngCore, SeedableRng};
 use super::clients::EndedCall;
 use crate::grpc::{Handled, framed};
 
-/// A batch is exported after this delay, or once it has `BATCH` spans. These limits and the next
-/// are the defaults of OpenTelemetry's batch span processor.
+/// A batch is due after this delay, or once it has `BATCH` spans, and the node's next step exports
+/// it. These limits and the next are the defaults of OpenTelemetry's batch span processor.
 const EXPORT_DELAY: Duration = Duration::from_secs(5);
 const BATCH: usize = 512;
 

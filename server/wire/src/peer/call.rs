@@ -24,6 +24,8 @@ pub fn write_call(out: &mut Vec<u8>, host: &str, call: &PeerCall) {
         PeerCall::Version => ("GET", "/version".to_owned(), Vec::new()),
         PeerCall::DowngradeEnabled => ("GET", "/downgrade/enabled".to_owned(), Vec::new()),
         PeerCall::Promote(id, token) => {
+            // A header's value must be text here, so any other token is left out, and the leader
+            // sees a caller without credentials.
             let token = token.as_deref().and_then(|token| std::str::from_utf8(token).ok());
             fields.extend(token.map(|token| ("Authorization", token)));
             ("POST", format!("/members/promote/{}", id.0), Vec::new())
@@ -190,7 +192,8 @@ pub fn read_answer(call: &PeerCall, message: &Message) -> PeerResult {
         let body = String::from_utf8_lossy(body).trim_end_matches('\n').to_owned();
         return Err(PeerCallError::Refused { status, body });
     }
-    // Go leaves zero values out of JSON, and reads a missing field as zero or as empty.
+    // Go leaves zero values out of JSON, and reads a missing field as zero or as empty. In a
+    // version or a hash, a field of the wrong type counts as missing here.
     let answer = match call {
         PeerCall::Members => decode_members(body).ok().and_then(|members| {
             // A joining member adopts this ID, so an answer without a valid one is unusable.

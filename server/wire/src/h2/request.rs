@@ -49,7 +49,7 @@ impl Head {
                 _ => return None,
             };
             // A pseudo-header must precede all regular fields, and appear only once.
-            if !head.fields.is_empty() || slot.is_some() {
+            if !head.fields.is_empty() || slot.is_some() || !is_plain(&field.value) {
                 return None;
             }
             *slot = Some(field.value);
@@ -76,11 +76,16 @@ pub(super) fn are_trailers(fields: &[Field]) -> bool {
 fn is_allowed(Field { name, value }: &Field) -> bool {
     let is_named = !name.is_empty()
         && name.iter().all(|byte| byte.is_ascii_graphic() && !byte.is_ascii_uppercase());
-    let is_plain = !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'));
     let is_connection_specific = matches!(
         &**name,
         b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding" | b"upgrade"
     );
     let is_forbidden_te = &**name == b"te" && &**value != b"trailers";
-    is_named && is_plain && !is_connection_specific && !is_forbidden_te
+    is_named && is_plain(value) && !is_connection_specific && !is_forbidden_te
+}
+
+/// Whether a value is free of the bytes that no field may contain (RFC 9113, section 8.2.1). They
+/// would change the structure of an HTTP/1 message that repeats the value, as a redirect does.
+fn is_plain(value: &[u8]) -> bool {
+    !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
 }

@@ -184,6 +184,7 @@ fn a_malformed_request_resets_only_its_stream() {
         good[1..].to_vec(),
         good[..2].to_vec(),
         vec![good[0], good[1], (":path", "")],
+        vec![good[0], good[1], (":path", "/a\r\nb")],
         vec![("a", "b"), good[0], good[1], good[2]],
     ];
     let mut client = client();

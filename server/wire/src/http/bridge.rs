@@ -63,7 +63,8 @@ impl BridgedRequest {
                 return;
             }
             // `http` writes a head in one piece, so it is complete here. It can still be malformed,
-            // because a redirect repeats the client's path, which may contain control characters.
+            // because a redirect repeats the client's path, which may contain control characters
+            // other than line ends.
             if !self.response.is_in_body() {
                 let Ok(Some(head @ Head { start: Start::Response { status }, .. })) =
                     self.response.head(&mut written)

@@ -176,11 +176,8 @@ pub struct GrpcConnection {
     /// The bytes that `receive` has decompressed. Beyond `INFLATED_BYTES_MAX`, `receive` pauses
     /// until `tick` resets this count.
     inflated: usize,
-    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them.
-    ///
-    /// `receive` drops the events that its own handlers add here, by answering a health request or
-    /// ending a call. Their own streams need no window credit. But if output was written since the
-    /// last `drained`, they also resume other streams, whose credit is then lost.
+    /// HTTP/2 events that sending has caused, until `receive` or `drained` handles them. None may
+    /// be dropped, because they carry the window credit of the member's streams.
     events: Vec<Event>,
     /// When the last ping arrived. Cleared whenever a response is sent.
     pinged_at: Option<Monotonic>,
@@ -249,7 +246,7 @@ impl GrpcConnection {
             self.keep_alive = KeepAliveState::ReceivedAt(now);
             self.handle(&mut events, now, inputs);
         }
-        self.events = events;
+        self.restore_events(events);
     }
 
     /// Whether `receive` consumes nothing until the next `tick`, which is then due at once.
@@ -266,7 +263,7 @@ impl GrpcConnection {
             bridge.sweep(&|id| self.http.is_open(id), &mut self.log, &mut self.tally, inputs);
         }
         self.handle(&mut events, now, inputs);
-        self.events = events;
+        self.restore_events(events);
         self.calls.resume(self.number, self.http.unsent_bytes(), inputs);
         self.time_calls(now);
     }
@@ -333,6 +330,12 @@ impl GrpcConnection {
     /// Starts a graceful shutdown: finishes open calls and accepts no new ones.
     pub fn shut_down(&mut self) {
         self.http.shut_down(b"graceful_stop");
+    }
+
+    /// Puts back the queue that was taken from `self.events`, ahead of what was added meanwhile.
+    fn restore_events(&mut self, mut taken: Vec<Event>) {
+        taken.append(&mut self.events);
+        self.events = taken;
     }
 
     fn handle(&mut self, events: &mut Vec<Event>, now: Monotonic, inputs: &mut Vec<Input>) {

@@ -27,6 +27,11 @@ pub struct Text {
 }
 
 impl Text {
+    /// Returns each line with its number, which starts at 1.
+    pub fn numbered_lines(&self) -> impl Iterator<Item = (usize, &str)> {
+        (1..).zip(self.text.lines())
+    }
+
     /// The place of a line in this file. Line 0 means the whole file.
     pub fn at(&self, line: usize) -> Place {
         Place { file: self.path.display().to_string(), line }
@@ -54,7 +59,7 @@ impl Text {
     }
 
     fn first(&self, from: usize, has: impl Fn(&str) -> bool) -> Place {
-        let mut lines = (1..).zip(self.text.lines()).skip(from.saturating_sub(1));
+        let mut lines = self.numbered_lines().skip(from.saturating_sub(1));
         self.at(lines.find(|(_, line)| has(line)).map_or(from, |(number, _)| number))
     }
 }

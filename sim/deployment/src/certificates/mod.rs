@@ -158,8 +158,7 @@ fn parse(
             all.push(describe(&x509, &text.at(0).file, now_s));
             continue;
         }
-        let mut headers =
-            (1..).zip(text.text.lines()).filter(|(_, line)| line.starts_with("-----BEGIN"));
+        let mut headers = text.numbered_lines().filter(|(_, line)| line.starts_with("-----BEGIN"));
         let line = headers.nth(all.len()).map_or(0, |(number, _)| number);
         return text.at(line).refuse("this PEM block is not a valid X.509 certificate");
     }

@@ -99,7 +99,7 @@ impl Reader<'_> {
     /// journal. Fails if no `STARTING` line is complete.
     fn log(&mut self, text: &Text) -> Result<Member, Unreadable> {
         let entry = |(number, line)| Some(Entry { number, line, fields: fields(line)? });
-        let entries: Vec<Entry<'_>> = (1..).zip(text.text.lines()).filter_map(entry).collect();
+        let entries: Vec<Entry<'_>> = text.numbered_lines().filter_map(entry).collect();
         let Some(last_start) = entries.iter().rposition(|entry| entry.line.contains(STARTING))
         else {
             return text

@@ -40,7 +40,7 @@ pub fn split_name(text: &str) -> (&str, &str) {
 /// this function also reads the files of Compose, which keeps it.
 pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
     let mut variables = Vec::new();
-    let mut lines = (1..).zip(text.text.lines());
+    let mut lines = text.numbered_lines();
     while let Some((number, line)) = lines.next() {
         let Some((name, value)) = line.split_once('=') else { continue };
         let name = name.trim();

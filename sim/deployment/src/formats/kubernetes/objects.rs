@@ -91,8 +91,7 @@ fn parts(text: &Text, begins: fn(&str) -> bool) -> Vec<Text> {
         .map(|line| if line.trim_start().starts_with("{\"apiVersion") { "" } else { line });
     let text =
         Text { path: text.path.clone(), text: lines.map(|line| format!("{line}\n")).collect() };
-    let inner =
-        (1..).zip(text.text.lines()).filter(|(_, line)| begins(line)).map(|(number, _)| number);
+    let inner = text.numbered_lines().filter(|(_, line)| begins(line)).map(|(number, _)| number);
     let bounds = Vec::from_iter([1].into_iter().chain(inner).chain([usize::MAX]));
     bounds.windows(2).map(|pair| text.part(pair[0], pair[1])).collect()
 }

@@ -280,7 +280,7 @@ fn specifiers(name: &str) -> SpecifierContext {
 /// Reports each line of an environment file that exports an `ETCD_` variable. The remedy turns the
 /// variable on, so it has an edit only if the variable just tunes the member.
 fn ignored_exports(file: &Text) -> impl Iterator<Item = Problem> {
-    (1..).zip(file.text.lines()).filter_map(|(number, line)| {
+    file.numbered_lines().filter_map(|(number, line)| {
         let name = line.strip_prefix("export ETCD_")?.split('=').next()?;
         let place = file.at(number);
         let flag = Setting::variable(place.clone(), name, "").flag();
@@ -402,7 +402,7 @@ fn removed_paths(command: &str) -> Vec<String> {
 fn without_comments(text: &Text) -> Result<String, Unreadable> {
     let mut plain = String::new();
     let mut continues = false;
-    for (number, whole) in (1..).zip(text.text.lines()) {
+    for (number, whole) in text.numbered_lines() {
         let line = whole.trim();
         let is_comment = line.starts_with(['#', ';']);
         if !is_comment && line.ends_with('\\') && !whole.ends_with('\\') {

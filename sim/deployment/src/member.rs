@@ -21,6 +21,16 @@ use crate::{Edit, Launcher, Origin, Place, Setting, Source, distinct, for_each_s
 /// another.
 const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
 
+/// The flags that hold a member's own URLs, beginning with those for its peers.
+pub(crate) const OWN_URL_FLAGS: [&str; 6] = [
+    "initial-advertise-peer-urls",
+    "listen-peer-urls",
+    "advertise-client-urls",
+    "listen-client-urls",
+    "listen-client-http-urls",
+    "listen-metrics-urls",
+];
+
 /// Which settings a replacement of names and addresses changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
@@ -340,15 +350,7 @@ impl Member {
     /// The distinct hosts in the URLs that the member listens on or advertises, with the peer URLs
     /// first.
     pub(crate) fn hosts(&self) -> Vec<String> {
-        let flags = [
-            "initial-advertise-peer-urls",
-            "listen-peer-urls",
-            "advertise-client-urls",
-            "listen-client-urls",
-            "listen-client-http-urls",
-            "listen-metrics-urls",
-        ];
-        let urls = flags.iter().flat_map(|flag| self.list(flag));
+        let urls = OWN_URL_FLAGS.iter().flat_map(|flag| self.list(flag));
         distinct(urls.map(|url| url::host(&url).to_owned()))
     }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
 use crate::formats::THIS_HOST;
-use crate::member::{Listed, Scope};
+use crate::member::{Listed, OWN_URL_FLAGS, Scope};
 use crate::{
     Deployment, Guess, LauncherKind, Member, Origin, Topic, Unreadable, initial_cluster, url,
 };
@@ -300,14 +300,7 @@ fn keep_shared_certificates(member: &mut Member, pattern: &Member) {
 /// known, so the other ports are invented from `number`, the member's position in the cluster.
 fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<String, String> {
     let mut ports = BTreeMap::new();
-    for flag in [
-        "initial-advertise-peer-urls",
-        "listen-peer-urls",
-        "listen-client-urls",
-        "advertise-client-urls",
-        "listen-client-http-urls",
-        "listen-metrics-urls",
-    ] {
+    for flag in OWN_URL_FLAGS {
         for own_url in pattern.list(flag) {
             let Ok(port) = url::port(&own_url).parse::<u16>() else { continue };
             let new = if flag.ends_with("peer-urls") {

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 
 use super::Reader;
 use super::command::program;
-use super::images::is_etcd;
+use super::images::{is_etcd, plain};
 use crate::files::Text;
 use crate::{Member, Setting, Unreadable};
 
@@ -33,12 +33,13 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     let mut words =
         rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
     let is_engine = matches!(program(engine), "docker" | "podman" | "nerdctl");
-    if !is_engine || !matches!(words.next(), Some("run" | "create")) {
+    let subcommand = words.next()?;
+    if !is_engine || !matches!(subcommand, "run" | "create") {
         return None;
     }
     let mut service = json!({
         "environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": [],
-        "container_name": []
+        "container_name": [], "subcommand": subcommand
     });
     while let Some(word) = words.next_if(|word| word.starts_with('-')) {
         let long = word.strip_prefix("--");
@@ -130,8 +131,9 @@ impl Reader<'_> {
         }
         // Docker refuses `--restart` together with `--rm`.
         let may_restart = service["restart"].is_null() && service["rm"].is_null();
-        member.launcher.enable_restart =
-            may_restart.then(|| text.at(line).replace(" run ", " run --restart unless-stopped "));
+        let old = format!(" {} ", plain(&service["subcommand"]));
+        let new = format!("{old}--restart unless-stopped ");
+        member.launcher.enable_restart = may_restart.then(|| text.at(line).replace(&old, &new));
         Ok(Some(member))
     }
 }

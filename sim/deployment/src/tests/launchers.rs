@@ -320,6 +320,17 @@ fn only_its_own_rm_keeps_a_container_from_getting_a_restart_policy() {
 }
 
 #[test]
+fn a_restart_policy_is_added_to_the_command_that_creates_the_container() {
+    let script = "docker create etcd etcd --name a\ndocker run busybox true\n";
+    let diff = with_files(1, &[("e", script)], |request| {
+        let before = Deployment::read(request).unwrap();
+        let edit = before.members[0].launcher.enable_restart.clone().unwrap();
+        before.diff(&before.patched(&[edit])).unwrap().1
+    });
+    assert_has(&diff, &["+docker create --restart unless-stopped etcd"]);
+}
+
+#[test]
 fn the_condition_of_a_restart_policy_is_read() {
     for (condition, restart) in
         [("none", "None"), ("on-failure", "Some(OnFailure)"), ("any", "Some(Always)")]

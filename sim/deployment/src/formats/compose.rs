@@ -98,7 +98,7 @@ fn container_of(service: &Value) -> Container {
 
 /// The directories that a service makes read-only.
 fn access(place: &Place, service: &Value, container: &Container) -> Access {
-    let root = (service["read_only"] == true)
+    let root = (plain(&service["read_only"]) == "true")
         .then(|| ReadOnly { setting: "a read-only root", place: place.clone() });
     Access::of_container(container, root, |directory| {
         let is_read_only = |volume: &Value| match volume.as_str() {

@@ -62,7 +62,6 @@ pub fn service_of(words: &[String]) -> Option<Value> {
         };
         let key = match name {
             "e" | "env" => "environment",
-            "env-file" => "env_file",
             "v" | "volume" | "mount" => "volumes",
             "p" | "publish" => "ports",
             "net" | "network" if ["host", "none"].contains(&value) => "network_mode",
@@ -74,11 +73,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "u" => "user",
             "ulimit" => "ulimits",
             "w" | "workdir" => "working_dir",
-            "volumes-from" => "volumes_from",
             same => same,
         };
         // The keys that were created as lists collect values. Any other key keeps its last value.
-        match &mut service[key] {
+        match &mut service[key.replace('-', "_")] {
             Value::Array(items) if name == "mount" => items.push(mount(value)),
             Value::Array(items) => items.push(value.into()),
             single => *single = value.into(),

@@ -190,6 +190,7 @@ fn a_launcher_must_let_etcd_write_and_be_reached() {
         (docker("-v d:/var/lib:z,ro"), docker("-v c:/var:ro -v d:/var/lib")),
         (docker("--mount src=d,dst=/var,readonly"), docker("--mount src=d,dst=/var,ro=false")),
         (docker("--read-only"), docker("--read-only -v d:/var/lib/db")),
+        (docker("--read-only=true"), docker("--read-only=false")),
         (docker("--network none"), docker("--network host")),
         (pod("mountPath: /data"), pod("mountPath: /db")),
         (pod("mountPath: /db, readOnly: true"), pod("mountPath: /db, readOnly: false")),

@@ -64,7 +64,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "e" | "env" => "environment",
             "v" | "volume" | "mount" => "volumes",
             "p" | "publish" => "ports",
-            "net" | "network" if ["host", "none"].contains(&value) => "network_mode",
+            "net" | "network" if ["bridge", "host", "none"].contains(&value) => "network_mode",
             "net" | "network" => "networks",
             // Like an alias, the name of a container resolves to its address.
             "network-alias" => "container_name",
@@ -151,6 +151,11 @@ mod tests {
         assert_eq!(service["ports"], json!(["1:2", "3:4"]));
         assert_eq!(service["environment"], json!(["A=a", "B=b", "C=c", "D=d"]));
         assert_eq!(service["image"], "etcd");
+    }
+
+    #[test]
+    fn the_default_network_may_be_named() {
+        assert!(service("--network bridge")["networks"].is_null());
     }
 
     #[test]

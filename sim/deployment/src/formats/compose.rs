@@ -18,7 +18,7 @@ fn published(port: &Value) -> Option<Published> {
     // The long syntax is first rewritten as the short one, `[ADDRESS:]HOST:CONTAINER[/tcp]`.
     let text = port
         .get("published")
-        .map_or(plain(port), |outer| format!("{}:{}", plain(outer), port["target"]));
+        .map_or(plain(port), |outer| format!("{}:{}", plain(outer), plain(&port["target"])));
     let mut parts = text.trim_end_matches("/tcp").rsplit(':').map(str::to_owned);
     let inner = parts.next()?;
     let outer = parts.next()?;
@@ -277,5 +277,18 @@ impl Reader<'_> {
             all.extend(value.map(|value| Setting::variable(place, &name, &value)));
         }
         Ok(all)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_port_in_the_long_syntax_may_be_a_string() {
+        let port = published(&json!({"published": "12379", "target": "2379"})).unwrap();
+        assert_eq!([port.outer, port.inner], ["12379", "2379"]);
     }
 }

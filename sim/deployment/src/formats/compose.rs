@@ -208,7 +208,8 @@ impl Reader<'_> {
             return Ok(None);
         };
         let networks = || service["networks"].as_object().into_iter().flat_map(Map::values);
-        let aliases = [&service["hostname"], &service["container_name"]]
+        // Only `docker run` has aliases outside a network: see `docker::service_of`.
+        let aliases = [&service["hostname"], &service["container_name"], &service["aliases"]]
             .into_iter()
             .chain(networks().map(|network| &network["aliases"]))
             .flat_map(strings);

@@ -1,5 +1,5 @@
-//! Translates a command line of `docker run`, `podman run` or `nerdctl run` into the equivalent
-//! Compose service.
+//! Translates a command line of `docker run`, `podman run` or `nerdctl run` into the form of a
+//! Compose service, so that one reader serves both. `create` is read like `run`.
 
 use serde_json::{Value, json};
 
@@ -26,8 +26,12 @@ const SWITCHES: [&str; 10] = [
 /// The short options that take no value. They can be combined, as in `-it`.
 const SHORT_SWITCHES: [char; 4] = ['d', 'i', 't', 'P'];
 
-/// Returns the Compose service that is equivalent to a command line, or `None` if the command runs
-/// no container. An option that Compose lacks, such as `--rm`, becomes a key of its own name.
+/// Describes a command line as a Compose service, or returns `None` if it creates no container.
+///
+/// The result also has keys that a service in a Compose file lacks. `subcommand` is `run` or
+/// `create`, and `aliases` lists the values of `--network-alias`. Any other option without a
+/// counterpart, such as `--name`, `--ip` or `--rm`, becomes a key of its own name, with
+/// underscores for dashes.
 pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
@@ -39,7 +43,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     }
     let mut service = json!({
         "environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": [],
-        "container_name": [], "subcommand": subcommand
+        "aliases": [], "subcommand": subcommand
     });
     while let Some(word) = words.next_if(|word| word.starts_with('-')) {
         let long = word.strip_prefix("--");
@@ -66,8 +70,7 @@ pub fn service_of(words: &[String]) -> Option<Value> {
             "p" | "publish" => "ports",
             "net" | "network" if ["bridge", "host", "none"].contains(&value) => "network_mode",
             "net" | "network" => "networks",
-            // Like an alias, the name of a container resolves to its address.
-            "network-alias" => "container_name",
+            "network-alias" => "aliases",
             "h" => "hostname",
             "m" => "memory",
             "u" => "user",
@@ -161,6 +164,6 @@ mod tests {
     #[test]
     fn a_container_may_have_several_aliases() {
         let service = service("--network-alias a --network-alias b");
-        assert_eq!(service["container_name"], json!(["a", "b"]));
+        assert_eq!(service["aliases"], json!(["a", "b"]));
     }
 }

@@ -243,12 +243,10 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
     Ok(())
 }
 
-/// Invents suitable certificates and trusted authorities for the files that were not read, and
-/// records that as a guess.
-pub fn assume_missing(deployment: &mut Deployment) {
-    let Deployment { members, authorities, guesses, .. } = deployment;
-    let mut assumed = BTreeSet::new();
-    for member in members.iter_mut() {
+/// Invents a certificate for each key pair whose certificate was not read, and adds its path to
+/// `assumed`.
+fn assume_certificates(deployment: &mut Deployment, assumed: &mut BTreeSet<String>) {
+    for member in &mut deployment.members {
         for (flag, key, side) in KEY_PAIRS {
             let (Some(path), Some(key_path), None) =
                 (member.get(flag), member.get(key), member.certificate(flag))
@@ -259,7 +257,7 @@ pub fn assume_missing(deployment: &mut Deployment) {
             let issuer = match member.trusted_by(side) {
                 Some(trusted) => trusted.authorities[0],
                 None => find_or_add_authority(
-                    authorities,
+                    &mut deployment.authorities,
                     &Identity { common_name: "assumed-ca".into(), ..Identity::default() },
                 ),
             };
@@ -282,11 +280,14 @@ pub fn assume_missing(deployment: &mut Deployment) {
             });
         }
     }
-    // A file of trusted authorities that was not read gets the issuers of all certificates. Peers
-    // without such a file use the system's.
+}
+
+/// Lets each file of trusted authorities that was not read contain the issuers of all certificates,
+/// and adds its path to `assumed`. Peers without such a file use the system's.
+fn assume_trusted(members: &mut [Member], assumed: &mut BTreeSet<String>) {
     let all = members.iter().flat_map(|member| &member.certificates);
     let issuers = Vec::from_iter(BTreeSet::from_iter(all.map(|certificate| certificate.issuer)));
-    for member in members.iter_mut() {
+    for member in members {
         let mut peer_trust = member.get("peer-trusted-ca-file");
         if member.certificate("peer-cert-file").is_some() {
             peer_trust.get_or_insert(SYSTEM_TRUST.to_owned());
@@ -298,8 +299,16 @@ pub fn assume_missing(deployment: &mut Deployment) {
             }
         }
     }
-    if members.len() > 1 {
-        guesses.extend(members.iter().find_map(Member::reverse_dns_guess));
+}
+
+/// Invents suitable certificates and trusted authorities for the files that were not read. Records
+/// a guess about those files, and another if a peer certificate depends on reverse DNS.
+pub fn assume_missing(deployment: &mut Deployment) {
+    let mut assumed = BTreeSet::new();
+    assume_certificates(deployment, &mut assumed);
+    assume_trusted(&mut deployment.members, &mut assumed);
+    if deployment.members.len() > 1 {
+        deployment.guesses.extend(deployment.members.iter().find_map(Member::reverse_dns_guess));
     }
     if deployment.has_certificates() && !assumed.is_empty() {
         let files = Vec::from_iter(assumed).join(", ");

@@ -216,7 +216,7 @@ fn replace_ipv6(deployment: &mut Deployment) {
 /// reach. Members that differ only in their ports share the new address.
 fn replace_loopback(deployment: &mut Deployment) {
     const LOCALHOST: &str = "127.0.0.1";
-    let urls = deployment.members.iter().flat_map(|member| member.peer_urls());
+    let urls = deployment.members.iter().flat_map(Member::peer_urls);
     let local = BTreeSet::from_iter(urls.filter(|address| url::has_loopback_host(address)));
     if local.len() < 2 {
         return;

@@ -89,7 +89,7 @@ impl Files {
 
     /// Reads a simulated host, which has only the files in `texts`.
     pub fn simulated(texts: BTreeMap<String, String>) -> Files {
-        Files { root: Some("/".into()), texts, is_simulated: true, requested: BTreeSet::new() }
+        Files { is_simulated: true, ..Files::new(Some("/".into()), texts) }
     }
 
     /// The text of each file that was read or given, by its path.
@@ -162,9 +162,9 @@ impl Files {
     /// below the host's root first. It then tries ever shorter suffixes of the path in the
     /// directory of `owner` and in its parent.
     pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
-        let parts =
-            Path::new(named).components().filter(|part| matches!(part, Component::Normal(_)));
-        let parts: Vec<Component<'_>> = parts.collect();
+        let parts = Vec::from_iter(
+            Path::new(named).components().filter(|part| matches!(part, Component::Normal(_))),
+        );
         let suffix = |skipped: usize| PathBuf::from_iter(&parts[skipped..]);
         let directory = owner.parent()?;
         // `parent` only drops the last component, which is wrong for `..` and for an empty path.

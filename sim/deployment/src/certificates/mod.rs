@@ -383,9 +383,9 @@ impl Deployment {
     /// The file of the certificate that expires first, and the number of whole days until it
     /// expires.
     pub fn first_expiry(&self) -> Option<(String, i64)> {
-        let used = self.members.iter().flat_map(Member::in_use).map(|(_, certificate)| certificate);
+        let used = self.members.iter().flat_map(Member::in_use);
         let all = used
-            .flat_map(|certificate| {
+            .flat_map(|(_, certificate)| {
                 [&certificate.expiry, &self.authorities[certificate.issuer].expiry]
             })
             .flatten();

@@ -13,7 +13,7 @@ impl Deployment {
                  and a client. etcd reads a new certificate without a restart.",
             )
         };
-        let said = |what: &str| format!("This certificate {what}.");
+        let sentence = |predicate: &str| format!("This certificate {predicate}.");
         for member in &self.members {
             for (side, certificate) in member.in_use() {
                 // Only a certificate that was read has an expiry. An assumed one has no problems.
@@ -22,11 +22,11 @@ impl Deployment {
                 // A stand-in does not reproduce a flaw, so no run would reveal it. A stand-in does
                 // have the same names, usages and issuer, so a mismatch is only a warning.
                 match certificate.flaw {
-                    Some(flaw) => problems.push(place.reject(said(flaw), reissue(file))),
+                    Some(flaw) => problems.push(place.reject(sentence(flaw), reissue(file))),
                     None => problems.extend(
                         self.mismatches(member, side, certificate)
                             .iter()
-                            .map(|flaw| place.warn(said(flaw), reissue(file))),
+                            .map(|mismatch| place.warn(sentence(mismatch), reissue(file))),
                     ),
                 }
             }
@@ -34,7 +34,7 @@ impl Deployment {
         // A negative number of days is in the past.
         if let Some((file, ..0)) = self.first_expiry() {
             let remedy = reissue(&file);
-            problems.push(Place { file, line: 0 }.warn(said("has expired"), remedy));
+            problems.push(Place { file, line: 0 }.warn(sentence("has expired"), remedy));
         }
         problems.sort();
         problems
@@ -51,7 +51,7 @@ impl Deployment {
             }
         };
         // Without a separate client certificate, the member presents this one when it connects.
-        let dials = connects && member.get(&side.flag("client-cert-file")).is_none();
+        let is_also_client = connects && member.get(&side.flag("client-cert-file")).is_none();
         let mut problems = Vec::new();
         for url in advertised {
             let host = url::host(&url);
@@ -59,7 +59,7 @@ impl Deployment {
                 problems.push(format!("has no alternative name for {url}"));
             }
         }
-        for usage in ["server"].into_iter().chain(dials.then_some("client")) {
+        for usage in ["server"].into_iter().chain(is_also_client.then_some("client")) {
             // An empty list of usages does not restrict the certificate.
             if !certificate.usages.is_empty() && !certificate.usages.contains(&usage) {
                 problems.push(format!("lacks the extended key usage for a {usage}"));
@@ -73,7 +73,7 @@ impl Deployment {
         {
             problems.push("has a key that fits none of the cipher-suites of TLS 1.2".to_owned());
         }
-        if !dials {
+        if !is_also_client {
             return problems;
         }
         let allowed = member.list("peer-cert-allowed-cn");

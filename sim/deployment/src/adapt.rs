@@ -21,7 +21,8 @@ const URL_FLAGS: [&str; 5] = [
     "advertise-client-urls",
 ];
 
-/// Adapts all members to the sandbox, and records each change. Fails if a member uses discovery.
+/// Adapts all members to the sandbox. It records the changes that make the cluster differ from the
+/// real one, and records them as guesses if they concern keys. Fails if a member uses discovery.
 pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
     let Deployment { members, changes, guesses, .. } = deployment;
     for member in members {

@@ -10,8 +10,8 @@ pub enum Volume {
     /// Disk space that is deleted when the container is replaced: an `emptyDir` or an anonymous
     /// volume.
     Scratch,
-    /// Storage that survives no end of the member's process: a `tmpfs`, or the files of a container
-    /// that is replaced at each start.
+    /// Storage that is lost whenever the member's process ends: a `tmpfs`, or the files of a
+    /// container that is replaced at each start.
     Memory,
     /// A volume claim template that requests this many bytes.
     Claim(u64),
@@ -45,6 +45,7 @@ pub struct Container {
     pub is_colocated: bool,
     /// Whether the image starts etcd through its own scripts, as Bitnami's image does.
     pub has_scripts: bool,
+    /// The ports that the host forwards to a different port of the container.
     pub published: Vec<Published>,
 }
 

@@ -73,7 +73,9 @@ fn contains_name(line: &str, needle: &str) -> bool {
 /// Reads files, and caches their text.
 #[derive(Debug)]
 pub struct Files {
+    /// The local directory that stands for `/` on the host, if it was given (`--root`).
     root: Option<PathBuf>,
+    /// The text of each file that was given or has been read, by its path.
     texts: BTreeMap<String, String>,
     /// Whether only the files in `texts` exist, so that the real file system is never used.
     is_simulated: bool,
@@ -131,8 +133,8 @@ impl Files {
         Ok(text)
     }
 
-    /// Reads a regular file, up to the header of its first private key. The text then ends with
-    /// `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX_MB`.
+    /// Reads a regular file. If it has a private key, reading stops at the key's header, and the
+    /// text ends with `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX_MB`.
     pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
         let mut text = Text { path: path.to_owned(), text: String::new() };
         self.requested.insert(path.to_owned());

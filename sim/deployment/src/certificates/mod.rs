@@ -132,8 +132,8 @@ fn describe(x509: &X509Certificate<'_>, file: &str, now_s: i64) -> Parsed {
     Parsed { subject, issuer, certificate }
 }
 
-/// Parses the certificates in the file that a flag names. Returns none if the file is not found, or
-/// is also named as a key file. Fails if the file is unreadable, malformed or empty.
+/// Parses the certificates in the file that a flag names. The list is empty if the file is not
+/// found, or is also named as a key file. Fails if the file is unreadable, malformed or empty.
 fn parse(
     files: &mut Files,
     member: &Member,
@@ -213,7 +213,7 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             }
         }
     }
-    // All trusted authorities are known now, so a chain can end at that of any member.
+    // All trusted authorities are known now, so a chain can end at one that any member trusts.
     for member in members {
         for (flag, key, _) in KEY_PAIRS {
             let chain = parse(files, member, flag, now_s)?;
@@ -227,7 +227,7 @@ pub fn read(deployment: &mut Deployment, files: &mut Files, now_s: i64) -> Resul
             let known = ancestors
                 .find(|ancestor| authorities.iter().any(|known| known.identity.matches(ancestor)));
             let issuer = find_or_add_authority(authorities, known.unwrap_or(&leaf.issuer));
-            // A chain is valid until its first certificate expires.
+            // A chain is valid only until one of its certificates expires.
             let expiries = chain.iter().filter_map(|parsed| parsed.certificate.expiry.clone());
             member.certificates.push(Certificate {
                 flaw: flaw_of(&chain),
@@ -380,8 +380,8 @@ impl Deployment {
         self.members.iter().any(|member| !member.in_use().is_empty())
     }
 
-    /// The file of the certificate that expires first, and the number of whole days until it
-    /// expires.
+    /// The file of the server certificate or issuer that expires first, and the number of whole
+    /// days until then. Returns `None` if no such certificate was read.
     pub fn first_expiry(&self) -> Option<(String, i64)> {
         let used = self.members.iter().flat_map(Member::in_use);
         let all = used

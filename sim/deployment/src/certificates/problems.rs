@@ -19,8 +19,9 @@ impl Deployment {
                 // Only a certificate that was read has an expiry. An assumed one has no problems.
                 let Some(Expiry { file, .. }) = &certificate.expiry else { continue };
                 let place = Place { file: file.clone(), line: 0 };
-                // A stand-in does not reproduce a flaw, so no run would reveal it. A stand-in does
-                // have the same names, usages and issuer, so a mismatch is only a warning.
+                // A run uses a stand-in for this certificate. The stand-in does not reproduce a
+                // flaw, so a flaw is fatal here. It has the same names, usages and issuer, so a run
+                // shows whether a mismatch matters, and a mismatch is only a warning.
                 match certificate.flaw {
                     Some(flaw) => problems.push(place.reject(sentence(flaw), reissue(file))),
                     None => problems.extend(
@@ -43,9 +44,11 @@ impl Deployment {
     /// Finds where a member's server certificate does not fit the configuration. Each result is the
     /// predicate of a sentence about the certificate.
     fn mismatches(&self, member: &Member, side: Side, certificate: &Certificate) -> Vec<String> {
+        // `connects` says whether the member must also show a certificate as a client of this side.
         let (advertised, connects) = match side {
             Side::Peer => (member.peer_urls(), self.members.len() > 1),
-            // etcd's JSON gateway connects to its own member.
+            // etcd's JSON gateway connects to its own member, which demands a client certificate if
+            // it has trusted authorities.
             Side::Client => {
                 (member.list("advertise-client-urls"), member.get("trusted-ca-file").is_some())
             }

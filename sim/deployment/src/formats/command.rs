@@ -104,6 +104,7 @@ impl Reader<'_> {
             return Ok(vec![self.server(text, line, arguments, variables)?]);
         }
         if SHELLS.contains(&program(target)) {
+            // `pipefail` is the value of `-o`, as in `bash -euo pipefail -c SCRIPT`.
             let is_option = |word: &&String| word.starts_with('-') || *word == "pipefail";
             // The shell's first operand is a script file, or with `-c` the script itself.
             target = arguments.iter().find(|word| !is_option(word)).unwrap_or(target);
@@ -232,7 +233,8 @@ impl Reader<'_> {
     }
 }
 
-/// Stores a setting in place of an earlier one of the same name. Only feature gates accumulate.
+/// Stores a setting in place of an earlier one of the same name. Only feature gates accumulate. If
+/// the repetition looks like a mistake, the earlier setting is kept in `Member::overridden`.
 fn insert(member: &mut Member, setting: Setting) {
     match member.given.iter_mut().find(|given| given.name == setting.name) {
         Some(gates) if gates.name == "feature-gates" => {

@@ -73,7 +73,8 @@ fn container_of(service: &Value) -> Container {
         (target.unwrap_or("/run/secrets").to_owned(), Volume::Other)
     });
     let network = match &service["networks"] {
-        // Every other mode counts as the host's network. `Reader::service` reports the mode `none`.
+        // Every mode but `bridge` counts as the host's network. `Reader::service` reports the mode
+        // `none` as a mistake.
         _ if service["network_mode"].as_str().is_some_and(|mode| mode != "bridge") => Network::Host,
         Value::Object(named) => Network::Named(named.keys().cloned().collect()),
         Value::Null => Network::Named(vec!["default".to_owned()]),
@@ -115,7 +116,8 @@ fn access(place: &Place, service: &Value, container: &Container) -> Access {
     })
 }
 
-/// The name that Compose gives the project without `--project-name`.
+/// The name that Compose gives the project without `--project-name`: that of the variable
+/// `COMPOSE_PROJECT_NAME`, else of the key `name`, else of the file's directory.
 fn project(text: &Text, keys: &Map<String, Value>, inheritable: &[Setting]) -> String {
     let directory = || {
         let path = std::path::absolute(&text.path).ok()?;

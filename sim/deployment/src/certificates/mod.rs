@@ -140,8 +140,9 @@ fn parse(
     flag: &str,
     now_s: i64,
 ) -> Result<Vec<Parsed>, Unreadable> {
-    let keys: Vec<String> = KEY_PAIRS.iter().filter_map(|(_, key, _)| member.get(key)).collect();
-    let named = member.get(flag).filter(|path| !keys.contains(path));
+    let named = member
+        .get(flag)
+        .filter(|path| KEY_PAIRS.iter().all(|(_, key, _)| member.get(key).as_ref() != Some(path)));
     let Some(path) = named.and_then(|path| locate(files, member, &path)) else {
         return Ok(Vec::new());
     };

@@ -36,9 +36,10 @@ pub fn service_of(words: &[String]) -> Option<Value> {
     let (engine, rest) = words.split_first()?;
     let mut words =
         rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
-    let is_engine = matches!(program(engine), "docker" | "podman" | "nerdctl");
     let subcommand = words.next()?;
-    if !is_engine || !matches!(subcommand, "run" | "create") {
+    if !matches!(program(engine), "docker" | "podman" | "nerdctl")
+        || !matches!(subcommand, "run" | "create")
+    {
         return None;
     }
     let mut service = json!({
@@ -93,13 +94,14 @@ pub fn service_of(words: &[String]) -> Option<Value> {
 /// Translates the value of `--mount` into Compose's long syntax for a volume.
 fn mount(fields: &str) -> Value {
     let fields = fields.split(',').map(|field| field.split_once('=').unwrap_or((field, "true")));
-    let renamed = fields.map(|(key, value)| match key {
-        "src" => ("source", value),
-        "ro" | "readonly" => ("read_only", value),
-        "dst" | "destination" => ("target", value),
-        _ => (key, value),
-    });
-    renamed.collect()
+    fields
+        .map(|(key, value)| match key {
+            "src" => ("source", value),
+            "ro" | "readonly" => ("read_only", value),
+            "dst" | "destination" => ("target", value),
+            _ => (key, value),
+        })
+        .collect()
 }
 
 impl Reader<'_> {

@@ -178,6 +178,7 @@ impl Deployment {
             request.members.or(request.files.is_empty().then_some(DEFAULT_MEMBERS)),
             &self.understood,
         )?;
+        deployment.texts = files.into_texts();
         deployment.problems = problems::find(&deployment);
         deployment.understood = deployment.members.clone();
         adapt::to_sandbox(&mut deployment)?;
@@ -190,7 +191,6 @@ impl Deployment {
                     .into(),
             ];
         }
-        deployment.texts = files.into_texts();
         deployment.guesses.sort();
         deployment.guesses.dedup();
         deployment.changes = distinct(deployment.changes);

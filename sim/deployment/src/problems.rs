@@ -23,8 +23,8 @@ const LOG_FLAGS: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotatio
 /// etcd's default for `heartbeat-interval`.
 const DEFAULT_HEARTBEAT_MS: u64 = 100;
 
-/// Finds all problems of a deployment that has not been adapted to the sandbox yet. Problems with
-/// the same place and remedy are merged.
+/// Finds all problems of a deployment that has the texts of its files, and has not been adapted to
+/// the sandbox yet. Problems with the same place and remedy are merged.
 pub fn find(deployment: &Deployment) -> Vec<Problem> {
     let members = &deployment.members;
     let mut all = [deployment.problems.clone(), deployment.certificate_problems()].concat();

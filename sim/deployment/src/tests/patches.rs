@@ -41,3 +41,20 @@ fn each_layout_is_patched_in_its_own_manner() {
         });
     }
 }
+
+#[test]
+fn the_remedy_keeps_a_variable_from_which_a_flag_takes_its_value() {
+    for (value, removed) in [("${ETCD_NAME}", "--name"), ("a", "ETCD_NAME")] {
+        let unit =
+            format!("[Service]\nEnvironment=ETCD_NAME=a\nExecStart=/bin/etcd --name {value}\n");
+        let spelled = with_files(1, &[("e.service", unit.as_str())], |request| {
+            let problems = Deployment::read(request).unwrap().problems;
+            let both = problems.iter().find(|problem| problem.what.contains("exits if both"));
+            let [crate::Edit::Remove(setting)] = &both.unwrap().remedy.edits[..] else {
+                panic!("the remedy removes one setting: {problems:?}");
+            };
+            setting.spelled()
+        });
+        assert_eq!(spelled, removed);
+    }
+}

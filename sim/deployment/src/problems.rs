@@ -13,7 +13,7 @@ use crate::container::{Network, Published, bytes};
 use crate::formats::is_referenced;
 use crate::{
     DEFAULT_ELECTION_MS, Deployment, Edit, Listed, Member, Problem, Remedy, Source, Topic,
-    initial_cluster, is_tuning, url,
+    distinct, initial_cluster, is_tuning, url,
 };
 
 /// The log settings that `adapt` replaces or disables, so that a run would not reveal an invalid
@@ -191,17 +191,22 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
 /// Reports listen URLs that have a host name, because etcd binds only to IP addresses.
 fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
-        let is_named = |address: &String| {
+        let is_named = |address: &str| {
             address.starts_with("http")
                 && url::has_routable_host(address)
                 && url::host(address).parse::<IpAddr>().is_err()
         };
-        let named = member.list(flag).into_iter().find(is_named)?;
-        // The edit replaces the whole list, because a wildcard address collides with any other URL
-        // on its port. URLs on other ports are dropped too.
+        let urls = member.list(flag);
+        let named = urls.iter().find(|address| is_named(address))?;
+        // A wildcard address collides with any other URL on its port, so it replaces all of them.
+        let corrected = urls.iter().map(|own| {
+            urls.iter()
+                .find(|other| is_named(other) && url::port(other) == url::port(own))
+                .map_or(own.clone(), |other| url::with_host(other, "0.0.0.0"))
+        });
         let remedy = Remedy::new(
             format!("Use an address in {flag}."),
-            [member.edit(flag, &url::with_host(&named, "0.0.0.0"))],
+            [member.edit(flag, &distinct(corrected).join(","))],
         );
         Some(
             member

@@ -58,3 +58,18 @@ fn the_remedy_keeps_a_variable_from_which_a_flag_takes_its_value() {
         assert_eq!(spelled, removed);
     }
 }
+
+#[test]
+fn the_remedy_for_a_named_listener_keeps_the_other_ports() {
+    let unit = "[Service]\nExecStart=/bin/etcd --advertise-client-urls=http://db:2379 \
+                --listen-client-urls=http://127.0.0.1:2379,http://db:2379,http://127.0.0.1:4001\n";
+    let urls = with_files(1, &[("e.service", unit)], |request| {
+        let problems = Deployment::read(request).unwrap().problems;
+        let named = problems.iter().find(|problem| problem.what.contains("listen on the name"));
+        let [crate::Edit::Set { value, .. }] = &named.unwrap().remedy.edits[..] else {
+            panic!("the remedy sets one flag: {problems:?}");
+        };
+        value.clone()
+    });
+    assert_eq!(urls, "http://0.0.0.0:2379,http://127.0.0.1:4001");
+}

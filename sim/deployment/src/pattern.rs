@@ -1,5 +1,5 @@
 //! Derives the members that have no file of their own from one that has, by replacing its name and
-//! its addresses.
+//! its addresses. The member that is copied is called the **pattern**.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -15,9 +15,9 @@ use crate::{
 const PORT_STEP: usize = 111;
 
 /// Adds the members that `initial-cluster` lists but that have no file, and then further members
-/// until there are `size`. If a single file lists no peer, the cluster keeps the members that it
-/// had `before`. Fails if two files describe one member, if a member cannot be derived, or if
-/// `size` does not fit the files.
+/// until there are `size`. `before` has the members of the configuration that this one replaces, if
+/// any. Fails if two files describe one member, if a member cannot be derived, or if `size` does
+/// not fit the files.
 pub fn complete(
     deployment: &mut Deployment,
     size: Option<usize>,
@@ -29,15 +29,7 @@ pub fn complete(
     refuse_duplicates(&deployment.members)?;
     combine_lone_members(deployment)?;
     let pattern = deployment.members.last().expect("a file has a member").clone();
-    // A member that needs data lists only itself, so its file does not name the others. If members
-    // of the earlier configuration were derived, they are derived again from this file.
-    let listed = if !pattern.needs_data() {
-        pattern.listed()
-    } else if before.iter().any(|member| member.is_derived) {
-        before.iter().map(|member| Listed { name: member.name(), url: member.peer_url() }).collect()
-    } else {
-        Vec::new()
-    };
+    let listed = expected_members(&pattern, before);
     // A StatefulSet has no members besides its replicas, so derive none for it.
     let is_stateful_set = !pattern.references.is_empty();
     for Listed { name, url: peer_url } in &listed {
@@ -54,21 +46,31 @@ pub fn complete(
         .members
         .sort_by_key(|member| (member.joins(), position(member).unwrap_or(usize::MAX)));
     let named = deployment.members.len();
-    let size = size.unwrap_or(named);
-    if size < named {
-        return pattern
-            .place
-            .refuse(format!("the files name {named} members, but --members is {size}"));
+    match size {
+        Some(size) if size < named => {
+            pattern.place.refuse(format!("the files name {named} members, but --members is {size}"))
+        }
+        Some(size) if size > named && is_stateful_set => {
+            pattern.place.refuse("--members does not apply to a StatefulSet: change its replicas")
+        }
+        Some(size) if size > named => grow(deployment, &pattern, size),
+        _ => Ok(()),
     }
-    if size == named {
-        return Ok(());
+}
+
+/// The members that the cluster must have, which are normally those that `pattern` lists.
+///
+/// A member that needs data lists only itself, so its file does not name the others. If some
+/// members of the earlier configuration `before` had no file, then all members of that
+/// configuration are expected again. Otherwise, each member has a file, and none is added.
+fn expected_members(pattern: &Member, before: &[Member]) -> Vec<Listed> {
+    if !pattern.needs_data() {
+        pattern.listed()
+    } else if before.iter().any(|member| member.is_derived) {
+        before.iter().map(|member| Listed { name: member.name(), url: member.peer_url() }).collect()
+    } else {
+        Vec::new()
     }
-    if is_stateful_set {
-        return pattern
-            .place
-            .refuse("--members does not apply to a StatefulSet: change its replicas");
-    }
-    grow(deployment, &pattern, size)
 }
 
 /// Derives further members from `pattern`, with invented names and addresses, until there are

@@ -141,15 +141,6 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     let name = member.name();
     let own = member.peer_url();
     let entry = member.own_entry();
-    let needs_no_lookup = |address: &str| {
-        url::host(address).parse::<Ipv4Addr>().is_ok() || url::host(address) == "localhost"
-    };
-    // etcd resolves names before it compares two URLs, and detsim cannot know what a name means.
-    // An entry on loopback is never reported, because that host has several names and addresses.
-    let may_match = |entry: &str| {
-        let has_name = !needs_no_lookup(entry) || !needs_no_lookup(&own);
-        url::has_loopback_host(entry) || (has_name && url::is_alike(entry, &own))
-    };
     let list_all = Remedy::new(
         "List each member in initial-cluster, with its name and peer URL.",
         [member.edit(FLAG, &initial_cluster(members))],
@@ -176,7 +167,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
             );
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
         }
-        Some(entry) if !member.peer_urls().contains(entry) && !may_match(entry) => {
+        Some(entry) if !member.peer_urls().contains(entry) && !may_match(entry, &own) => {
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), list_all)
         }
         _ if members.len() > 1
@@ -186,6 +177,16 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         }
         _ => return None,
     })
+}
+
+/// Whether etcd may take an `entry` of `initial-cluster` for the `advertised` peer URL, although
+/// their texts differ. etcd resolves names before it compares two URLs, and detsim cannot know what
+/// a name means. An entry on loopback always may match, because that host has several names and
+/// addresses.
+fn may_match(entry: &str, advertised: &str) -> bool {
+    let needs_lookup = |host: &str| host != "localhost" && host.parse::<Ipv4Addr>().is_err();
+    let has_name = needs_lookup(url::host(entry)) || needs_lookup(url::host(advertised));
+    url::has_loopback_host(entry) || (has_name && url::is_alike(entry, advertised))
 }
 
 /// Reports listen URLs that have a host name, because etcd binds only to IP addresses.

@@ -192,13 +192,25 @@ impl Judge<'_> {
 
     /// The versions of a list. The elements that one operation appends form one version.
     fn list_versions(&self) -> Result<Vec<Version>, Vec<Violation>> {
-        let reads = &self.object.reads;
-        let longest = reads.iter().max_by_key(|read| read.found.len());
-        if let Some(longest) = longest {
-            self.check_prefixes(longest)?;
-        }
+        let longest = self.object.reads.iter().max_by_key(|read| read.found.len());
         let found = longest.map_or(&[][..], |longest| longest.found.as_slice());
         let unread = self.unread_adders(found);
+        let mut versions = match longest {
+            Some(longest) => self.versions_within(longest, &unread)?,
+            None => vec![Version::default()],
+        };
+        add_unread_versions(&mut versions, unread);
+        Ok(versions)
+    }
+
+    /// The versions of a list up to its `longest` read, each with its readers. `unread` has the
+    /// operations that took effect, and appended an element that this read lacks.
+    fn versions_within(
+        &self,
+        longest: &Read<'_>,
+        unread: &BTreeSet<usize>,
+    ) -> Result<Vec<Version>, Vec<Violation>> {
+        self.check_prefixes(longest)?;
         let mut violations = Vec::new();
         let mut versions = vec![Version::default()];
         // How long the list is in each version.
@@ -206,20 +218,19 @@ impl Judge<'_> {
         let mut length = 0;
         // `check_prefixes` has found an adder for each element, and an importer allows only one.
         let writer_of = |element: &str| self.object.added[element][0];
-        for elements in found.chunk_by(|one, next| writer_of(one) == writer_of(next)) {
-            let read = longest.expect("elements were read");
+        for elements in longest.found.chunk_by(|one, next| writer_of(one) == writer_of(next)) {
             let writer = writer_of(elements[0]);
             length += elements.len();
             lengths.push(length);
             versions.push(Version::written_by(vec![writer]));
-            violations.extend(self.report_reordered(read, writer, elements));
+            violations.extend(self.report_reordered(longest, writer, elements));
             // The longest read shows only some of this writer's elements. If the writer is that
             // reader itself, the next loop reports it as inconsistent instead.
-            if unread.contains(&writer) && writer != read.operation {
-                violations.push(self.report_intermediate(read, writer));
+            if unread.contains(&writer) && writer != longest.operation {
+                violations.push(self.report_intermediate(longest, writer));
             }
         }
-        for read in reads {
+        for read in &self.object.reads {
             match lengths.binary_search(&read.found.len()) {
                 _ if self.shows_own(read) => {
                     let fact = "contains an element that the same transaction appends only later";
@@ -237,11 +248,7 @@ impl Judge<'_> {
                 }
             }
         }
-        if !violations.is_empty() {
-            return Err(violations);
-        }
-        add_unread_versions(&mut versions, unread);
-        Ok(versions)
+        if violations.is_empty() { Ok(versions) } else { Err(violations) }
     }
 
     /// The elements that an operation adds to this object, in order.

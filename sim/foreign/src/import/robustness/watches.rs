@@ -59,18 +59,11 @@ pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Receive
 }
 
 fn request(request: &WatchRequest) -> Watch {
-    let mut range_end = Vec::new();
-    if request.with_prefix {
-        range_end = request.key.clone().into_bytes();
-        match range_end.last_mut() {
-            // This cannot overflow, because UTF-8 has no byte 0xff.
-            Some(last) => *last += 1,
-            None => range_end.push(0),
-        }
-    }
+    let key = Blob::text(&request.key);
+    let range_end = if request.with_prefix { key.prefix_end() } else { Blob::default() };
     Watch {
-        key: Blob::text(&request.key),
-        range_end: Blob(range_end.as_slice().into()),
+        key,
+        range_end,
         // The tests also ask for negative revisions, and expect all events or an error.
         start_revision: if request.revision < 0 { FIRST_REVISION } else { request.revision },
         progress_notify: request.with_progress_notify,

@@ -32,14 +32,15 @@ pub enum Dissent {
     Note(String),
 }
 
-/// Conventions that can only add a note get a shorter search than `STEPS_MAX`.
+/// Conventions that can only add a note get a shorter search than `STEPS_MAX`. A lower limit saves
+/// time on failing histories, and loses more notes. It never changes a verdict.
 const NOTE_STEPS_MAX: u64 = 500_000;
 
 /// Finds a set of conventions that disputes the violation in a history. Sets that only assume facts
 /// are tried first, and smaller sets before larger ones.
 ///
-/// A set of facts makes the verdict undecided unless the violation is proven under it too, so also
-/// if the search runs out of steps. Any other set adds a note only if the history then passes.
+/// A set that only assumes facts makes the verdict undecided if the history then passes, or if the
+/// search runs out of steps. Any other set adds a note, and only if the history then passes.
 pub fn dissent(conventions: &[Convention], history: &History) -> Option<Dissent> {
     // An importer offers at most four conventions, so all subsets can be tried.
     let subset = |mask: usize| {

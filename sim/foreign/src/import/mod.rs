@@ -132,7 +132,9 @@ impl Evidence {
         }
     }
 
-    /// Whether there is anything to check: failed and indeterminate operations guarantee nothing.
+    /// Whether there is anything to check. An indeterminate operation guarantees nothing, and
+    /// neither does a failed operation on another database. A request that etcd has refused does
+    /// count, because the checkers compare refusals with etcd's model too.
     pub fn is_checkable(&self) -> bool {
         match self {
             Evidence::Recorded { history, .. } => {
@@ -219,7 +221,8 @@ enum Format {
 impl Format {
     /// Detects the format from the first characters and from required field names. The text is not
     /// parsed, so that a broken file gets the error of its own format. A nested field with such a
-    /// name can therefore select the wrong reader, which then refuses the file.
+    /// name can therefore select the wrong reader, which then refuses the file. `None` leaves only
+    /// Jepsen's log, which is recognised by reading it.
     fn of(text: &str) -> Option<Format> {
         if is_json(text) {
             let signs: [(&[&str], Format); 3] = [

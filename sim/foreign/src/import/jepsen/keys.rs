@@ -75,7 +75,7 @@ fn with_key(op: &Paired, key: String) -> Keyed<'_> {
     Keyed { op, key, requested: op.requested.clone(), answered: op.answered.clone() }
 }
 
-/// The operations with their keys. If there are none, the only object is called `name`.
+/// The operations with their keys. If the history has no keys, its only object is called `name`.
 pub(super) fn split<'a>(ops: &'a [Paired], name: &str) -> Result<Vec<Keyed<'a>>, Wrong> {
     let has_key_field = ops.iter().any(|op| op.key.is_some());
     let has_updates = ops.iter().any(|op| !op.is_read());

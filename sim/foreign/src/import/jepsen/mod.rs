@@ -94,7 +94,8 @@ fn of_events(
     assumptions: &Assumptions,
 ) -> Result<Imported, Wrong> {
     let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
-    // Each operation is noted once: at its invocation, or at its completion if there are none.
+    // An unsupported operation is noted once: at its invocation, or at its completion if the file
+    // has no invocations.
     let beginnings =
         events.iter().filter(|event| event.kind == EventType::Invoke || !has_invocations);
     for event in beginnings.filter(|event| !FUNCTIONS.contains(&event.function())) {

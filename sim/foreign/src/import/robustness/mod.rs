@@ -75,7 +75,7 @@ pub(super) fn file(
     import(&[(path.to_owned(), records)], &[], assumptions)
 }
 
-/// The files of that name in the directories of a report.
+/// The files of this name in the subdirectories of a report, whatever those are called.
 fn files(report: &Path, name: &str) -> std::io::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for entry in std::fs::read_dir(report)? {
@@ -199,6 +199,8 @@ impl Report<'_> {
         Ok(())
     }
 
+    /// Builds the history, with the operations numbered in the order of their invocations. There is
+    /// none if some content was not understood, or if the store may not have started empty.
     fn finish(mut self) -> Imported {
         let revisions = self
             .entries

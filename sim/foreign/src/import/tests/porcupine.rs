@@ -188,3 +188,14 @@ fn a_huge_return_time_means_unanswered() {
         assert_eq!(rules(&imported(&history(never))), [found_nothing("register")], "{never}");
     }
 }
+
+#[test]
+fn a_refusal_is_checkable_and_an_unknown_outcome_is_not() {
+    let is_checkable = |output: &str| {
+        let input = r#"{"Type":"range","Range":{"Start":"k","Revision":9}}"#;
+        let text = format!(r#"{{"Input":{input},"Call":1,"Output":{output},"Return":2}}"#);
+        imported(&text).parts[0].evidence.is_checkable()
+    };
+    assert!(is_checkable(r#"{"ClientError":"mvcc: required revision is a future revision"}"#));
+    assert!(!is_checkable(r#"{"Error":"context deadline exceeded"}"#));
+}

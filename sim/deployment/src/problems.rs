@@ -181,7 +181,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
 
 /// Whether etcd may take an `entry` of `initial-cluster` for the `advertised` peer URL, although
 /// their texts differ. etcd resolves names before it compares two URLs, and detsim cannot know what
-/// a name means. An entry on loopback always may match, because that host has several names and
+/// a name means. An entry on loopback is always accepted, because that host has several names and
 /// addresses.
 fn may_match(entry: &str, advertised: &str) -> bool {
     let needs_lookup = |host: &str| host != "localhost" && host.parse::<Ipv4Addr>().is_err();
@@ -192,13 +192,13 @@ fn may_match(entry: &str, advertised: &str) -> bool {
 /// Reports listen URLs that have a host name, because etcd binds only to IP addresses.
 fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
-        let is_named = |address: &str| {
+        let is_named = |address: &&String| {
             address.starts_with("http")
                 && url::has_routable_host(address)
                 && url::host(address).parse::<IpAddr>().is_err()
         };
         let urls = member.list(flag);
-        let named = urls.iter().find(|address| is_named(address))?;
+        let named = urls.iter().find(is_named)?;
         // A wildcard address collides with any other URL on its port, so it replaces all of them.
         let corrected = urls.iter().map(|own| {
             urls.iter()

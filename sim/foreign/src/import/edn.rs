@@ -257,12 +257,9 @@ impl<'a> Reader<'a> {
         if items.len() % 2 != 0 {
             return self.fail("a map has a key without a value");
         }
-        let mut entries = Vec::with_capacity(items.len() / 2);
         let mut items = items.into_iter();
-        while let (Some(key), Some(value)) = (items.next(), items.next()) {
-            entries.push((key, value));
-        }
-        Ok(Edn::Map(entries))
+        let entries = std::iter::from_fn(|| items.next().zip(items.next()));
+        Ok(Edn::Map(entries.collect()))
     }
 
     fn string(&mut self) -> Result<Edn, Wrong> {

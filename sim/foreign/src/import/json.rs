@@ -33,14 +33,13 @@ impl Record {
 
 /// The records of a file.
 pub(super) fn records(path: &Path, text: &str) -> Result<Vec<Record>, ImportError> {
-    let lines = |text: &str| text.bytes().filter(|byte| *byte == b'\n').count();
     let mut values = Deserializer::from_str(text).into_iter::<Value>();
     let mut records = Vec::new();
     let mut line = 1;
     let mut counted = 0;
     loop {
         let start = text.len() - text[values.byte_offset()..].trim_start().len();
-        line += lines(&text[counted..start]);
+        line += text[counted..start].matches('\n').count();
         counted = start;
         match values.next() {
             None => return Ok(records),

@@ -131,11 +131,11 @@ impl Paired {
     }
 }
 
-/// Pairs invocations with completions, and returns the operations in the order of invocation. If a
-/// file has only completions, each operation is assumed to begin after the previous one of its
-/// process. It is an error if the events of a process do not alternate, or disagree on their `:f`.
-pub(super) fn pair(events: Vec<Event>) -> Result<Vec<Paired>, Wrong> {
-    let has_invocations = events.iter().any(|event| event.kind == EventType::Invoke);
+/// Pairs invocations with completions, and returns the operations in the order of invocation. If no
+/// event is an invocation, which `has_invocations` says, each operation is assumed to begin after
+/// the previous one of its process. It is an error if the events of a process do not alternate, or
+/// disagree on their `:f`.
+pub(super) fn pair(events: Vec<Event>, has_invocations: bool) -> Result<Vec<Paired>, Wrong> {
     // The index of each process's pending operation.
     let mut pending: BTreeMap<String, usize> = BTreeMap::new();
     // The position of each process's last completion, if the file has no invocations.

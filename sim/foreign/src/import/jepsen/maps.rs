@@ -46,12 +46,12 @@ pub(super) fn event(
         Some(Edn::Keyword(name) | Edn::Text(name)) => Some(name.clone()),
         Some(other) => Some(other.to_string()),
     };
-    let process = map.get("process").map(Edn::to_string);
+    let process = map.get("process");
     let kind = map.get("type").and_then(Edn::name).and_then(EventType::of);
     let time = map.get("time").and_then(Edn::integer);
     let event = Event {
         line,
-        process,
+        process: process.map(Edn::to_string),
         // A missing type is refused below, once the event is known to be a client's.
         kind: kind.unwrap_or(EventType::Info),
         f: function,
@@ -60,14 +60,12 @@ pub(super) fn event(
         // Jepsen writes -1 for an unknown time.
         time: time.and_then(|time| u64::try_from(time).ok()),
     };
-    match map.get("process") {
-        Some(Edn::Integer(_)) => {}
-        Some(name) if is_nemesis(name, &event) => return Ok(None),
-        Some(_) => {}
-        // Transactions may come without processes. `events::pair` then treats each as a client of
-        // its own, provided that the history has no invocations.
-        None if event.function() == "txn" => {}
-        None => return Err(NO_PROCESS),
+    match process {
+        Some(name) if name.integer().is_none() && is_nemesis(name, &event) => return Ok(None),
+        // Only transactions may come without processes. `events::pair` then treats each as a client
+        // of its own, provided that the history has no invocations.
+        None if event.function() != "txn" => return Err(NO_PROCESS),
+        _ => {}
     }
     if kind.is_none() {
         return Err("expected `:type` :invoke, :ok, :fail or :info");

@@ -107,7 +107,8 @@ fn of_events(
         return Ok(undecided);
     }
     let times: Option<Vec<u64>> = events.iter().map(|event| event.time).collect();
-    let (parts, mut conventions) = match parts(&events::pair(events)?, assumptions) {
+    let ops = events::pair(events, has_invocations)?;
+    let (parts, mut conventions) = match parts(&ops, assumptions) {
         Ok(understood) => understood,
         Err(Wrong { line, what }) => {
             return Ok(Imported::not_understood(FORMAT, vec![format!("line {line}: {what}")]));

@@ -60,10 +60,9 @@ pub(super) fn convert(watch: &schema::Watch, end: Time) -> Result<Option<Receive
 
 fn request(request: &WatchRequest) -> Watch {
     let key = Blob::text(&request.key);
-    let range_end = if request.with_prefix { key.prefix_end() } else { Blob::default() };
     Watch {
+        range_end: if request.with_prefix { key.prefix_end() } else { Blob::default() },
         key,
-        range_end,
         // The tests also ask for negative revisions, and expect all events or an error.
         start_revision: if request.revision < 0 { FIRST_REVISION } else { request.revision },
         progress_notify: request.with_progress_notify,

@@ -199,6 +199,7 @@ fn size_measures_outages_and_recommends_only_what_it_has_shown() {
         .says(0, "Use election timeout 500ms")
         .has("write outage after the leader is killed", 0.4e9..1.5e9);
     size("--election-timeout 500ms,1s --time 20s").says(0, "No setting is recommended");
+    size("--time 40s").says(0, "in 40s without faults");
     size("--sync 300ms..600ms")
         .has("write.max_ns", 1e9..9e9)
         .has("write outage after a follower is killed", 0.0..9e9);

@@ -53,7 +53,7 @@ pub struct OutageOptions {
     pub tolerate: Option<Duration>,
     /// For how long a setting is observed without faults. `None` means three times `tolerate`,
     /// which is the shortest time that can show so few elections with 95% confidence, but at most
-    /// 10 minutes with real servers.
+    /// 10 minutes with real servers. If no recommendation is due, `None` adds no runs.
     pub observe: Option<Duration>,
     /// How long a member is down before it rejoins. `None` means 30 s.
     pub absence: Option<Duration>,
@@ -297,9 +297,10 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
     experiment.run(&cases, seeds);
-    if let Some(tolerated) = tolerated {
-        let most = if has_servers { OBSERVED_WITH_SERVERS } else { Duration::MAX };
-        experiment.observe(seeds, options.observe.unwrap_or(tolerated.saturating_mul(3).min(most)));
+    let most = if has_servers { OBSERVED_WITH_SERVERS } else { Duration::MAX };
+    let usual = tolerated.map(|tolerated| tolerated.saturating_mul(3).min(most));
+    if let Some(time) = options.observe.or(usual) {
+        experiment.observe(seeds, time);
     }
     let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
     campaign.gate.judge(&mut summaries, &choice);

@@ -133,23 +133,11 @@ impl Cluster {
         if options.tail.is_some() && members.len() > 1 {
             setup.push(format!("link all | all{tail} usual"));
         }
-        let links = links(&places, options)?;
+        let links = links(&places, places.len() > zones.len(), options)?;
         for Link { ends, rtt } in &links {
             let [one, other] = ends.map(|place| places[place].hosts.join(" "));
             let latency = show_duration(*rtt / 2);
             setup.push(format!("link {one} | {other} latency={latency}{tail} usual"));
-        }
-
-        // A missing time would be that of a local link, and so make the cluster look too fast.
-        if (!links.is_empty() || places.len() > zones.len())
-            && let Some(ends) =
-                pairs(&places).find(|ends| !links.iter().any(|link| link.joins(*ends)))
-        {
-            let pair = ends.map(|place| places[place].name.as_str()).join("-");
-            return Err(Usage(format!(
-                "--rtt: the zones `{pair}` have no round-trip time; add one, as in `{pair}=2ms`, \
-                 or end the list with a time for all other pairs"
-            )));
         }
 
         let is_spread = !links.is_empty() && zones.len() > 1;
@@ -240,8 +228,13 @@ fn pairs(zones: &[Zone]) -> impl Iterator<Item = [usize; 2]> {
     (0..zones.len()).flat_map(|other| (0..other).map(move |one| [one, other]))
 }
 
-/// Lists each pair of zones that has a round-trip time once.
-fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
+/// The link of each pair of zones, or no link if all hosts are in one data centre. They are if no
+/// time between zones is given, unless the clients are remote: in a zone that has no members.
+fn links(
+    zones: &[Zone],
+    are_clients_remote: bool,
+    options: &ClusterOptions,
+) -> Result<Vec<Link>, Usage> {
     let mut links = Vec::<Link>::new();
     for (distance, rtt) in &options.rtt {
         let Distance::Pair(pair) = distance else { continue };
@@ -250,10 +243,19 @@ fn links(zones: &[Zone], options: &ClusterOptions) -> Result<Vec<Link>, Usage> {
         links.retain(|link| !link.joins(ends));
         links.push(Link { ends, rtt: *rtt });
     }
-    let Some(rtt) = options.rtt_of(&Distance::Others) else { return Ok(links) };
     for ends in pairs(zones) {
-        if !links.iter().any(|link| link.joins(ends)) {
+        if links.iter().any(|link| link.joins(ends)) {
+            continue;
+        }
+        if let Some(rtt) = options.rtt_of(&Distance::Others) {
             links.push(Link { ends, rtt });
+        } else if are_clients_remote || !links.is_empty() {
+            // A missing time would be that of a local link, and so make the cluster look too fast.
+            let pair = ends.map(|end| zones[end].name.as_str()).join("-");
+            return Err(Usage(format!(
+                "--rtt: the zones `{pair}` have no round-trip time; add one, as in `{pair}=2ms`, \
+                 or end the list with a time for all other pairs"
+            )));
         }
     }
     Ok(links)

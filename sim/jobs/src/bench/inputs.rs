@@ -123,8 +123,6 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let has_links = script.has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
     // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
-    let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
-    let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
     // A write needs a local round trip between the client and its member. If the links between
     // members are local too, forwarding to the leader and replication add up to two more.
     let has_distant_links = script.has(|statement| {
@@ -153,24 +151,33 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
         inputs.push(Input { name: "the links between hosts", is_given: true, ..Input::default() });
     }
     if choice.kind().has(Capability::Cores) {
-        inputs.push(Input {
+        inputs.extend(processor_inputs(subject, script));
+    }
+    inputs
+}
+
+/// The inputs that describe the processors.
+fn processor_inputs(subject: &Subject, script: &Script) -> [Input; 2] {
+    let computing_ns = subject.median("write.computing_ns").unwrap_or(0.0);
+    let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
+    [
+        Input {
             name: "the cores",
             is_given: script.has(|statement| matches!(statement, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
             matters: is_cpu_busy,
             measurement: BENCHMARK,
-        });
-        inputs.push(Input {
+        },
+        Input {
             name: "the speed of the processor",
             is_given: has_option(script, "cpu-per-1000-calls"),
             default: "the speed of a Xeon at 2 GHz".to_owned(),
             range: "a processor that is half or twice as fast",
             matters: is_cpu_busy || is_large(subject, computing_ns),
             measurement: BENCHMARK,
-        });
-    }
-    inputs
+        },
+    ]
 }
 
 /// The inputs that describe the disks. A figure that was not measured counts as 0.

@@ -3,6 +3,7 @@
 
 use std::time::Duration;
 
+use detsim::language::Script;
 use detsim::language::value::show_duration;
 use detsim::measure::Requests;
 use detsim::measure::benchmark::Run;
@@ -262,6 +263,25 @@ impl Experiment<'_> {
             }
         }
     }
+
+    /// Judges the runs and writes the reports. `given` is a script for [`inputs::notes`].
+    fn finish(self, given: &Script) -> Measured<Report> {
+        let Experiment { plan, choice, campaign, mut report, mut summaries, .. } = self;
+        campaign.gate.judge(&mut summaries, &choice);
+        let notes = inputs::notes(&report.subjects[0], given, &choice);
+        report.subjects[0].notes.extend(notes);
+        note_interrupt(&mut report.subjects);
+        report.tally = Tally::of(&summaries);
+        for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some())
+        {
+            let why = "The cluster does not keep up with the load.".to_owned();
+            summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
+        }
+        let html_report = report.html(&plan.context.command_line);
+        let rendered =
+            Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
+        conclude(&campaign, report, html_report, rendered, summaries)
+    }
 }
 
 /// Measures the outages, and writes the reports.
@@ -302,20 +322,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     if let Some(time) = options.observe.or(usual) {
         experiment.observe(seeds, time);
     }
-    let Experiment { choice, campaign, mut report, mut summaries, .. } = experiment;
-    campaign.gate.judge(&mut summaries, &choice);
-    let notes = inputs::notes(&report.subjects[0], &given, &choice);
-    report.subjects[0].notes.extend(notes);
-    note_interrupt(&mut report.subjects);
-    report.tally = Tally::of(&summaries);
-    for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some()) {
-        let why = "The cluster does not keep up with the load.".to_owned();
-        summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
-    }
-    let html_report = report.html(&context.command_line);
-    let rendered =
-        Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
-    Ok(conclude(&campaign, report, html_report, rendered, summaries))
+    Ok(experiment.finish(&given))
 }
 
 #[cfg(test)]

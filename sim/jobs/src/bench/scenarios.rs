@@ -214,6 +214,28 @@ struct Done {
     unconfirmed: Option<Unconfirmed>,
 }
 
+impl Done {
+    /// Adds the run's figures to its subject, with the reasons to doubt them.
+    fn add_to(&self, subject: &mut Subject, summary: &RunSummary, choice: &Choice) {
+        let record = &self.record;
+        if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
+            subject.note(format!("A run measured nothing: {}", summary.explanation));
+        } else {
+            subject.add(self.run.clone(), &self.requests);
+            // In real time, the servers are other processes, so `cpu_ns` is detsim's own work.
+            let used_half_a_core = 2 * record.cpu_ns > record.history.ended.0;
+            if !choice.is_deterministic() && used_half_a_core {
+                subject.note(BUSY_CLIENTS_NOTE.to_owned());
+            }
+        }
+        // A missed expectation, such as a limit on latency, is an ordinary result of a benchmark.
+        // Any worse verdict means that the cluster itself has failed.
+        if record.verdict > Verdict::Unmet {
+            subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
+        }
+    }
+}
+
 /// Runs and measures a case with one seed. A ramp causes further runs, which confirm its result.
 fn run_case(case: &Case, seed: u64) -> Done {
     let Placed { zone, scenario } = &case.placed[case.placement_of(seed)];
@@ -355,18 +377,26 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         text = format!("{text}\n{failures}");
     }
     runs.extend(unconfirmed);
+    runs.extend(cases_of_figures(&report));
+    let html_report = report.html(&context.command_line);
+    let rendered = Rendered { text, json: report.json(), csv: report::csv(&report.subjects) };
+    Ok(conclude(&campaign, report, html_report, rendered, runs))
+}
+
+/// The test cases that judge the figures: one for each subject that served no request, and one for
+/// each comparison that has a verdict.
+fn cases_of_figures(report: &Report) -> Vec<RunSummary> {
+    let mut cases = Vec::new();
     for subject in &report.subjects {
         if subject.requests_of("all").is_some_and(|requests| requests.served == 0) {
-            runs.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
+            cases.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
         }
     }
     for comparison in &report.comparisons {
         let case = |verdict| own_case("baseline", verdict, comparison.conclusion());
-        runs.extend(comparison.verdict().map(case));
+        cases.extend(comparison.verdict().map(case));
     }
-    let html_report = report.html(&context.command_line);
-    let rendered = Rendered { text, json: report.json(), csv: report::csv(&report.subjects) };
-    Ok(conclude(&campaign, report, html_report, rendered, runs))
+    cases
 }
 
 /// A warning for the user, if the simulations are expected to take long.
@@ -404,37 +434,24 @@ fn measure(
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
-    campaign.run(&series, None, work, |&index, Done { record, run, requests, unconfirmed }| {
+    campaign.run(&series, None, work, |&index, done| {
+        let record = &done.record;
         let Case { placed, choice, .. } = &cases[index];
         let placement = cases[index].placement_of(record.seed);
         let scenario = &placed[placement].scenario;
         let subject = &mut subjects[index];
-        let command = context.replay_command(&files[index][placement], &record, choice);
-        let mut summary = RunSummary { command, ..summary_of(scenario, choice, &record) };
-        if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
-            subject.note(format!("A run measured nothing: {}", summary.explanation));
-        } else {
-            subject.add(run, &requests);
-            // In real time, the servers are other processes, so `cpu_ns` is detsim's own work.
-            let used_half_a_core = 2 * record.cpu_ns > record.history.ended.0;
-            if !choice.is_deterministic() && used_half_a_core {
-                subject.note(BUSY_CLIENTS_NOTE.to_owned());
-            }
-        }
-        // A missed expectation, such as a limit on latency, is an ordinary result of a benchmark.
-        // Any worse verdict means that the cluster itself has failed.
-        if record.verdict > Verdict::Unmet {
-            subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
-        }
-        if let Some(Unconfirmed { verdict, why }) = unconfirmed {
+        let command = context.replay_command(&files[index][placement], record, choice);
+        let mut summary = RunSummary { command, ..summary_of(scenario, choice, record) };
+        done.add_to(subject, &summary, choice);
+        if let Some(Unconfirmed { verdict, why }) = done.unconfirmed {
             subject.problem.get_or_insert(why.clone());
             unconfirmed_cases.push(own_case("saturation", verdict, why));
         }
         // The first seed's run is the subject's example. Other runs are saved only if they fail.
         if record.seed == seeds.first && record.verdict != Verdict::Skipped {
-            subject.html_report = save_run(directory, &record, &mut summary);
+            subject.html_report = save_run(directory, record, &mut summary);
         } else if summary.has_failed() {
-            save_run(directory, &record, &mut summary);
+            save_run(directory, record, &mut summary);
         }
         summaries[index].push(summary);
         record.verdict
@@ -442,8 +459,7 @@ fn measure(
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
         campaign.gate.judge(runs, &case.choice);
         let zones = case.placed.len();
-        let has_untried_zones = !runs.is_empty() && runs.len() < zones;
-        if has_untried_zones {
+        if (1..zones).contains(&runs.len()) {
             subject.note(format!(
                 "The leader's zone matters here. Use {zones} seeds to try each zone, or choose \
                  one with --leader."

@@ -72,8 +72,8 @@ const FIT_REQUIREMENTS: &str = "--cores: to fit the speed to the output of etcd'
 pub(super) struct Fit {
     /// The real values of [`FIGURES`], in the same order, so that the first is the rate.
     real: Vec<f64>,
-    /// The fitted speed, or `None` if the processor hardly affects that load.
-    pub speed: Option<Processor>,
+    /// The fitted speed as a percentage, or `None` if the processor hardly affects that load.
+    pub speed: Option<NonZeroU32>,
 }
 
 impl Fit {
@@ -124,12 +124,12 @@ impl Fit {
     /// Returns a sentence on the fitted speed, and one on how far the measurement is from the real
     /// benchmark.
     pub fn describe(&self, subject: &Subject) -> [String; 2] {
-        let fitted = match &self.speed {
-            Some(Processor::Percent(percent)) => format!(
+        let fitted = match self.speed {
+            Some(percent) => format!(
                 "The processor that fits your run of `benchmark` has a speed of {percent}%. Add \
                  `--cores {percent}%` to other loads whose values have a similar size."
             ),
-            _ => {
+            None => {
                 "Your run of `benchmark` hardly depends on the processor, so no speed was fitted. \
                  Repeat it with more clients."
                     .to_owned()
@@ -148,16 +148,19 @@ fn plausible(cost: f64) -> f64 {
     cost.clamp(1.0 / COST_RATIO_MAX, COST_RATIO_MAX)
 }
 
-/// The processor whose work takes `cost` times as long as the default one's.
-fn speed(cost: f64) -> Processor {
-    Processor::Percent(NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN))
+/// The speed, as a percentage, at which work takes `cost` times as long as at the default speed.
+fn speed(cost: f64) -> NonZeroU32 {
+    NonZeroU32::new((100.0 / cost).round() as u32).unwrap_or(NonZeroU32::MIN)
 }
 
 /// Simulates the load briefly with seed 1, and returns the requests per second. `cost` is the
 /// inverse of the processor's speed. If the leader's zone matters, only the first zone is tried.
 fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
     let short = Setup {
-        cluster: ClusterOptions { cpu: Some(speed(cost)), ..setup.cluster.clone() },
+        cluster: ClusterOptions {
+            cpu: Some(Processor::Percent(speed(cost))),
+            ..setup.cluster.clone()
+        },
         warm_up: Some(Duration::from_millis(300)),
         time: Some(Duration::from_secs(1)),
         ..setup.clone()

@@ -346,7 +346,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         _ => None,
     };
     if let Some(fit) = &fit {
-        options.setup.cluster.cpu.clone_from(&fit.speed);
+        options.setup.cluster.cpu = fit.speed.map(Processor::Percent);
     }
     let scenarios = options.selected(context)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;

@@ -401,13 +401,12 @@ fn unwritten_reads(
     let mut found = Vec::new();
     for item in required {
         for step in &item.steps {
-            if let Precondition::Is(Value(value)) = step.precondition
-                && value != UNOBSERVED.0
-                && !is_explained[value as usize]
-                && let Content::Text(text) = values.content(value)
+            if let Precondition::Is(value) = step.precondition
+                && let Some((_, Content::Text(text))) = values.entry(value)
+                && !is_explained[value.0 as usize]
             {
                 // Each value is reported only once.
-                is_explained[value as usize] = true;
+                is_explained[value.0 as usize] = true;
                 found.push(no_writer(operations, accesses, item.operation, &keys[step.cell], text));
             }
         }

@@ -76,7 +76,7 @@ impl Values {
     }
 
     /// The cell and the content of an observed value; `None` for `UNOBSERVED` and for a prefix.
-    fn entry(&self, value: Value) -> Option<&(usize, Content)> {
+    pub fn entry(&self, value: Value) -> Option<&(usize, Content)> {
         self.observed.get((value.0 as usize).checked_sub(1)?)
     }
 
@@ -157,11 +157,5 @@ impl Values {
     /// The numbers of the observed values that `value` is, or can become by appends alone.
     pub fn reach(&self, value: Value) -> Range<u32> {
         self.reach[value.0 as usize].clone()
-    }
-
-    /// The content of an observed value. Panics for any other value.
-    pub fn content(&self, value: u32) -> &Content {
-        let (_, content) = self.entry(Value(value)).expect("the value was observed");
-        content
     }
 }

@@ -83,9 +83,9 @@ struct LoadArgs {
     load: Vec<String>,
     /// For how long the load is measured. Default: 10s.
     ///
-    /// With `--outages`, each election timeout is observed for this long without faults, to count
-    /// spurious elections. The default is then three times `--tolerate`, but at most 10m with
-    /// `--server`.
+    /// With `--outages`, the election timeouts are observed for this long without faults, to count
+    /// spurious elections, until one of them can be recommended. The default is then three times
+    /// `--tolerate`, but at most 10m with `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
 }

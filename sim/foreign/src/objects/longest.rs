@@ -14,8 +14,8 @@ use super::{Access, CellAccess, Effects, Growth, History, Shape, states};
 /// with the earlier ones when they are merged into steps.
 const SET_COST_MAX: usize = 500_000_000;
 
-/// The longest legal order, as indexes into the history. `None` if all operations have a place, or
-/// if the history is of a set too large to search.
+/// The longest legal order, as indexes into the history. `None` if the search finds no operation
+/// that is blocked, or if the history is of a set too large to search.
 pub fn longest_order(history: &History) -> Option<LongestOrder<usize>> {
     let History { operations, effects } = history;
     match effects {

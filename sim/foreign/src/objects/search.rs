@@ -46,7 +46,8 @@ pub(super) struct Obstacle {
 /// that there is none (`Supply::Endless`), then in full.
 pub(super) fn search(machine: &mut Machine, steps: u64) -> Found {
     // The first phase allows ten steps for each operation, which suits a history that needs little
-    // backtracking. The numbers are chosen, and a wrong choice only costs time.
+    // backtracking. More steps would decide more such histories at once, but delay the proof for
+    // the others.
     let short = steps.min(10_000 + 10 * machine.required.len() as u64);
     let found = Search::new(machine, Supply::Once).run(short);
     if short == steps || !matches!(found, Found::OutOfSteps) {
@@ -69,13 +70,15 @@ pub(super) struct Attempt {
     pub is_proven: bool,
 }
 
-/// The longest partial order of a history; `None` if the history has a complete order.
+/// The longest partial order of a history. `None` if the search finds a complete order, or runs out
+/// of steps before it meets an obstacle.
 ///
 /// The search for a complete order backtracks as soon as it overwrites a value that a later read
 /// needs, although the operations before that read may well have an order. This search continues,
 /// which costs more steps.
 pub(super) fn longest(machine: &mut Machine) -> Option<Attempt> {
-    // The budget is a chosen one. It affects only how well a violation is explained.
+    // A larger budget explains some violations better, but delays the report of every violation
+    // that exhausts it. It never changes a verdict.
     let steps = 200_000 + 20 * machine.required.len() as u64;
     let mut attempt = |goal| {
         let mut search = Search { goal, ..Search::new(machine, Supply::Once) };

@@ -26,7 +26,8 @@ pub enum Access {
     Write(String),
     /// A compare-and-swap from the first value to the second.
     Swap(String, String),
-    /// A compare-and-swap that failed because the register did not hold this value.
+    /// A compare-and-swap that failed because the register did not hold this value. A history with
+    /// such an access must have only one key, as those of the importer of Porcupine's files do.
     FailedCas(String),
     /// An append of this text.
     Append(String),
@@ -143,7 +144,7 @@ pub(super) fn judge(
     }
 }
 
-/// The longest legal partial order; `None` if all operations can be ordered.
+/// The longest legal partial order; `None` if the search finds no operation that is blocked.
 pub(super) fn longest_order(
     operations: &[Operation],
     accesses: &[Vec<CellAccess>],

@@ -166,6 +166,8 @@ impl OptionalIndex {
             }
         }
         helpers.sort_unstable();
+        // Equal values belong to one cell. All cells share `UNOBSERVED`, but that value helps only
+        // a failed swap, whose history has a single key.
         helpers.dedup_by_key(|helper| helper.value);
         helpers.into_iter().map(|helper| Candidate::Optional(helper.class)).collect()
     }

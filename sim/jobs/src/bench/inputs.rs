@@ -51,11 +51,13 @@ const COMMIT_INTERVAL_S: f64 = 0.1;
 struct Input {
     name: &'static str,
     is_given: bool,
-    /// The value that is assumed if the user gives none.
+    /// The value that is assumed if the user gives none. It is empty for an input that is listed
+    /// only if it is given.
     default: String,
     /// The other values that are plausible.
     range: &'static str,
-    /// Whether a value in `range` would change the result by more than a quarter.
+    /// Whether a value in `range` would change the result by more than a quarter. Only then are
+    /// `range` and `measurement` shown, so an input whose effect is not estimated has neither.
     matters: bool,
     /// How the user can measure the real value.
     measurement: &'static str,

@@ -50,7 +50,8 @@ pub struct OutageOptions {
     /// timeout.
     pub heartbeat_intervals: Vec<Duration>,
     /// A setting is recommended only if it is shown to have less than one spurious election in this
-    /// time. `None` means an hour if there are several settings, and else no recommendation.
+    /// time. `None` means an hour if there are several settings. A single setting then gets no
+    /// recommendation.
     pub tolerate: Option<Duration>,
     /// For how long a setting is observed without faults. `None` means three times `tolerate`,
     /// which is the shortest time that can show so few elections with 95% confidence, but at most

@@ -96,12 +96,8 @@ fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSumm
 
 /// Begins a campaign. Runs in real time would disturb each other, so by default only one of them
 /// runs at a time.
-fn open<'a>(
-    context: &Context,
-    gate: Gate,
-    mut choices: impl Iterator<Item = &'a Choice>,
-) -> Result<Campaign, Usage> {
-    let default = if choices.all(Choice::is_deterministic) { None } else { Some(1) };
+fn open(context: &Context, gate: Gate, is_deterministic: bool) -> Result<Campaign, Usage> {
+    let default = if is_deterministic { None } else { Some(1) };
     let threads = context.threads.or(default);
     Campaign::open(&Context { threads, ..context.clone() }, "bench", gate)
 }

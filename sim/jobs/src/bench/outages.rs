@@ -302,7 +302,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     for setting in &settings {
         plan.scenario(*setting, Some(&scripts[0]), 0)?;
     }
-    let campaign = open(context, Gate::of(&context.criteria, None)?, [&choice].into_iter())?;
+    let campaign = open(context, Gate::of(&context.criteria, None)?, choice.is_deterministic())?;
     let mut cases = Vec::new();
     for setting in 0..settings.len() {
         cases.push(Case { setting, fault: None });

@@ -123,7 +123,7 @@ impl Fit {
 
     /// Returns a sentence on the fitted speed, and one on how far the measurement is from the real
     /// benchmark.
-    pub fn describe(&self, subject: &Subject) -> [String; 2] {
+    pub fn describe(&self, subject: &Subject) -> Vec<String> {
         let fitted = match self.speed {
             Some(percent) => format!(
                 "The processor that fits your run of `benchmark` has a speed of {percent}%. Add \
@@ -139,7 +139,7 @@ impl Fit {
             FIGURES.iter().zip(&self.real).filter_map(|(Figure { key, name, .. }, real)| {
                 Some(format!("{:+.0}% in {name}", 100.0 * (subject.median(key)? / real - 1.0)))
             });
-        [fitted, format!("The remaining error is {}.", and(errors.collect()))]
+        vec![fitted, format!("The remaining error is {}.", and(errors.collect()))]
     }
 }
 

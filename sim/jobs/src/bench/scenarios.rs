@@ -357,7 +357,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         None => Vec::new(),
     };
     let gate = Gate::new(demands, &context.criteria);
-    let campaign = open(context, gate, cases.iter().map(|case| &case.choice))?;
+    let campaign = open(context, gate, cases.iter().all(|case| case.choice.is_deterministic()))?;
     let seeds = options.seeds(context, &cases);
     if let Some(warning) = cost_warning(&cases, seeds) {
         context.monitor.note(&warning);
@@ -368,7 +368,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         subject.notes.extend(inputs::notes(subject, &case.given, &case.choice));
     }
     note_interrupt(&mut subjects);
-    let fit = fit.map(|fit| fit.describe(&subjects[0]).to_vec()).unwrap_or_default();
+    let fit = fit.map(|fit| fit.describe(&subjects[0])).unwrap_or_default();
     let comparisons = comparisons(options, &cases, &subjects, &stored);
     let report = Report { fit, subjects, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();
@@ -434,7 +434,7 @@ fn measure(
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
     let work = |index: &usize, seed| run_case(&cases[*index], seed);
-    campaign.run(&series, None, work, |&index, done| {
+    campaign.run(&series, None, work, |&index, done: Done| {
         let record = &done.record;
         let Case { placed, choice, .. } = &cases[index];
         let placement = cases[index].placement_of(record.seed);

@@ -23,7 +23,8 @@ use crate::container::{self, Volatile};
 use crate::files::{Files, Text};
 use crate::launcher::EnvironmentFile;
 use crate::{
-    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, secrets,
+    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, distinct,
+    secrets,
 };
 
 /// The placeholder for the host's name, where a file uses a specifier such as systemd's `%H`.
@@ -133,30 +134,29 @@ impl Reader<'_> {
     /// Detects the format of a file that is not a Kubernetes manifest, and reads its members. The
     /// formats with a clear mark are tried first, because almost any text can be read as a script.
     fn detect_and_read(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
-        let lines = || {
-            (1..)
-                .zip(text.text.lines().map(str::trim))
-                .filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
-        };
+        let lines = text.text.lines().map(str::trim);
+        let lines = Vec::from_iter(lines.filter(|line| !line.is_empty() && !line.starts_with('#')));
         // `{{.` begins a format of Docker's own commands, which a finished script may have.
         let is_template =
             |line: &str| line.contains("{{") && line.contains("}}") && !line.contains("{{.");
         if let Some(member) = self.running(text)? {
             return Ok(vec![member]);
         }
-        if let Some((line, _)) = lines().find(|(_, line)| is_template(line)) {
-            return text.at(line).refuse("this is a template: pass the file that it renders to");
+        if let Some(line) = lines.iter().find(|line| is_template(line)) {
+            return text
+                .find(line, 1)
+                .refuse("this is a template: pass the file that it renders to");
         }
-        if lines().any(|(_, line)| line == "[Service]") {
+        if lines.contains(&"[Service]") {
             return Ok(vec![self.unit(text)?]);
         }
-        if lines().all(|(_, line)| line.starts_with("--")) {
-            let arguments = lines().flat_map(|(_, line)| shell::words(line, &[]));
+        if lines.iter().all(|line| line.starts_with("--")) {
+            let arguments = lines.iter().flat_map(|line| shell::words(line, &[]));
             let words = Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments));
             return Ok(vec![self.member(text, 0, &words, Vec::new())?]);
         }
         // A Compose file is also recognized by its text, so that a syntax error is reported as one.
-        if lines().any(|(_, line)| line == "services:")
+        if lines.contains(&"services:")
             || map_of(text)
                 .is_ok_and(|keys| keys.keys().any(|key| key == "services" || flags::is_flag(key)))
         {
@@ -167,7 +167,7 @@ impl Reader<'_> {
             Ok(started)
         } else if text.text.starts_with("#!") {
             text.at(0).refuse("detsim found no command in this script that starts etcd")
-        } else if lines().any(|(_, line)| {
+        } else if lines.iter().any(|line| {
             line.trim_start_matches("export ").starts_with("ETCD_") && line.contains('=')
         }) {
             Ok(vec![self.environment_file(text)?])
@@ -333,7 +333,7 @@ impl Reader<'_> {
         settings: impl Iterator<Item = (&'a str, String)>,
     ) {
         let settings = BTreeSet::from_iter(settings);
-        let keys = Vec::from_iter(BTreeSet::from_iter(settings.iter().map(|(key, _)| *key)));
+        let keys = distinct(settings.iter().map(|(key, _)| *key));
         let has_user = keys.iter().any(|key| ["User", "user", "securityContext"].contains(key));
         let check = if has_user {
             "Try them on one member, and check with `ls -l` that its user owns its files."

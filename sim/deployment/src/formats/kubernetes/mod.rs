@@ -13,10 +13,10 @@ use serde_json::Value;
 
 use self::objects::Object;
 use self::pod::Pod;
-use super::Reader;
 use super::images::{is_etcd, items, release, strings, with_program};
 use super::script::{WITHOUT_SCRIPT, manages_members};
 use super::variables::{Syntax, expand};
+use super::{Reader, locate};
 use crate::{
     LauncherKind, Member, Origin, Remedy, Restart, Topic, Unreadable, initial_cluster, url,
 };
@@ -35,6 +35,30 @@ fn etcd_container(workload: &Object) -> Option<&Value> {
         .min_by_key(|container| container["name"] != "etcd")
 }
 
+/// The number of pods of a workload. Fails unless it is from 1 to `REPLICAS_MAX`.
+fn replica_count(workload: &Object) -> Result<u64, Unreadable> {
+    let given = &workload.value["spec"]["replicas"];
+    match given.as_u64() {
+        Some(count @ 1..=REPLICAS_MAX) => Ok(count),
+        None if given.is_null() => Ok(1),
+        _ => workload.at("replicas").refuse(format!("expected 1 to {REPLICAS_MAX} replicas")),
+    }
+}
+
+/// Gives a member the address and the DNS names of its pod, which has its own network namespace.
+/// The DNS names stay unknown if the files have no Service.
+fn set_address_and_names(member: &mut Member, pod: &Pod<'_>, replicas: u64) {
+    member.addresses = vec![pod.address];
+    member.hostname = Some(pod.name.clone());
+    // A name without a dot resolves only if it is that of a Service.
+    let services = pod.all.iter().filter(|object| pod.is_selected_by(object)).map(Object::name);
+    let used = services.filter(|name| replicas == 1 || member.hosts().contains(name));
+    let has_services = pod.all.iter().any(|object| object.is("Service"));
+    let own = (replicas == 1).then(|| pod.name.clone());
+    member.aliases =
+        has_services.then(|| own.into_iter().chain(used).chain(pod.subdomain_name()).collect());
+}
+
 impl Reader<'_> {
     /// Reads the members of all workloads among these objects. Fails if there are objects, but none
     /// runs etcd, or if a workload has no replicas or too many.
@@ -50,17 +74,7 @@ impl Reader<'_> {
             if has_controller && owner.is("Pod") {
                 continue;
             }
-            // The default is one replica. A value that is no count, such as `${N}`, becomes 0,
-            // which is refused.
-            let replicas = match &owner.value["spec"]["replicas"] {
-                Value::Null => 1,
-                given => given.as_u64().unwrap_or(0),
-            };
-            if !(1..=REPLICAS_MAX).contains(&replicas) {
-                return owner
-                    .at("replicas")
-                    .refuse(format!("expected 1 to {REPLICAS_MAX} replicas"));
-            }
+            let replicas = replica_count(owner)?;
             let pods = Vec::from_iter((0..replicas).map(|ordinal| Pod {
                 all,
                 owner,
@@ -113,8 +127,7 @@ impl Reader<'_> {
             ..read
         };
         let is_found = |path: String| {
-            self.mounted.contains_key(&path)
-                || crate::formats::locate(self.files, &member, &path).is_some()
+            self.mounted.contains_key(&path) || locate(self.files, &member, &path).is_some()
         };
         // A ConfigMap's file can be read only now. `read_all` reports a file that is missing.
         if member.file_path().is_some_and(is_found) {
@@ -122,6 +135,24 @@ impl Reader<'_> {
         }
         self.mounted.clear();
 
+        self.read_pod_launcher(pod, &mut member);
+        if !pod.has_host_network() {
+            set_address_and_names(&mut member, pod, replicas);
+        }
+        // A patch must refer to the pod's name by a variable, because the replicas share one text.
+        if pod.owner.is("StatefulSet") || replicas > 1 {
+            let named = variables.iter().find(|variable| variable.value == pod.name);
+            member.references = vec![(
+                pod.name.clone(),
+                named.map_or("${HOSTNAME}".to_owned(), |variable| format!("$({})", variable.name)),
+            )];
+        }
+        self.check_pod(pod, &member);
+        Ok(member)
+    }
+
+    /// Reads how the kubelet restarts, stops and probes the member.
+    fn read_pod_launcher(&mut self, pod: &Pod<'_>, member: &mut Member) {
         // A manifest does not say that its Pod is static. Like kubeadm's, such a Pod is expected to
         // use the host's network, and to come without other kinds of object.
         let is_static = pod.owner.is("Pod")
@@ -137,31 +168,8 @@ impl Reader<'_> {
             pod.spec()["terminationGracePeriodSeconds"].as_u64().map(Duration::from_secs);
         member.launcher.probes = ["livenessProbe", "startupProbe"]
             .into_iter()
-            .filter_map(|key| self.check_probe(pod, key, &member))
+            .filter_map(|key| self.check_probe(pod, key, member))
             .collect();
-
-        if !pod.has_host_network() {
-            member.addresses = vec![pod.address];
-            member.hostname = Some(pod.name.clone());
-            // A name without a dot resolves only if it is that of a Service.
-            let services =
-                pod.all.iter().filter(|object| pod.is_selected_by(object)).map(Object::name);
-            let used = services.filter(|name| replicas == 1 || member.hosts().contains(name));
-            let has_services = pod.all.iter().any(|object| object.is("Service"));
-            let own = (replicas == 1).then(|| pod.name.clone());
-            member.aliases = has_services
-                .then(|| own.into_iter().chain(used).chain(pod.subdomain_name()).collect());
-        }
-        // A patch must refer to the pod's name by a variable, because the replicas share one text.
-        if pod.owner.is("StatefulSet") || replicas > 1 {
-            let named = variables.iter().find(|variable| variable.value == pod.name);
-            member.references = vec![(
-                pod.name.clone(),
-                named.map_or("${HOSTNAME}".to_owned(), |variable| format!("$({})", variable.name)),
-            )];
-        }
-        self.check_pod(pod, &member);
-        Ok(member)
     }
 
     /// Records the hooks of a pod that detsim does not run, and the variables that Kubernetes

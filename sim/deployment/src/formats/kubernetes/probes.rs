@@ -7,7 +7,7 @@ use serde_json::Value;
 use super::pod::Pod;
 use crate::formats::Reader;
 use crate::formats::images::{items, plain, strings};
-use crate::{Member, Place, Probe, Remedy, Topic, url};
+use crate::{Member, Probe, Remedy, Topic, url};
 
 /// The first path components of etcd's HTTP endpoints, without the leading slash.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
@@ -26,71 +26,58 @@ impl Reader<'_> {
         key: &str,
         member: &Member,
     ) -> Option<Probe> {
-        let probe = &pod.container[key];
-        if !probe.is_object() || !probe["tcpSocket"].is_null() {
+        let written = &pod.container[key];
+        if !written.is_object() || !written["tcpSocket"].is_null() {
             return None;
         }
-        let place = pod.owner.at(key);
-        let request = &probe["httpGet"];
-        let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
-        // `etcdctl endpoint health` and the script of Bitnami's image both count as `/health`.
-        let is_command =
-            command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
+        let request = &written["httpGet"];
         let dialed = dialed_url(pod, request);
         let serves = |flag: &str| reaches(request, &dialed, &member.list(flag));
+        let probe = read_probe(pod, key, serves("listen-metrics-urls"));
+        let Probe { place, path, .. } = &probe;
+        let is_served = probe.is_on_metrics_port
+            || serves("listen-client-urls")
+            || serves("listen-client-http-urls");
         // With trusted authorities, etcd requires a certificate of every client that uses TLS.
         let needs_certificate =
             dialed.starts_with("https") && member.get("trusted-ca-file").is_some();
-        let is_served = ["listen-client-urls", "listen-client-http-urls", "listen-metrics-urls"]
-            .into_iter()
-            .any(serves);
-        // A sidecar, an unread configuration file or an image's script may open further ports.
-        let has_unread_config = member.file_path().is_some() && member.file.is_none();
-        let knows_all_ports = items(&pod.spec()["containers"]).len() == 1
-            && !has_unread_config
-            && !pod.to_container().has_scripts;
-        if request.is_object() && knows_all_ports && (!is_served || needs_certificate) {
+        if request.is_object() && knows_all_ports(pod, member) && (!is_served || needs_certificate)
+        {
             let why = if is_served {
                 "the kubelet has no client certificate"
             } else {
                 "etcd does not serve it there"
             };
-            let remedy =
-                plain_port_remedy(member, &dialed, request["host"].as_str().unwrap_or("0.0.0.0"));
-            self.reject(
-                &place,
-                format!("The {key} on port {} always fails, since {why}.", url::port(&dialed)),
-                remedy,
-            );
-            return None;
-        }
-        if !is_served && !is_command {
+            let what =
+                format!("The {key} on port {} always fails, since {why}.", url::port(&dialed));
+            let host = request["host"].as_str().unwrap_or("0.0.0.0");
+            self.reject(place, what, plain_port_remedy(member, &dialed, host));
+        } else if !is_served && !probe.is_command {
             let topic = if key == "readinessProbe" { Topic::FirstStart } else { Topic::Probes };
-            self.guess(
-                &place,
-                topic,
-                &format!("detsim cannot determine what the {key} checks."),
-                "Write the probe as an httpGet on a port of etcd.",
-            );
-            return None;
-        }
-        let default_path = if is_command { "health" } else { "" };
-        let path = without_secrets(request["path"].as_str().unwrap_or(default_path));
-        if is_served && !ENDPOINTS.contains(&path.split(['/', '?']).nth(1).unwrap_or_default()) {
+            let what = format!("detsim cannot determine what the {key} checks.");
+            self.guess(place, topic, &what, "Write the probe as an httpGet on a port of etcd.");
+        } else if is_served
+            && !ENDPOINTS.contains(&path.split(['/', '?']).nth(1).unwrap_or_default())
+        {
             let suitable = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
                 format!("Let the {key} request {suitable}."),
-                request["path"].is_string().then(|| place.replace(&path, suitable)),
+                request["path"].is_string().then(|| place.replace(path, suitable)),
             );
-            self.reject(&place, format!("etcd has no endpoint {path}."), remedy);
-            return None;
+            self.reject(place, format!("etcd has no endpoint {path}."), remedy);
+        } else {
+            return Some(probe);
         }
-        Some(Probe {
-            is_command,
-            is_on_metrics_port: serves("listen-metrics-urls"),
-            ..http_probe(probe, key, place, path)
-        })
+        None
     }
+}
+
+/// Whether the member's settings name every port on which its pod listens. A sidecar, an unread
+/// configuration file or an image's script may open further ports.
+fn knows_all_ports(pod: &Pod<'_>, member: &Member) -> bool {
+    items(&pod.spec()["containers"]).len() == 1
+        && (member.file_path().is_none() || member.file.is_some())
+        && !pod.to_container().has_scripts
 }
 
 /// The scheme and the port of an `httpGet` request, as a URL without a host. The request may name a
@@ -131,20 +118,26 @@ fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
     Remedy::new(format!("Let the probes use a plain HTTP port of {flag}."), edit)
 }
 
-/// Builds an HTTP probe of the client port, with the timing of the manifest or Kubernetes'
-/// defaults.
-fn http_probe(probe: &Value, key: &str, place: Place, path: String) -> Probe {
+/// Reads the probe under `key` as an HTTP request, with the timing of the manifest or Kubernetes'
+/// defaults. It does not check that etcd would answer the request.
+fn read_probe(pod: &Pod<'_>, key: &str, is_on_metrics_port: bool) -> Probe {
+    let probe = &pod.container[key];
+    let command = Vec::from_iter(strings(&probe["exec"]["command"])).join(" ");
+    // `etcdctl endpoint health` and the script of Bitnami's image both count as `/health`.
+    let is_command =
+        command.contains("endpoint health") || command.ends_with("etcd/healthcheck.sh");
+    let default_path = if is_command { "health" } else { "" };
     // Kubernetes replaces 0 with the default.
     let number = |key: &str, default| {
         probe[key].as_u64().filter(|value| *value > 0).unwrap_or(default).min(NUMBER_MAX)
     };
     Probe {
-        place,
-        is_command: false,
-        path,
+        place: pod.owner.at(key),
+        is_command,
+        path: without_secrets(probe["httpGet"]["path"].as_str().unwrap_or(default_path)),
         has_threshold: probe.get("failureThreshold").is_some(),
         is_startup: key == "startupProbe",
-        is_on_metrics_port: false,
+        is_on_metrics_port,
         delay: Duration::from_secs(number("initialDelaySeconds", 0)),
         period: Duration::from_secs(number("periodSeconds", 10)),
         timeout: Duration::from_secs(number("timeoutSeconds", 1)),

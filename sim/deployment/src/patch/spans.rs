@@ -174,7 +174,7 @@ impl<'a> Span<'a> {
         self.splice(self.whole.start..self.whole.start, item + &separator)
     }
 
-    /// The splice that removes the setting, and its whole line if nothing else is on it.
+    /// The splice that removes the setting, and its whole line if nothing else needs it.
     pub fn remove(&self) -> Splice {
         let rest = self.text[self.whole.end..].split_inclusive('\n').next().unwrap_or_default();
         let line_begin = self.whole.start - self.lead().len();
@@ -185,8 +185,12 @@ impl<'a> Span<'a> {
             "" if begins_line && self.continuation() == " \\" => {
                 self.text[..line_begin].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
             }
-            "" | "\\" | "," if begins_line => line_begin..line_end,
-            // The setting shares its line, so only the separator after it is removed with it.
+            "" | "," if begins_line => line_begin..line_end,
+            // The assignments on the continued lines still need an `export` or an `Environment=`.
+            "\\" if begins_line && !matches!(self.lead().trim(), "export" | "Environment=") => {
+                line_begin..line_end
+            }
+            // The line must stay, so only the separator after the setting is removed with it.
             _ => self.whole.start..line_end - rest.trim_start_matches([',', ' ']).len(),
         };
         self.splice(removed, String::new())
@@ -204,5 +208,16 @@ mod tests {
         let place = Place { line: 1, ..Place::default() };
         let span = Span::find(text, &Setting::flag_at(place, "cert-file", "server.crt")).unwrap();
         assert_eq!(&text[span.whole], "--cert-file=server.crt");
+    }
+
+    #[test]
+    fn removing_the_first_of_several_assignments_keeps_their_keyword() {
+        let setting = Setting::variable(Place { line: 1, ..Place::default() }, "ETCD_A", "1");
+        for keyword in ["Environment=", "export "] {
+            let mut text = format!("{keyword}ETCD_A=1 \\\n  ETCD_B=2\n");
+            let Splice { range, new, .. } = Span::find(&text, &setting).unwrap().remove();
+            text.replace_range(range, &new);
+            assert_eq!(text, format!("{keyword}\\\n  ETCD_B=2\n"));
+        }
     }
 }

@@ -482,3 +482,19 @@ spec:
         assert_eq!(printed.contains("from-map"), is_read, "{printed}");
     }
 }
+
+#[test]
+fn an_empty_condition_discards_the_earlier_ones() {
+    for (later, expected) in
+        [("", "true"), ("AssertPathExists=\n", "true"), ("ConditionPathIsDirectory=\n", "false")]
+    {
+        let unit = format!(
+            "[Unit]\nConditionPathExists=/data/member\n{later}\
+             [Service]\nExecStart=/bin/etcd --data-dir=/data\n"
+        );
+        let found = with_files(1, &[("e.service", &unit)], |request| {
+            Deployment::read(request).unwrap().understood[0].is_guarded().to_string()
+        });
+        assert_eq!(found, expected, "{later}");
+    }
+}

@@ -129,8 +129,12 @@ impl Reader<'_> {
                 member.required.extend(tested_path(&command));
             }
         }
-        let conditions = all.into_iter().filter(|directive| is_condition(&directive.key));
-        member.required.extend(conditions.map(|directive| directive.value));
+        // An empty assertion discards all earlier assertions, and likewise for conditions.
+        for kind in ["Assert", "Condition"] {
+            let same = all.iter().rev().filter(|directive| directive.key.starts_with(kind));
+            let paths = same.map(|directive| directive.value.clone());
+            member.required.extend(paths.take_while(|path| !path.is_empty()));
+        }
         Ok(Member { place: unit.at(0), ..member })
     }
 

@@ -221,8 +221,7 @@ impl Reader<'_> {
         } else if let Some(path) = locate(self.files, member, &named) {
             self.files.read(&path)?
         } else {
-            let flag = member.given.iter().find(|setting| setting.flag() == CONFIG_FILE);
-            return flag.map_or(&member.place, |setting| &setting.place).refuse(not_found(&named));
+            return member.place_of(CONFIG_FILE).refuse(not_found(&named));
         };
         member.file = Some((text.clone(), map_of(&text)?));
         Ok(())

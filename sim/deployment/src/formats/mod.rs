@@ -152,7 +152,7 @@ impl Reader<'_> {
         }
         if lines.iter().all(|line| line.starts_with("--")) {
             let arguments = lines.iter().flat_map(|line| shell::words(line, &[]));
-            let words = Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments));
+            let words = images::with_program(arguments.collect());
             return Ok(vec![self.member(text, 0, &words, Vec::new())?]);
         }
         // A Compose file is also recognized by its text, so that a syntax error is reported as one.

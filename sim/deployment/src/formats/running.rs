@@ -177,8 +177,7 @@ impl Reader<'_> {
             peers.remove(&plain(&fields["removed-remote-peer-id"]));
         }
         let own_id = entries.iter().find_map(|entry| entry.fields["local-member-id"].as_str());
-        let own_url = own_id.and_then(|id| peers.remove(id));
-        match own_url {
+        match own_id.and_then(|id| peers.remove(id)) {
             Some(url) if !member.peer_urls().contains(&url) => {
                 member.infer("initial-advertise-peer-urls", &url, Origin::Derived)
             }

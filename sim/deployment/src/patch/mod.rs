@@ -208,11 +208,10 @@ impl Deployment {
                 .strip_prefix(directory)
                 .expect("the directory holds all changed files")
                 .display();
-            let [before, after] = ["a", "b"].map(|side| format!("{side}/{name}\t"));
             TextDiff::from_lines(old.as_str(), new.as_str())
                 .unified_diff()
                 .context_radius(0)
-                .header(&before, &after)
+                .header(&format!("a/{name}\t"), &format!("b/{name}\t"))
                 .to_string()
         });
         Some((directory.to_owned(), diffs.collect()))

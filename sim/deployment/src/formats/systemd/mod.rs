@@ -106,7 +106,7 @@ impl Reader<'_> {
         let start = exec_start(unit, &all)?;
         let words = self.command(start, &variables)?;
         let mut member = self.member(&start.text, start.line, &words, variables.clone())?;
-        let tool_variables = std::mem::take(&mut member.launcher.tool_variables);
+        let tool_variables = member.launcher.tool_variables;
         member.launcher = Launcher { environment_files, tool_variables, ..launcher(&all, start) };
         // A container engine or a script may fork, so `Type=forking` is only wrong if the unit runs
         // etcd itself. If a script starts etcd, the place of the member is in that script.

@@ -52,7 +52,7 @@ const OTHERS: [&str; 5] = [
 /// Whether this module reads a directive.
 pub fn is_read(key: &str) -> bool {
     PROTECTING.iter().any(|(name, ..)| *name == key)
-        || WRITABLE.iter().any(|(name, ..)| *name == key)
+        || WRITABLE.iter().any(|(name, _)| *name == key)
         || READ_ONLY.contains(&key)
         || OTHERS.contains(&key)
 }

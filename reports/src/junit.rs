@@ -16,10 +16,13 @@ const DECLARATION: &str = "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n";
 /// The ending of the opening tag of a test case that passed. Such an element is empty.
 const SELF_CLOSING: &str = "/>";
 
-/// The elements that mark a test case that did not pass.
-const FAILURE: &str = "failure";
-const ERROR: &str = "error";
-const SKIPPED: &str = "skipped";
+/// The child element that marks a test case that did not pass.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Element {
+    Failure,
+    Error,
+    Skipped,
+}
 
 /// Renders all runs as one XML document. The `time` attributes hold CPU time.
 pub fn xml(runs: &[RunSummary]) -> String {
@@ -117,8 +120,9 @@ pub fn suite(name: &str, cases: &[Case], tally: &Tally) -> String {
 
 /// The attributes that count the test cases of a suite, or of all suites.
 fn counts(runs: &[&RunSummary]) -> String {
-    let count = |name| runs.iter().filter(|run| element(run.verdict) == Some(name)).count();
-    let [failures, errors, skipped] = [FAILURE, ERROR, SKIPPED].map(count);
+    let count = |wanted| runs.iter().filter(|run| element(run.verdict) == Some(wanted)).count();
+    let [failures, errors, skipped] =
+        [Element::Failure, Element::Error, Element::Skipped].map(count);
     let time = seconds(runs.iter().map(|run| run.cpu_ns).sum(), 3);
     format!(
         "tests=\"{}\" failures=\"{failures}\" errors=\"{errors}\" skipped=\"{skipped}\" \
@@ -128,16 +132,16 @@ fn counts(runs: &[&RunSummary]) -> String {
 }
 
 /// The JUnit element for a verdict; `None` for a pass.
-const fn element(verdict: Verdict) -> Option<&'static str> {
+const fn element(verdict: Verdict) -> Option<Element> {
     match verdict {
         Verdict::Passed | Verdict::Accepted => None,
-        Verdict::Skipped => Some(SKIPPED),
+        Verdict::Skipped => Some(Element::Skipped),
         Verdict::Undecided
         | Verdict::Unmet
         | Verdict::Liveness
         | Verdict::Crash
-        | Verdict::Safety => Some(FAILURE),
-        Verdict::Harness => Some(ERROR),
+        | Verdict::Safety => Some(Element::Failure),
+        Verdict::Harness => Some(Element::Error),
     }
 }
 
@@ -148,15 +152,19 @@ fn skipped_ending(why: &str) -> String {
 
 /// Renders one run as a test case.
 fn case(run: &RunSummary) -> String {
-    let ending = match element(run.verdict) {
-        None => SELF_CLOSING.to_owned(),
-        Some(SKIPPED) => skipped_ending(&run.explanation),
-        Some(element) => format!(
-            ">\n      <{element} type=\"{}\" message=\"{}\">{}</{element}>\n    </testcase>",
+    let failed_ending = |tag: &str| {
+        format!(
+            ">\n      <{tag} type=\"{}\" message=\"{}\">{}</{tag}>\n    </testcase>",
             attribute(run.failure()),
             attribute(&run.explanation),
             content(&details(run))
-        ),
+        )
+    };
+    let ending = match element(run.verdict) {
+        None => SELF_CLOSING.to_owned(),
+        Some(Element::Skipped) => skipped_ending(&run.explanation),
+        Some(Element::Failure) => failed_ending("failure"),
+        Some(Element::Error) => failed_ending("error"),
     };
     format!(
         "    <testcase classname=\"{}\" name=\"seed {}\" time=\"{}\"{ending}\n",

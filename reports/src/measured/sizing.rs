@@ -24,7 +24,6 @@ const ELECTIONS: &str = "spurious_elections";
 const OBSERVED: &str = "observed_s";
 const MESSAGE_COST: &str = "peer messages per request";
 const SYNC_COST: &str = "disk syncs per write, all members";
-const COSTS: [&str; 2] = [MESSAGE_COST, SYNC_COST];
 
 /// Explains the words that a table shows in place of a number.
 const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and \
@@ -242,20 +241,22 @@ impl Report {
     /// A table of the outages and the costs per request of one setting.
     fn table(&self, subject: &Subject) -> Table {
         let mut table = Table::new([""]).numbers(["runs", "median", "95% interval", "max"]);
-        for name in self.faults.iter().flat_map(Fault::figure_names).chain(COSTS.map(str::to_owned))
-        {
-            let is_cost = COSTS.contains(&name.as_str());
-            let show =
-                |value| if is_cost { rounded(value).to_string() } else { show_outage(value) };
-            let samples = subject.samples(&name);
-            let Some(estimate) = Estimate::of(&samples) else { continue };
+        let mut add_row = |name: &str, show: &dyn Fn(f64) -> String| {
+            let samples = subject.samples(name);
+            let Some(estimate) = Estimate::of(&samples) else { return };
             let max = largest(&samples);
             let range = if estimate.is_confident {
-                interval(&estimate, &show)
+                interval(&estimate, show)
             } else {
                 "needs 6 runs".to_owned()
             };
-            table.row(cells![&name, samples.len() as u64, show(estimate.median), range, show(max)]);
+            table.row(cells![name, samples.len() as u64, show(estimate.median), range, show(max)]);
+        };
+        for name in self.faults.iter().flat_map(Fault::figure_names) {
+            add_row(&name, &show_outage);
+        }
+        for name in [MESSAGE_COST, SYNC_COST] {
+            add_row(name, &|value| rounded(value).to_string());
         }
         table.note(describe_elections(subject));
         table.note(LEGEND);

@@ -26,9 +26,11 @@ pub struct Cluster {
 pub struct MemberSettings {
     /// The member's name.
     pub name: String,
-    /// Where its configuration comes from, as in `read from etcd.service`. The first word is `read`
-    /// or `derived`, as in [`KnownSetting::origin`].
+    /// Where its configuration comes from, as in `read from etcd.service`.
     pub source: String,
+    /// The [`KnownSetting::origin`] that `source` names: `read` or `derived`.
+    #[serde(skip)]
+    pub origin: &'static str,
     /// The settings that etcd gets.
     pub settings: Vec<KnownSetting>,
 }
@@ -52,13 +54,9 @@ impl MemberSettings {
         let part = |(flag, heading): &(&str, &str)| {
             let KnownSetting { value, origin, .. } =
                 self.settings.iter().find(|setting| setting.flag == *flag)?;
-            // The line already names the origin of the member's configuration, as the first word of
-            // `source`. Only a setting with a different origin is marked.
-            let mark = if self.source.starts_with(origin) {
-                String::new()
-            } else {
-                format!(" ({origin})")
-            };
+            // The line already names the origin of the member's configuration, so only a setting
+            // with a different origin is marked.
+            let mark = if *origin == self.origin { String::new() } else { format!(" ({origin})") };
             Some(format!("{heading} {value}{mark}"))
         };
         format!(

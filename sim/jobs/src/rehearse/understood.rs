@@ -49,13 +49,11 @@ fn settings(member: &Member) -> MemberSettings {
         };
         Some(KnownSetting { value: member.get(&flag)?, flag, origin, place })
     };
+    let origin = if member.is_derived { "derived" } else { "read" };
     MemberSettings {
         name: member.name(),
-        source: format!(
-            "{} from {}",
-            if member.is_derived { "derived" } else { "read" },
-            member.place
-        ),
+        source: format!("{origin} from {}", member.place),
+        origin,
         settings: flags.into_iter().filter_map(setting).collect(),
     }
 }

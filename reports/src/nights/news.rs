@@ -3,7 +3,8 @@
 
 use detsim_record::words::{and, counted, seconds};
 use detsim_results::nights::{
-    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, failure_histories, test_title,
+    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, failure_histories, failure_name,
+    test_title,
 };
 
 use super::Report;
@@ -23,9 +24,10 @@ pub(super) struct Remedy {
 /// The title of a failure: its signature and the scenario in which it occurred.
 pub(super) fn title(history: &FailureHistory<'_>) -> String {
     let test = &history.failure.test;
-    // The name ends with the test, unless the scenario was generated. The title replaces that
-    // ending with the test's readable name.
-    let signature = history.name.strip_suffix(&format!(" in {test}")).unwrap_or(history.name);
+    // The name ends with the test, escaped for the file of muted failures, unless the scenario was
+    // generated. The title replaces that ending with the test's readable name.
+    let ending = failure_name("", test);
+    let signature = history.name.strip_suffix(&ending).map_or(history.name, str::trim_end);
     format!("{signature} in {}", test_title(test))
 }
 

@@ -202,3 +202,14 @@ fn every_report_begins_with_the_failure_and_what_to_do_and_then_shows_trends() {
         assert!(positions[0].is_some() && positions.is_sorted(), "{positions:?} in {text}");
     }
 }
+
+#[test]
+fn a_title_names_its_test_once_even_if_the_name_of_the_failure_escapes_it() {
+    for test in ["plain.scenario", "my  #1.scenario"] {
+        let mut nights = nights(&[&[]]);
+        let failure = Failure::new(test, Verdict::Safety, String::new(), String::new());
+        nights[0].failures.insert(failure_name("bug", test), failure);
+        let text = report(&nights).text(Format::Plain);
+        assert!(text.contains(&format!("New failure: bug in {test}\n")), "{text}");
+    }
+}

@@ -121,7 +121,7 @@ impl Report<'_> {
             lines: vec![Line { name: String::new(), points: points.collect() }],
             ..Plot::default()
         };
-        let tonight = values.last().copied().flatten().map(show).unwrap_or_default();
+        let tonight = values.last().copied().flatten().map_or("not measured".to_owned(), show);
         let unanswered = values.iter().flatten().filter(|value| value.is_infinite()).count();
         html! { div {
             p.rest { (name) ": " b { (tonight) } " tonight" }

@@ -213,3 +213,15 @@ fn a_title_names_its_test_once_even_if_the_name_of_the_failure_escapes_it() {
         assert!(text.contains(&format!("New failure: bug in {test}\n")), "{text}");
     }
 }
+
+#[test]
+fn a_trend_says_so_if_its_figure_was_not_measured_tonight() {
+    let mut nights = nights(&[&[], &[]]);
+    for (night, key) in nights.iter_mut().zip(["get.p99_ns", "write.p99_ns"]) {
+        let runs = vec![Figures::from([(key.to_owned(), Some(1e6))])];
+        night.measured.insert("load".to_owned(), Measured { runs, ..Measured::default() });
+    }
+    let html_report = report(&nights).html("runs.html");
+    assert!(html_report.contains("get p99: <b>not measured</b> tonight"));
+    assert!(html_report.contains("write p99: <b>1ms</b> tonight"));
+}

@@ -99,7 +99,8 @@ pub(super) fn bottleneck(subject: &Subject) -> Option<String> {
         return saturated;
     };
     // Check the network first: a disk at its IOPS limit may still add little to a long round trip.
-    // The waiting belongs to the disk or the CPU, so the network must outweigh either one with it.
+    // Writes queue at the disk or at the CPU, so the time spent waiting is added to the larger of
+    // those two shares.
     if network >= disk.max(computing) + waiting {
         return Some(format!(
             "The bottleneck is the network: round trips take {network}% of the median write. \

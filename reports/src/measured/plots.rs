@@ -31,7 +31,8 @@ struct Sample {
 type Curve = (String, Vec<Sample>);
 
 /// Draws curves over a logarithmic latency axis. Requests that were never answered are drawn at the
-/// top. Returns empty markup if no request was answered.
+/// top. `plot` supplies the label, the x axis and the events; this function replaces its lines and
+/// its y axis. Returns empty markup if no curve has a finite latency above zero.
 fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let latencies = curves.iter().flat_map(|(_, points)| points).map(|point| point.latency);
     // A logarithmic axis has no place for zero, which is drawn at the bottom.
@@ -131,7 +132,7 @@ pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup
 }
 
 /// The steps of a subject's ramp, each with the medians over the seeds. A constant load counts as a
-/// single step.
+/// single step. The steps are plotted by their rate, so their time `at` is left at 0.
 fn steps(subject: &Subject) -> Vec<Interval> {
     let count = subject.runs.iter().map(|run| run.ramp.len()).min().unwrap_or(0);
     if count == 0 {

@@ -146,7 +146,8 @@ impl Load {
         Estimate::of(&self.samples(server, metric)).expect("there is a round")
     }
 
-    /// Formats a median with the larger half of its interval, as in `230.0 ±17%`.
+    /// Formats a median with its uncertainty, as in `230.0 ±17%`. The interval need not be
+    /// symmetric, so the percentage is the distance from the median to the farther end.
     fn figure(&self, server: usize, metric: &Metric) -> String {
         let Estimate { median, interval: (low, high), .. } = self.estimate(server, metric);
         let digits = metric.digits;

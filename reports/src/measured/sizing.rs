@@ -103,6 +103,7 @@ pub fn fault_free_figures(
         (MESSAGE_COST, cost(run, |sample| sample.sent, Call::is_linearizable)),
         (SYNC_COST, cost(run, |sample| sample.syncs, Call::is_write)),
     ];
+    // A cost that is not known is left out, because a figure of `None` stands for infinity.
     figures
         .into_iter()
         .filter(|(_, value)| value.is_some())
@@ -172,9 +173,9 @@ fn describe_elections(subject: &Subject) -> String {
 }
 
 impl Report {
-    /// The write outage by which the setting with this index is ranked: that after the first fault,
-    /// and for a zone, in the runs in which it held the leader. It is `None` if there is no fault,
-    /// or if no run measured that outage.
+    /// The write outage after the first fault, by which the setting with this index is ranked. If
+    /// that fault hits a zone, only the runs with the leader in that zone count. Returns `None` if
+    /// there is no fault, or if no run measured that outage.
     fn outage(&self, setting: usize) -> Option<Estimate> {
         let hits_leader = true;
         self.subjects[setting].estimate(&self.faults.first()?.figure_name(hits_leader))

@@ -90,7 +90,8 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
         }
     };
     text += &failure.explanation;
-    // A mute covers every failed statement, so the user must see all of them before adding it.
+    // A mute covers every failed statement, so the user must see all of them before adding it. The
+    // explanation of a performance regression already names every figure that became worse.
     if failure.expectations.len() > 1 && !history.name.starts_with(REGRESSION) {
         let statements = failure.expectations.keys().map(|statement| format!("`{statement}`"));
         text += &format!(" These statements have failed: {}.", and(statements.collect()));
@@ -218,8 +219,8 @@ impl<'a> Report<'a> {
         news
     }
 
-    /// Whether a resolved failure is a regression that ended only because a nightly run that had it
-    /// became the baseline.
+    /// Whether a resolved failure is a performance regression that occurred in the nightly run that
+    /// is now the baseline. Such a regression was accepted, and not fixed.
     fn is_in_baseline(&self, history: &FailureHistory<'_>) -> bool {
         let measured = self.tonight().measured.get(&history.failure.test);
         let baseline = measured.map(|measured| measured.baseline);

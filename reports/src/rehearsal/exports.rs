@@ -17,7 +17,8 @@ impl Report {
         decisions.map(|decision| decision.title.clone()).chain(row.sentences()).collect()
     }
 
-    /// Renders the report as one JSON object. Paths are relative to the report's directory.
+    /// Renders the report as one JSON object. The paths of the runs' files and of the patch are
+    /// relative to the report's directory.
     pub fn json(&self) -> String {
         let outage = |Downtime { lasts, has_ended }| {
             let nanos = lasts.as_nanos() as u64;

@@ -40,7 +40,7 @@ pub struct Report {
     pub unseen: Vec<Unseen>,
     /// The recommended actions, the most urgent first.
     pub decisions: Vec<Decision>,
-    /// The patch with the recommended changes, if they were rehearsed.
+    /// The patch with the recommended changes, if they were rehearsed and may have helped.
     pub patch: Option<Patch>,
     /// Further hints for the operator, in sentences.
     pub notes: Vec<String>,
@@ -130,7 +130,8 @@ impl Decision {
         let result = if self.is_fixed {
             " Rehearsed: that fixes it."
         } else if self.patched.is_empty() {
-            // Only the edits in the patch are rehearsed, so nothing is known about this action.
+            // Either the action was not rehearsed, or its edits did not help and were withdrawn
+            // from the patch. In the second case, `procedure` says so.
             ""
         } else {
             " Rehearsed: that alone does not fix it."
@@ -148,7 +149,8 @@ pub struct Rollout {
     /// Whether `verdict` calls the change safe: the rollout passed, the change makes no other step
     /// fail, and no step is undecided.
     pub is_safe: bool,
-    /// The instructions for the operator, in order. They are empty if the rollout failed.
+    /// The instructions for the operator, in order. They are empty if the rollout failed, or if the
+    /// change makes another step fail.
     pub steps: Vec<String>,
 }
 
@@ -188,7 +190,7 @@ impl Patch {
     /// The instructions for applying the patch and rolling it out.
     fn instructions(&self) -> Vec<String> {
         let mut instructions = match &self.rollout {
-            // A rollout that failed has no steps, and the patch must then not be recommended.
+            // An unsafe rollout has no steps, and the patch must then not be recommended.
             Some(rollout) if rollout.steps.is_empty() => return Vec::new(),
             Some(rollout) => rollout.steps.clone(),
             None => Vec::new(),
@@ -379,7 +381,7 @@ impl Report {
         self.rows.iter().map(|row| row.outcome).max().unwrap_or_default()
     }
 
-    /// The overall result in one or two sentences. The text and the HTML report begin with it.
+    /// The overall result in a few sentences. The text and the HTML report begin with it.
     pub fn answer(&self) -> String {
         let worst = self.worst();
         let loses_data = self.decisions.iter().any(|decision| decision.loses_data);

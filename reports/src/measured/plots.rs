@@ -51,15 +51,15 @@ fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
     let marks = has_unanswered.then_some(NEVER).into_iter().chain(scale.marks());
     let label = |latency| if latency == NEVER { "never".to_owned() } else { measured(latency) };
     let y_labels = marks.map(|latency| (height(latency), label(latency))).collect();
-    let line = |(name, points): &Curve| {
-        let point = |sample: &Sample| Point {
+    let line = |(name, points): Curve| {
+        let point = |sample: Sample| Point {
             x: sample.x,
             y: height(sample.latency),
-            tooltip: sample.tooltip.clone(),
+            tooltip: sample.tooltip,
         };
-        Line { name: name.clone(), points: points.iter().map(point).collect() }
+        Line { name, points: points.into_iter().map(point).collect() }
     };
-    Plot { y_labels, lines: curves.iter().map(line).collect(), ..plot }.svg()
+    Plot { y_labels, lines: curves.into_iter().map(line).collect(), ..plot }.svg()
 }
 
 /// Chooses round tick values from 0 to `most`, with at most ten steps. Returns each label with its

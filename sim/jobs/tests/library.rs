@@ -243,11 +243,14 @@ fn a_load_and_its_outages_are_measured() {
 #[test]
 fn crash_points_are_enumerated() {
     let files = Files::new();
-    let at = enumerate::Operations::Only(3);
     let options = enumerate::Options {
-        at,
+        scenario: "crash/first-start".to_owned(),
+        seed: 1,
         members: vec!["n1".to_owned()],
-        ..enumerate::Options::new("crash/first-start")
+        ending: enumerate::CrashKind::ALL.to_vec(),
+        at: enumerate::Operations::Only(3),
+        budget: None,
+        restart: Duration::from_millis(200),
     };
     let done = enumerate::enumerate(&files.context("out"), &options).unwrap();
     assert_eq!((done.points, done.runs.len(), done.conclusion.exit_code), (3, 3, 0));

@@ -52,19 +52,6 @@ pub struct Options {
 }
 
 impl Options {
-    /// Every crash point of a scenario, with seed 1.
-    pub fn new(scenario: &str) -> Options {
-        Options {
-            scenario: scenario.to_owned(),
-            seed: 1,
-            members: Vec::new(),
-            ending: CrashKind::ALL.to_vec(),
-            at: Operations::Every(NonZeroU32::MIN),
-            budget: None,
-            restart: Duration::from_millis(200),
-        }
-    }
-
     /// Whether the member or application with this name is to be crashed.
     fn selects(&self, name: &str, script: &Script) -> bool {
         let is_named = |name: &str| self.members.iter().any(|member| member == name);

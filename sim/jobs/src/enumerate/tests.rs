@@ -8,8 +8,17 @@ fn scenario(text: &str) -> Loaded {
     Loaded::read("a/b", text, Registry::BUILT_IN).expect("it is legal")
 }
 
+/// Selects every crash point of the scenario, with seed 1.
 fn options() -> Options {
-    Options::new("a/b")
+    Options {
+        scenario: "a/b".to_owned(),
+        seed: 1,
+        members: Vec::new(),
+        ending: CrashKind::ALL.to_vec(),
+        at: Operations::Every(NonZeroU32::MIN),
+        budget: None,
+        restart: Duration::from_millis(200),
+    }
 }
 
 const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\

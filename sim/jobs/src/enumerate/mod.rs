@@ -130,15 +130,12 @@ impl CrashKind {
     /// The crash point that crashes a member at disk operation `count`, counted from 1. The member
     /// starts again after `downtime`.
     fn crash_point(self, count: u32, downtime: Duration) -> CrashPoint {
-        let side = if self == CrashKind::Torn { Side::Within } else { Side::After };
-        let power = self != CrashKind::Kill;
-        let names_only = self == CrashKind::Names;
         CrashPoint {
-            side,
+            side: if self == CrashKind::Torn { Side::Within } else { Side::After },
             occasion: CrashTrigger::Disk,
             count,
-            power,
-            names_only,
+            power: self != CrashKind::Kill,
+            names_only: self == CrashKind::Names,
             back: Some(downtime),
         }
     }
@@ -186,21 +183,9 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let crash_free = run_crash_free(&scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
     let operations = count_operations(&scenario, options, &choice)?;
-    let listed =
-        Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}"))).join(", ");
-    let name = &scenario.name;
-    context.monitor.announce(&format!("{name} with seed {seed}: disk operations of {listed}"));
-
-    let mut points = points(&scenario, &operations, options);
+    let mut points = select_points(context, &scenario, &operations, options)?;
     let scripted = ScriptOperations::of(&crash_free);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
-    if let Operations::Only(at) = options.at
-        && points.is_empty()
-    {
-        return Err(Usage(format!(
-            "--at: there is no disk operation {at} in the selected members; choose a lower number"
-        )));
-    }
 
     let campaign = Campaign::open(context, "enumerate", gate)?;
     let mut done = Enumerated { points: points.len(), ..Enumerated::default() };
@@ -230,12 +215,42 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         verdict
     });
     done.took = began.elapsed();
+
+    let name = &scenario.name;
     let worst = judge_as_one(&campaign.gate, &mut done.runs, name, &choice);
     // An enumeration without points has tested nothing, so it must not pass.
     let nothing = "No crash point was selected.".to_owned();
     done.empty = points.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
     let code = done.empty.as_ref().map_or(worst, |case| case.verdict).exit_code();
     Ok(Enumerated { conclusion: campaign.finish(code), ..done })
+}
+
+/// Announces how many disk `operations` each member has, and returns the selected crash points.
+///
+/// # Errors
+///
+/// If `--at` names an operation that none of these members reaches.
+fn select_points<'a>(
+    context: &Context,
+    scenario: &Loaded,
+    operations: &'a [(String, u64)],
+    options: &Options,
+) -> Result<Vec<Point<'a>>, Usage> {
+    let listed =
+        Vec::from_iter(operations.iter().map(|(name, count)| format!("{name} {count}"))).join(", ");
+    context.monitor.announce(&format!(
+        "{} with seed {}: disk operations of {listed}",
+        scenario.name, options.seed
+    ));
+    let points = points(scenario, operations, options);
+    if let Operations::Only(at) = options.at
+        && points.is_empty()
+    {
+        return Err(Usage(format!(
+            "--at: there is no disk operation {at} in the selected members; choose a lower number"
+        )));
+    }
+    Ok(points)
 }
 
 /// Applies the user's demands, and returns the worst verdict. The demand to test something applies

@@ -242,15 +242,14 @@ fn select_points<'a>(
         "{} with seed {}: disk operations of {listed}",
         scenario.name, options.seed
     ));
-    let points = points(scenario, operations, options);
     if let Operations::Only(at) = options.at
-        && points.is_empty()
+        && !operations.iter().any(|(_, count)| (1..=*count).contains(&u64::from(at)))
     {
         return Err(Usage(format!(
             "--at: there is no disk operation {at} in the selected members; choose a lower number"
         )));
     }
-    Ok(points)
+    Ok(points(scenario, operations, options))
 }
 
 /// Applies the user's demands, and returns the worst verdict. The demand to test something applies

@@ -116,6 +116,19 @@ fn a_crash_point_of_the_scenario_is_not_taken_for_the_added_one() {
 }
 
 #[test]
+fn an_operation_is_refused_only_if_no_member_reaches_it() {
+    let counted = [("n1".to_owned(), 40)];
+    let count_points = |at| {
+        // This kind of crash does not apply to a server, so it never selects a point.
+        let names = Options { ending: vec![CrashKind::Names], at, ..options() };
+        let points = select_points(&Context::default(), &scenario(SCRIPT), &counted, &names);
+        points.ok().map(|points| points.len())
+    };
+    assert_eq!(count_points(Operations::Only(40)), Some(0));
+    assert_eq!(count_points(Operations::Only(41)), None);
+}
+
+#[test]
 fn an_unknown_member_is_reported_with_a_suggestion() {
     let options = Options { members: vec!["n11".to_owned()], ..options() };
     let Usage(text) = count_operations(&scenario(SCRIPT), &options, &Choice::default())

@@ -51,17 +51,11 @@ pub fn retry(
         let Some(last) = scripts.last() else { continue };
 
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
-        let other_seeds = if last.own_seed().is_some() {
-            0
-        } else if is_deterministic {
-            SEEDS
-        } else {
-            REAL_TIME_SEEDS
-        };
         let original_runs = scripts
             .iter()
             .map(|script| (script, script.planned_seed().unwrap_or(known.failure.seed)));
-        let other_runs = (1..=other_seeds).map(|nth| (last, night.number * SEED_STRIDE + nth));
+        let other_runs = (1..=other_seeds(last, is_deterministic))
+            .map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));
         let (failed, was_tested) = run_until_recurrence(context, suite, &runs, &known);
         let mut has_recurred = false;
@@ -75,23 +69,45 @@ pub fn retry(
                 }
             }
         }
-
-        // Passing retries refute a failure only if they would very likely have shown it. A script
-        // that names its own seed repeats exactly, unless it runs in real time. For other scripts,
-        // the failure rate decides. Shrinking has measured that rate for a saved plan, and earlier
-        // nightly runs have measured it for a user's file.
-        let has_saved_plan = last.name == sweep::NAME || scripts.len() > 1;
-        let would_have_recurred = if scripts[0].own_seed().is_some() {
-            is_deterministic
-        } else if has_saved_plan {
-            known.failure.failing_seeds >= RELIABLE
-        } else {
-            !last.is_drawn()
-                && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= other_seeds)
-        };
-        if was_tested && would_have_recurred && !has_recurred && !interrupt::is_requested() {
+        let is_conclusive = was_tested
+            && !interrupt::is_requested()
+            && would_recur(&known, earlier, &scripts, is_deterministic);
+        if is_conclusive && !has_recurred {
             night.refuted.insert(known.name.to_owned());
         }
+    }
+}
+
+/// With how many seeds a script is retried in addition to the one that has failed.
+fn other_seeds(script: &Loaded, is_deterministic: bool) -> u64 {
+    if script.own_seed().is_some() {
+        0
+    } else if is_deterministic {
+        SEEDS
+    } else {
+        REAL_TIME_SEEDS
+    }
+}
+
+/// Whether retrying these [`scripts()`] would very likely show the failure if its bug remained.
+/// Only then do passing retries refute the failure.
+fn would_recur(
+    known: &FailureHistory<'_>,
+    earlier: &[Night],
+    scripts: &[Loaded],
+    is_deterministic: bool,
+) -> bool {
+    match scripts {
+        // A script that names its own seed repeats exactly, unless it runs in real time.
+        [first, ..] if first.own_seed().is_some() => is_deterministic,
+        // There is no saved plan, so the failure rate of earlier nightly runs decides. That rate
+        // says nothing about a script that only one seed of the scenario has generated.
+        [only] if only.name != sweep::NAME => {
+            let seeds = other_seeds(only, is_deterministic);
+            !only.is_drawn() && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= seeds)
+        }
+        // The last script is the saved plan, whose failure rate was measured by shrinking.
+        _ => known.failure.failing_seeds >= RELIABLE,
     }
 }
 

@@ -364,18 +364,10 @@ impl FinalPhase<'_> {
         night.remarks.extend(tally::other_servers(&night, &nights));
         night.muted = mutes.reasons();
         performance::judge(&nights, &mut night, &recorder);
-        // If the user has built the server, only the bundle has it, so the command replays that.
-        for failure in night.failures.values_mut() {
-            let environment = recorder.head.environment_of_test(&failure.test);
-            if environment.is_some_and(Environment::has_custom_build)
-                && let Some(bundle) = &failure.bundle
-            {
-                let bundle = recorder.directory.shown_file(bundle);
-                failure.command = self.context.command(&["replay", &bundle], &[]);
-            }
-        }
+        self.replay_from_bundles(&mut night, &recorder);
         night.remarks.extend(self.archive.as_ref().and_then(|archive| archive.repair.clone()));
         nights.push(night);
+
         // The verdict is taken before the gap of an interruption is added, so that it shows only
         // what the runs have found.
         let exit_code = nights::verdict(&nights).exit_code();
@@ -389,6 +381,7 @@ impl FinalPhase<'_> {
             let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
             recorder.directory.defer_error(archive.keep(&nights[nights.len() - 1], runs, oldest));
         }
+
         let done = Nights {
             // A shard has seen too few runs to know which muted failures are obsolete.
             warnings: if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) },
@@ -405,6 +398,20 @@ impl FinalPhase<'_> {
         recorder.directory.put_or_defer("night.md", report.text(Format::Markdown));
         recorder.directory.put_or_defer("index.html", report.html(RUNS));
         Nights { conclusion: self.campaign.finish(exit_code), ..done }
+    }
+
+    /// Makes a failure's command replay its bundle if the user has built the server, because only
+    /// the bundle has that server.
+    fn replay_from_bundles(&self, night: &mut Night, recorder: &SweepRecorder) {
+        for failure in night.failures.values_mut() {
+            let environment = recorder.head.environment_of_test(&failure.test);
+            if environment.is_some_and(Environment::has_custom_build)
+                && let Some(bundle) = &failure.bundle
+            {
+                let bundle = recorder.directory.shown_file(bundle);
+                failure.command = self.context.command(&["replay", &bundle], &[]);
+            }
+        }
     }
 
     /// The problems with the file of muted failures.

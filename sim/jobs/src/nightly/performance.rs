@@ -30,12 +30,6 @@ const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
 /// A message quotes at most this many removed parts of a script, and as many added ones.
 const QUOTED_PARTS_MAX: usize = 3;
 
-/// The figures of one test in one nightly run.
-struct Sample<'a> {
-    night: &'a Night,
-    measured: &'a Measured,
-}
-
 /// Measures each scenario that asks for it, and adds the figures and any failed runs to `night`.
 pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night: &mut Night) {
     for scenario in &suite.scenarios {
@@ -118,13 +112,11 @@ fn binaries(choice: &Choice) -> String {
 pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
     for (number, (test, mut now)) in (1..).zip(night.measured.clone()) {
         let name = failure_name(REGRESSION, &test);
-        let samples = since_baseline(earlier, night, &test);
-        let changes = match samples.first() {
+        let nights = since_baseline(earlier, night, &test);
+        let changes = match nights.first().map(|baseline| &baseline.measured[&test]) {
             // The speed of real processes varies from day to day, so their figures are compared
             // only if the binary or the script has changed.
-            Some(Sample { measured: then, .. })
-                if now.simulation.is_some() || !differences(then, &now).is_empty() =>
-            {
+            Some(then) if now.simulation.is_some() || !differences(then, &now).is_empty() => {
                 compare(&subject(then), &subject(&now))
             }
             _ => Vec::new(),
@@ -135,16 +127,15 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
         let has_improved = worse.is_empty() && changes.iter().any(is_gain);
-        if !has_improved && let Some(baseline) = samples.first() {
-            now.baseline = baseline.night.number;
+        if !has_improved && let Some(baseline) = nights.first() {
+            now.baseline = baseline.number;
         }
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
-            let mut failure =
-                regression(&test, &samples, &Sample { night, measured: &now }, &worse);
+            let mut failure = regression(&test, &nights, night, &worse);
             let file = format!("baseline-{number}.json");
-            recorder.directory.put_or_defer(&file, baseline_json(samples[0].measured, &now));
+            recorder.directory.put_or_defer(&file, baseline_json(&nights[0].measured[&test], &now));
             let path = recorder.directory.shown_file(&file);
             failure.command += &format!(" {}", command::line(["--baseline", &path]));
             night.failures.insert(name, failure);
@@ -166,48 +157,39 @@ fn baseline_json(then: &Measured, now: &Measured) -> String {
     Report { subjects: vec![baseline], ..Report::default() }.json()
 }
 
-/// The earlier measurements of a test, beginning with its baseline. The list is empty if the test
-/// has no baseline.
-fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<Sample<'a>> {
-    let mut all = Vec::from_iter(
-        earlier
-            .iter()
-            .filter_map(|night| Some(Sample { night, measured: night.measured.get(test)? })),
-    );
+/// The earlier nightly runs that have measured a test, beginning with its baseline. The list is
+/// empty if the test has no baseline.
+fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<&'a Night> {
+    let mut all = Vec::from_iter(earlier.iter().filter(|other| other.measured.contains_key(test)));
     // Another simulation version gives other figures for the same server.
     let simulation = night.measured[test].simulation;
-    let Some(last) = all.last().filter(|last| last.measured.simulation == simulation) else {
+    let Some(last) = all.last().filter(|last| last.measured[test].simulation == simulation) else {
         return Vec::new();
     };
     // A user who mutes a regression accepts the figures of the report that showed it, so those
     // become the baseline.
     let name = failure_name(REGRESSION, test);
-    let mut baseline = last.measured.baseline;
-    if last.night.failures.contains_key(&name) {
+    let mut baseline = last.measured[test].baseline;
+    if last.failures.contains_key(&name) {
         let nights = [earlier, std::slice::from_ref(night)].concat();
         baseline =
             baseline.max(muted_night(&nights, &name).map_or(0, |index| nights[index].number));
     }
-    all.retain(|sample| sample.night.number >= baseline);
+    all.retain(|other| other.number >= baseline);
     all
 }
 
-/// Creates the failure for the figures that are `worse` than their baseline. `samples` has the
-/// earlier measurements, of which the first is the baseline.
-fn regression(
-    test: &str,
-    samples: &[Sample<'_>],
-    tonight: &Sample<'_>,
-    worse: &[&Change],
-) -> Failure {
+/// Creates the failure for the figures that are `worse` than their baseline. `nights` are the
+/// earlier nightly runs that have measured the test, of which the first is the baseline.
+fn regression(test: &str, nights: &[&Night], tonight: &Night, worse: &[&Change]) -> Failure {
     let name = failure_name(REGRESSION, test);
-    let baseline = samples[0].night.number;
+    let baseline = nights[0].number;
     // The regression began with the measurement after the last one that did not show it. The
     // baseline counts as good, even if it showed a regression that the user has since accepted.
     let last_good =
-        samples.iter().rposition(|sample| !sample.night.failures.contains_key(&name)).unwrap_or(0);
-    let first_bad = samples.get(last_good + 1).unwrap_or(tonight);
-    let mut causes = differences(samples[last_good].measured, first_bad.measured);
+        nights.iter().rposition(|night| !night.failures.contains_key(&name)).unwrap_or(0);
+    let first_bad = nights.get(last_good + 1).copied().unwrap_or(tonight);
+    let mut causes = differences(&nights[last_good].measured[test], &first_bad.measured[test]);
     if causes.is_empty() {
         causes.push("something changed that detsim does not record, such as an application".into());
     }
@@ -215,11 +197,11 @@ fn regression(
         "Performance is worse than in nightly run {baseline}: {}. It first became worse in \
          nightly run {}, when {}.",
         and(worse.iter().map(|change| describe_change(change)).collect()),
-        first_bad.night.number,
+        first_bad.number,
         causes.join("; ")
     );
     let mut failure =
-        Failure::new(test, Verdict::Unmet, explanation, tonight.measured.command.clone());
+        Failure::new(test, Verdict::Unmet, explanation, tonight.measured[test].command.clone());
     for Change { figure, estimates, .. } in worse {
         // A greater badness is worse, so a rate counts negatively. Two decimals are kept.
         let sign = if figure.unit == Unit::Rate { -1.0 } else { 1.0 };

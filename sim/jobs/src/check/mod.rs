@@ -238,7 +238,6 @@ fn check_part(
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
     let mut record = RunRecord {
         world: format.to_owned(),
-        // `diagnosis::rank` raises the verdict if there are findings.
         verdict: if is_undecided { Verdict::Undecided } else { Verdict::Passed },
         reason: if is_undecided { undecided_reason } else { String::new() },
         simulated_ns: history.ended.0,
@@ -248,14 +247,19 @@ fn check_part(
         internals: internals.map_or_else(Internals::default, |internals| *internals),
         ..RunRecord::of(&name, 0)
     };
+    add_checks(&mut record, checks);
+    (record, note)
+}
+
+/// Adds the checkers' reports to a record, and raises its verdict if they have findings.
+fn add_checks(record: &mut RunRecord, checks: Vec<CheckReport>) {
     for report in &checks {
         record.findings.extend_from_slice(&report.findings);
         record.checked.extend(report.checked.iter().map(|line| report.named(line)));
         record.not_checked.extend(report.not_checked.iter().map(|line| report.named(line)));
     }
     record.checks = checks;
-    diagnosis::rank(&mut record);
-    (record, note)
+    diagnosis::rank(record);
 }
 
 /// Checks another database's history for linearizability.

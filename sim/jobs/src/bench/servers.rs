@@ -67,9 +67,10 @@ impl Part {
 /// How to measure the context's servers.
 #[derive(Clone, Debug)]
 pub struct ServerOptions {
-    /// The name of a set of loads, and the settings `keys=`, `connections=`, `rate=` and any number
-    /// of `clients=`. The set `small` reads, writes and watches values of 256 bytes, and is the
-    /// default. `kubernetes` does what an API server does, with objects of 2 to 8 KB.
+    /// The name of a set of loads, and its settings. The set `small` reads, writes and watches
+    /// values of 256 bytes, and is the default. `kubernetes` does what an API server does, with
+    /// objects of 2 to 8 KB. `keys=` applies to both sets. `connections=`, `rate=` and any number
+    /// of `clients=` apply only to `small`.
     pub load: Vec<String>,
     /// The sizes of the clusters.
     pub members: Vec<u8>,
@@ -297,7 +298,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     let mut servers: Vec<Server> = Vec::new();
     for (number, given) in (1..).zip(&context.server) {
         let mut server = Server::identify(&named("--server", given)?).about("--server")?;
-        // Reports name a server by its version, so two builds of one version get their positions.
+        // Reports name a server by its version, so a repeated version gets its position added.
         if servers.iter().any(|known| known.version == server.version) {
             server.version += &format!(" ({number})");
         }

@@ -219,6 +219,7 @@ fn check_part(
         Evidence::Values(history) => {
             let mut report = check_linearizability(&history);
             if !report.findings.is_empty() {
+                // The tool that wrote the file may read the same history by other conventions.
                 match import::dissent(conventions, &history) {
                     Some(Dissent::Undecided(why)) => {
                         report.findings.clear();
@@ -292,7 +293,8 @@ fn check_linearizability(history: &objects::History) -> CheckReport {
     report
 }
 
-/// A file name with unsafe characters replaced.
+/// The file name of a record's report, without its extension. Characters that are unsafe in a path
+/// become `-`.
 fn report_name(record: &RunRecord) -> String {
     let keep = |c: char| if c.is_alphanumeric() || c == '.' { c } else { '-' };
     record.scenario.chars().map(keep).collect()

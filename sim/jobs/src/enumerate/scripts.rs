@@ -59,7 +59,8 @@ impl<'a> ScriptOperations<'a> {
         Rank { is_write: kind == DiskOperation::Write, later, kind }
     }
 
-    /// Describes an operation, such as "a rename of `mv a b`". `None` if no script made it.
+    /// Describes an operation, such as "a rename of `mv a b`". `None` if no script made it. The
+    /// variants of [`DiskOperation`] are nouns, so their names serve as the words.
     pub fn describe(&self, host: &str, number: u32) -> Option<String> {
         let Made { command, kind, .. } = self.0.get(&(host, number.into()))?;
         Some(format!("a {} of `{command}`", format!("{kind:?}").to_lowercase()))

@@ -121,7 +121,8 @@ const HAZARDS: [Hazard; 8] = [
     ),
 ];
 
-/// Whether a member explicitly sets a numeric flag to zero. A flag that is not set counts as 1.
+/// Whether a member explicitly sets a numeric flag to zero. The default is 1 only so that a flag
+/// that is not set does not match.
 fn is_zero(member: &Member, flag: &str) -> bool {
     member.number(flag, 1) == Some(0)
 }
@@ -163,6 +164,7 @@ impl Subject<'_> {
         all
     }
 
+    /// Advises removing a flag from all members.
     fn removal(&self, flag: &str) -> Remedy {
         Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""))
     }
@@ -383,6 +385,7 @@ impl Subject<'_> {
     fn empty_start_guard(&self) -> Option<Remedy> {
         let members = self.understood();
         let has_units = members.iter().all(|member| member.guard().is_some());
+        // An empty value removes the flag, whose default lists only the member itself.
         let listed = if has_units { initial_cluster(members) } else { String::new() };
         let listed_count = if has_units { self.size() } else { 1 };
         let mut edits = self.deployment.set("initial-cluster-state", "existing");
@@ -408,6 +411,7 @@ impl Subject<'_> {
         })
     }
 
+    /// Advises a larger cluster, and says how to add its members.
     fn more_members(&self) -> Remedy {
         // The next odd size, because an even one survives no more failures.
         let size = (self.size() + 1) | 1;
@@ -502,7 +506,8 @@ impl Subject<'_> {
     fn strict_probe(&self, probe: &Probe) -> Option<Concern> {
         let takes_s = self.time_to_copy().as_secs();
         let period_s = probe.period.as_secs();
-        // One more failure than fits into the defragmentation allows for a probe at its start.
+        // At most `takes_s / period_s` probes, rounded up, begin during the defragmentation. The
+        // threshold must be higher, because the kubelet restarts the member on reaching it.
         let needed = takes_s.div_ceil(period_s) + 1;
         let why = probe.place.locate(format!(
             "Defragmenting a full database of {} takes at least {takes_s} s, in which {} does \

@@ -298,9 +298,11 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
             night.is_blind = !interrupt::is_requested();
         }
     } else if suite.generates {
-        let what = "detsim did not test itself with a planted bug, because that needs a build with \
-             `--features planted`";
-        night.limits.push(what.to_owned());
+        night.limits.push(
+            "detsim did not test itself with a planted bug, because that needs a build with \
+             `--features planted`"
+                .to_owned(),
+        );
     }
     Ok(())
 }

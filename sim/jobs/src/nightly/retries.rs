@@ -69,10 +69,11 @@ pub fn retry(
                 }
             }
         }
-        let is_conclusive = was_tested
+        if was_tested
+            && !has_recurred
             && !interrupt::is_requested()
-            && would_recur(&known, earlier, &scripts, is_deterministic);
-        if is_conclusive && !has_recurred {
+            && would_recur(&known, earlier, &scripts, is_deterministic)
+        {
             night.refuted.insert(known.name.to_owned());
         }
     }
@@ -103,8 +104,10 @@ fn would_recur(
         // There is no saved plan, so the failure rate of earlier nightly runs decides. That rate
         // says nothing about a script that only one seed of the scenario has generated.
         [only] if only.name != sweep::NAME => {
-            let seeds = other_seeds(only, is_deterministic);
-            !only.is_drawn() && known.runs_to_resolve(earlier).is_some_and(|needed| needed <= seeds)
+            !only.is_drawn()
+                && known
+                    .runs_to_resolve(earlier)
+                    .is_some_and(|needed| needed <= other_seeds(only, is_deterministic))
         }
         // The last script is the saved plan, whose failure rate was measured by shrinking.
         _ => known.failure.failing_seeds >= RELIABLE,

@@ -151,7 +151,6 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 /// Describes the failure of a group of runs. One run serves as the example, preferably one that has
 /// an HTML report.
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
-    let directory = &recorder.directory;
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
     let beside_report =
         |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
@@ -178,8 +177,9 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
             _ => String::new(),
         },
         html_report: run.html_report.clone(),
-        bundle: beside_report("bundle").filter(|file| directory.path().join(file).is_file()),
-        plan: script_file.and_then(|file| directory.read(&file)).unwrap_or_default(),
+        bundle: beside_report("bundle")
+            .filter(|file| recorder.directory.path().join(file).is_file()),
+        plan: script_file.and_then(|file| recorder.directory.read(&file)).unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),
         expectations,

@@ -29,10 +29,6 @@ struct Search {
 }
 
 impl Search {
-    fn new(seeds: Seeds) -> Search {
-        Search { seeds: seeds.iter(), is_found: false, runs: 0, cpu: Duration::ZERO }
-    }
-
     fn next_seed(&mut self) -> Option<u64> {
         if self.is_found { None } else { self.seeds.next() }
     }
@@ -72,7 +68,9 @@ pub fn sweep(
 ) -> Result<(), Usage> {
     require_defects()?;
     let defects = defects(context, selected)?;
-    let searches: Vec<_> = defects.iter().map(|_| Mutex::new(Search::new(seeds))).collect();
+    let searches = Vec::from_iter(defects.iter().map(|_| {
+        Mutex::new(Search { seeds: seeds.iter(), is_found: false, runs: 0, cpu: Duration::ZERO })
+    }));
     // The bugs take turns, until each is found or has no seeds left.
     let mut turns = (0..defects.len()).cycle();
     let all = std::iter::from_fn(|| {
@@ -82,10 +80,12 @@ pub fn sweep(
     let controls = Mutex::default();
     let swarm = Swarm::new(&LONG, Capabilities::of(CAPABILITIES));
     let work = |(index, seed): (usize, u64)| {
+        let defect = &defects[index];
         let plain = Loaded::generated(swarm.draw(seed).script, context.registry);
-        let record = simulate(&with_bug(&defects[index], &plain), seed);
+        let with_bug = plain.script.with_option("planted", Value::Text(defect.clone()));
+        let record = simulate(&plain.drawn(with_bug), seed);
         let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
-        lock(&searches[index]).observe(&defects[index], &record, is_found)
+        lock(&searches[index]).observe(defect, &record, is_found)
     };
     context.workers().begin(Goal::within(budget)).run(all, work, |row, _| {
         if let Some(row) = row {
@@ -111,11 +111,6 @@ fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> b
     }
     let record = simulate(scenario, seed);
     *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)
-}
-
-/// Returns a generated scenario with a bug planted in it.
-fn with_bug(defect: &str, scenario: &Loaded) -> Loaded {
-    scenario.drawn(scenario.script.with_option("planted", Value::Text(defect.to_owned())))
 }
 
 fn summary(defects: &[String], searches: &[Mutex<Search>]) -> String {

@@ -85,7 +85,8 @@ pub struct Change {
     pub before: Vec<Move>,
     pub main: Vec<Move>,
     pub after: Vec<Move>,
-    /// The size of the cluster at the beginning.
+    /// The size of the new cluster. Additions and removals come first, so the cluster has this size
+    /// when a member is replaced.
     size: usize,
 }
 
@@ -111,7 +112,7 @@ impl Change {
         // Add members before removing any, so that the cluster never has fewer copies of the data
         // than it will have at the end. All kinds from `Replace` on keep the order of the members.
         main.sort_by_key(|planned| planned.kind().min(Kind::Replace));
-        Change { before: Vec::new(), main, after: Vec::new(), size: old.deployment.members.len() }
+        Change { before: Vec::new(), main, after: Vec::new(), size: new.deployment.members.len() }
     }
 
     /// The complete change, with the extra passes that new certificates need.
@@ -215,6 +216,26 @@ impl Change {
                  {files}"
             ),
             Kind::Restart => format!("restart it with {files}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{Options, deployments};
+    use super::*;
+
+    #[test]
+    fn data_is_moved_with_a_snapshot_only_if_the_new_cluster_has_one_member() {
+        let (_, three) = deployments(&Options::default()).unwrap();
+        for (old_size, new_size, needs_snapshot) in [(1, 1, true), (1, 3, false), (3, 1, true)] {
+            let mut old = three.clone();
+            old.members.truncate(old_size);
+            let mut new = three.with(|member| member.set("data-dir", "/elsewhere"));
+            new.members.truncate(new_size);
+            let [old, new] = [&old, &new].map(|deployment| Version { deployment, server: 0 });
+            let steps = Change::planned(old, new).steps().join(" ");
+            assert_eq!(steps.contains("snapshot restore"), needs_snapshot, "{steps}");
         }
     }
 }

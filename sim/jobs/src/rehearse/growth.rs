@@ -75,9 +75,10 @@ fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
     })
 }
 
-/// Shows a time in the largest unit of which it has at least two, or else in minutes.
+/// Shows a time, rounded down to whole seconds, minutes, hours or days.
 fn show_time(seconds: f64) -> String {
     match seconds as u64 {
+        seconds @ ..60 => counted(seconds, "seconds"),
         seconds @ ..7_200 => counted(seconds / 60, "minutes"),
         seconds @ ..172_800 => counted(seconds / 3_600, "hours"),
         seconds => counted(seconds / 86_400, "days"),
@@ -314,6 +315,11 @@ mod tests {
             member.set(RETENTION, retention);
             assert_eq!(compacts(&member), is_on, "{retention}");
         }
+    }
+
+    #[test]
+    fn a_time_below_a_minute_is_shown_in_seconds() {
+        assert_eq!([30.0, 60.0, 7_200.0].map(show_time), ["30 seconds", "1 minute", "2 hours"]);
     }
 
     #[test]

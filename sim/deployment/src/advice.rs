@@ -89,6 +89,9 @@ pub struct Remedy {
     pub edits: Vec<Edit>,
     /// Further instructions for the operator, in order.
     pub procedure: Vec<Located>,
+    /// Whether the edits stop members from starting without data, so that they suit only a cluster
+    /// that already exists.
+    pub is_guard: bool,
 }
 
 /// A change of a configuration.
@@ -111,7 +114,7 @@ pub enum Edit {
 impl Remedy {
     /// A remedy that consists of these edits.
     pub fn new(title: impl Into<String>, edits: impl IntoIterator<Item = Edit>) -> Remedy {
-        Remedy { title: title.into(), edits: edits.into_iter().collect(), procedure: Vec::new() }
+        Remedy { title: title.into(), edits: edits.into_iter().collect(), ..Remedy::default() }
     }
 
     /// Appends an instruction for the operator.

@@ -17,9 +17,6 @@ use super::settings;
 use super::steps::Step;
 use super::subject::{Subject, number};
 
-/// The title of the advice that stops a member from starting after it has lost its data.
-pub const GUARD: &str = "Keep etcd from starting with an empty data directory.";
-
 /// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
 
@@ -402,7 +399,8 @@ impl Subject<'_> {
         } else {
             "give it an initial-cluster for that one start"
         };
-        let remedy = Remedy::new(GUARD, edits);
+        let title = "Keep etcd from starting with an empty data directory.";
+        let remedy = Remedy { is_guard: true, ..Remedy::new(title, edits) };
         (!remedy.edits.is_empty()).then(|| {
             remedy.then(format!(
                 "Do this after the cluster was formed. To start a new or replaced member, \

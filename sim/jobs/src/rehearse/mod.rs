@@ -433,7 +433,7 @@ fn leave_out_guard(steps: &mut [Judged], first_start: Option<Outcome>, patched: 
         .iter_mut()
         .flat_map(|judged| &mut judged.concerns)
         .map(|(_, concern)| &mut concern.remedy);
-    for remedy in remedies.filter(|remedy| remedy.title == advice::GUARD) {
+    for remedy in remedies.filter(|remedy| remedy.is_guard) {
         let edits = std::mem::take(&mut remedy.edits);
         remedy.procedure.extend(edits.iter().filter_map(|edit| edit.words(patched)));
     }

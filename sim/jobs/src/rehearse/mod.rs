@@ -130,8 +130,14 @@ impl Options {
     }
 
     /// The selected steps, and the steps that they depend on. With `--to`, the steps of the change
-    /// are always included.
-    fn steps(&self) -> Vec<Step> {
+    /// are always included. It is an error if `only` names a step that does not apply to `subject`.
+    fn steps(&self, subject: &Subject<'_>) -> Result<Vec<Step>, Usage> {
+        for step in Step::ALL.iter().filter(|step| self.is_named(**step)) {
+            if let Some(why) = subject.why_skipped(*step) {
+                let name = step.name();
+                return Err(Usage(format!("--only names `{name}`, which cannot run. {why}")));
+            }
+        }
         let is_selected = |step: &Step| {
             self.only.is_empty()
                 || self.is_named(*step)
@@ -146,7 +152,14 @@ impl Options {
             Step::RestartsOnly | Step::Change => !self.to.is_empty(),
             _ => is_selected(step),
         };
-        Step::ALL.iter().copied().filter(is_needed).collect()
+        Ok(Step::ALL.iter().copied().filter(is_needed).collect())
+    }
+
+    /// Names what is rehearsed, for the title of the report.
+    fn title(&self) -> String {
+        let paths = self.files.iter().chain(&self.to).chain(&self.backup);
+        let named = Vec::from_iter(paths.map(|path| shown(path)));
+        if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) }
     }
 }
 
@@ -204,13 +217,8 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
         match Backup::open(path, &campaign.directory).in_file(path)? {
             Ok(usable) => backup = Some(usable),
             Err(flaw) => {
-                return Ok(conclude(
-                    context,
-                    options,
-                    &campaign,
-                    bad_backup_report(flaw),
-                    BAD_BACKUP,
-                ));
+                let report = bad_backup_report(options, flaw);
+                return Ok(conclude(context, &campaign, report, BAD_BACKUP));
             }
         }
     }
@@ -222,7 +230,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     let stage = Stage { context, options, campaign: &campaign, choice: &choice, shared: &shared };
     context.monitor.announce(&format!("cluster: {}", cluster.summary));
     let (report, verdict) = match &old {
-        None => rounds(stage, subject, None)?,
+        None => rounds(stage, cluster, subject, None)?,
         Some(deployment) => {
             let old = Round::begin(stage, Subject { deployment, ..subject }, "-old", Step::ALL)?;
             if !old.has_started() && !interrupt::is_requested() {
@@ -235,10 +243,11 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
             let running = old.subject;
             // The new files run with the release to upgrade to, if there is one.
             let server = subject.servers.len() - 1;
-            rounds(stage, Subject { running: Some(&running), server, ..subject }, Some(old))?
+            let new = Subject { running: Some(&running), server, ..subject };
+            rounds(stage, cluster, new, Some(old))?
         }
     };
-    Ok(conclude(context, options, &campaign, Report { cluster, ..report }, verdict.exit_code()))
+    Ok(conclude(context, &campaign, report, verdict.exit_code()))
 }
 
 fn fails_on_warnings(context: &Context) -> bool {
@@ -249,62 +258,61 @@ fn fails_on_warnings(context: &Context) -> bool {
 /// files that are being replaced. Also returns the worst verdict without the patch.
 fn rounds<'a>(
     stage: Stage<'a>,
+    cluster: Cluster,
     subject: Subject<'a>,
     mut old: Option<Round<'a>>,
 ) -> Result<(Report, Verdict), Usage> {
-    let Stage { context, options, campaign, .. } = stage;
-    for step in Step::ALL.iter().filter(|step| options.is_named(**step)) {
-        if let Some(why) = subject.why_skipped(*step) {
-            return Err(Usage(format!("--only names `{}`, which cannot run. {why}", step.name())));
-        }
-    }
-    let steps = options.steps();
+    let steps = stage.options.steps(&subject)?;
     let mut first = Round::begin(stage, subject, "", &steps)?;
     let mut before = first.judge_all(&steps)?;
+    // These two describe only the selected steps, so they come before `advise` runs further ones.
     let tally = Tally::of(first.summaries());
-    let mut changes = subject.deployment.changes.clone();
-    merge(&mut changes, first.changes());
-    merge(&mut changes, subject.backup.iter().flat_map(|backup| backup.changes.clone()));
+    let mut deviations = subject.deployment.changes.clone();
+    merge(&mut deviations, first.deviations());
+    merge(&mut deviations, subject.backup.iter().flat_map(|backup| backup.changes.clone()));
+
     if let Some(old) = &mut old {
         old.excuse(&mut before)?;
     }
-    let change = [Step::Change, Step::Upgrade]
-        .into_iter()
-        .find(|step| steps.contains(step) && subject.why_skipped(*step).is_none());
-    // The failures that the old files share were just excused, so the new files cause the rest.
-    let is_worse = |judged: &&Judged| {
-        old.is_some() && !judged.step.is_change() && judged.row.outcome == Outcome::Failed
-    };
-    let worse = Vec::from_iter(before.iter().filter(is_worse).map(|judged| judged.step));
-    let rollout = change.map(|step| rollout(&subject, step, &before, &worse));
     let first_start = outcome_of(&before, Step::FirstStart);
     leave_out_guard(&mut before, first_start, subject.deployment);
-    let advice = advise(stage, &mut first, old.as_mut(), &before)?;
-    let verdict = |judged: &Judged| match judged.row.outcome {
-        Outcome::Warning if fails_on_warnings(context) => Verdict::Undecided,
-        _ => judged.verdict,
-    };
-    let worst = before.iter().map(verdict).fold(Verdict::Passed, Verdict::max);
+    let Advice { decisions, patch, after } = advise(&mut first, old.as_mut(), &before)?;
+
+    let rollout_step = [Step::Change, Step::Upgrade]
+        .into_iter()
+        .find(|step| steps.contains(step) && subject.why_skipped(*step).is_none());
     let has_room = outcome_of(&before, Step::Quota) == Some(Outcome::Passed);
     let question = if has_room { Growth::of(&subject).question() } else { None };
     let forecast = (has_room && question.is_none()).then(|| Growth::of(&subject).forecast());
     let versions = subject.servers.iter().map(|server| server.version.clone());
+    let verdict = worst_verdict(stage.context, &before);
     let report = Report {
+        subject: stage.options.title(),
         facts: ["server", "upgrade to"].into_iter().zip(versions).collect(),
-        rollout,
-        unseen: question.into_iter().chain(unseen(options, subject.deployment)).collect(),
-        notes: forecast
-            .into_iter()
-            .chain(enumeration_hint(context, &subject, &before, campaign))
-            .collect(),
+        cluster,
+        // The failures that the old files share are excused, so the new files cause the rest.
+        rollout: rollout_step.map(|step| rollout(&subject, step, &before, |_| old.is_some())),
+        unseen: question.into_iter().chain(unseen(stage.options, subject.deployment)).collect(),
+        notes: forecast.into_iter().chain(enumeration_hint(stage, &subject, &before)).collect(),
         rows: before.into_iter().map(|judged| judged.row).collect(),
-        changes,
+        decisions,
+        patch,
+        after,
+        changes: deviations,
         read: subject.deployment.files(),
         backup: subject.backup.map(|backup| backup.content.clone()),
         tally,
-        ..advice
     };
-    Ok((report, worst))
+    Ok((report, verdict))
+}
+
+/// The worst verdict of some steps. A warning counts as undecided if `--fail-on` asks for that.
+fn worst_verdict(context: &Context, steps: &[Judged]) -> Verdict {
+    let verdicts = steps.iter().map(|judged| match judged.row.outcome {
+        Outcome::Warning if fails_on_warnings(context) => Verdict::Undecided,
+        _ => judged.verdict,
+    });
+    verdicts.fold(Verdict::Passed, Verdict::max)
 }
 
 /// The outcome of a step, or `None` if it is not among `steps`.
@@ -334,27 +342,26 @@ fn unseen(options: &Options, deployment: &Deployment) -> Vec<Unseen> {
     all
 }
 
+/// What detsim recommends, and how the recommendation did when it was rehearsed.
+struct Advice {
+    decisions: Vec<Decision>,
+    /// `None` unless a patch was rehearsed, and has helped or may have.
+    patch: Option<Patch>,
+    /// The rows of the last round with a patch.
+    after: Vec<Row>,
+}
+
 /// Turns the concerns of the first round into decisions, and rehearses their patch until it gains
-/// no more edits, at most [`PATCHES_MAX`] times. In the returned report, only `decisions`, `patch`
-/// and `after` are filled in.
-fn advise<'a>(
-    stage: Stage<'a>,
-    first: &mut Round<'a>,
-    mut old: Option<&mut Round<'a>>,
+/// no more edits, at most [`PATCHES_MAX`] times. `before` has the results of the round `first`.
+fn advise(
+    first: &mut Round<'_>,
+    mut old: Option<&mut Round<'_>>,
     before: &[Judged],
-) -> Result<Report, Usage> {
-    let subject = first.subject;
+) -> Result<Advice, Usage> {
+    let Round { stage, subject, .. } = *first;
     // The patch is rolled out on the cluster of the old files, or else on that of the unpatched
     // files. If those cannot create a cluster, there is no rollout.
     let running = subject.running.or(first.has_started().then_some(&subject));
-    let unpatched_outcome = |step| outcome_of(before, step);
-    let mut steps = Step::ALL.to_vec();
-    // Rollbacks and downgrades of detsim's patch are rehearsed only if the user's own change had
-    // them.
-    steps.retain(|step| {
-        let is_asked = unpatched_outcome(*step).is_some_and(|outcome| outcome != Outcome::Skipped);
-        !step.is_change() || *step == Step::Change || is_asked
-    });
     let mut decisions = Decisions::default();
     let mut edits = decisions.add(before, subject.deployment);
     let mut patched = subject.deployment.clone();
@@ -367,59 +374,81 @@ fn advise<'a>(
         patched = patched.patched(&edits);
         edit_count += edits.len();
         let next = Subject { deployment: &patched, running, is_aged: true, ..subject };
-        after = Round::begin(stage, next, &format!("-patch{number}"), &steps)?.judge_all(&steps)?;
-        // A step that the user did not select matters only if the patch makes it worse.
-        let unasked = after.iter_mut().filter(|judged| unpatched_outcome(judged.step).is_none());
-        if first.can_run_later_steps() {
-            first.excuse(unasked)?;
-        } else {
-            // The unpatched files cannot run these steps, so there is nothing to compare with.
-            unasked.filter(|judged| judged.needs_excuse()).for_each(Judged::allow);
-        }
+        after = patched_round(next, number, first, before)?;
         if let Some(old) = &mut old {
             old.excuse(&mut after)?;
         }
-        leave_out_guard(&mut after, unpatched_outcome(Step::FirstStart), &patched);
+        leave_out_guard(&mut after, outcome_of(before, Step::FirstStart), &patched);
         edits = decisions.add(&after, &patched);
     }
-    // A step without an unpatched outcome still fails here only if it could not be excused.
-    let is_worse = |judged: &&Judged| {
-        let was_better = matches!(
-            unpatched_outcome(judged.step),
-            None | Some(Outcome::Passed | Outcome::Allowed | Outcome::Warning)
-        );
-        judged.row.outcome == Outcome::Failed && !judged.step.is_change() && was_better
-    };
-    let worse = Vec::from_iter(after.iter().filter(is_worse).map(|judged| judged.step));
-    let last = Subject { deployment: &patched, running, ..subject };
-    let rollout =
-        running.filter(|_| edit_count > 0).map(|_| rollout(&last, Step::Change, &after, &worse));
+
     let mut decisions = decisions.ranked(&patched, edit_count);
-    // `restarts-only` fails without the extra steps of a change. The step `change` takes them, so
-    // its success shows that the advice works.
-    for decision in
-        decisions.iter_mut().filter(|decision| decision.steps == [Step::RestartsOnly.name()])
-    {
-        decision.is_fixed = unpatched_outcome(Step::Change) == Some(Outcome::Passed);
-    }
-    // Recommend the patch only if it has fixed something, or may have.
-    let may_help = |judged: &Judged| {
-        // `Skipped` sorts below `Passed`, but skipping a step that had passed is no improvement.
-        let outcome = judged.row.outcome.max(Outcome::Passed);
-        outcome == Outcome::Undecided || unpatched_outcome(judged.step) > Some(outcome)
-    };
-    let is_advised = edit_count > 0
-        && (decisions.iter().any(|decision| decision.is_fixed) || after.iter().any(may_help));
-    if !is_advised {
+    confirm_further_steps(&mut decisions, before);
+    let patch = if edit_count > 0 && may_help(&decisions, before, &after) {
+        let last = Subject { deployment: &patched, running, ..subject };
+        // A step that is missing from `before` still fails only if it could not be excused.
+        let was_better = |step| {
+            matches!(
+                outcome_of(before, step),
+                None | Some(Outcome::Passed | Outcome::Allowed | Outcome::Warning)
+            )
+        };
+        let rollout = running.map(|_| rollout(&last, Step::Change, &after, was_better));
+        Some(write_patch(stage.campaign, subject.deployment, &patched, rollout))
+    } else {
         decisions.iter_mut().for_each(withdraw_patch);
+        None
+    };
+    Ok(Advice { decisions, patch, after: after.into_iter().map(|judged| judged.row).collect() })
+}
+
+/// Runs and judges the steps with the files of the patch with this number. That includes the steps
+/// which the user did not select, but those count only if they go worse than in the round `first`.
+fn patched_round(
+    patched: Subject<'_>,
+    number: usize,
+    first: &mut Round<'_>,
+    before: &[Judged],
+) -> Result<Vec<Judged>, Usage> {
+    let mut steps = Step::ALL.to_vec();
+    // The step `change` rolls the patch out. Other changes, such as a rollback, are rehearsed only
+    // if the first round had them.
+    steps.retain(|&step| {
+        !step.is_change()
+            || step == Step::Change
+            || outcome_of(before, step) > Some(Outcome::Skipped)
+    });
+    let suffix = format!("-patch{number}");
+    let mut after = Round::begin(first.stage, patched, &suffix, &steps)?.judge_all(&steps)?;
+    let unasked = after.iter_mut().filter(|judged| outcome_of(before, judged.step).is_none());
+    if first.can_run_later_steps() {
+        first.excuse(unasked)?;
+    } else {
+        // The unpatched files cannot run these steps, so there is nothing to compare with.
+        unasked.filter(|judged| judged.needs_excuse()).for_each(Judged::allow);
     }
-    Ok(Report {
-        decisions,
-        patch: is_advised
-            .then(|| write_patch(stage.campaign, subject.deployment, &patched, rollout)),
-        after: after.into_iter().map(|judged| judged.row).collect(),
-        ..Report::default()
-    })
+    Ok(after)
+}
+
+/// Decides whether the advice of `restarts-only` works. That advice is to do more than restart the
+/// members, for example to run `etcdctl member update` first. No patch can express this, but
+/// `change` does it with the user's own files, so its outcome in the first round is the test.
+fn confirm_further_steps(decisions: &mut [Decision], before: &[Judged]) {
+    for decision in decisions {
+        if decision.steps == [Step::RestartsOnly.name()] {
+            decision.is_fixed = outcome_of(before, Step::Change) == Some(Outcome::Passed);
+        }
+    }
+}
+
+/// Whether a patch has fixed or improved something, or may have because a step is undecided.
+fn may_help(decisions: &[Decision], before: &[Judged], after: &[Judged]) -> bool {
+    decisions.iter().any(|decision| decision.is_fixed)
+        || after.iter().any(|judged| {
+            // `Skipped` sorts below `Passed`, but skipping a step that had passed is no gain.
+            let outcome = judged.row.outcome.max(Outcome::Passed);
+            outcome == Outcome::Undecided || outcome_of(before, judged.step) > Some(outcome)
+        })
 }
 
 /// If the first start has failed, keeps the guard against empty data directories out of the patch,
@@ -467,16 +496,13 @@ fn write_patch(
 /// If the user's scripts have passed, returns a sentence with the command that crashes them at each
 /// disk operation.
 fn enumeration_hint(
-    context: &Context,
+    Stage { context, campaign, .. }: Stage<'_>,
     subject: &Subject<'_>,
     steps: &[Judged],
-    campaign: &Campaign,
 ) -> Option<String> {
-    let row = steps
-        .iter()
-        .map(|judged| &judged.row)
-        .find(|row| row.name == Step::Runbook.name() && row.outcome <= Outcome::Warning)?;
-    let scenario = campaign.directory.shown_file(&row.run.as_ref()?.scenario);
+    let row = &steps.iter().find(|judged| judged.step == Step::Runbook)?.row;
+    let run = row.run.as_ref().filter(|_| row.outcome <= Outcome::Warning)?;
+    let scenario = campaign.directory.shown_file(&run.scenario);
     let backup = if subject.runbook.backup_script.is_some() { "second-backup," } else { "" };
     let apps = format!("{backup}{RESTORE_APP}{}", subject.deployment.names()[0]);
     let line =
@@ -541,11 +567,10 @@ fn choose_servers(
 }
 
 /// The report for a backup from which no cluster can be restored.
-fn bad_backup_report(Flaw { kind, what, advice }: Flaw) -> Report {
+fn bad_backup_report(options: &Options, Flaw { kind, what, advice }: Flaw) -> Report {
     let seen =
         vec![format!("The backup is not usable: {kind}: {what}."), "No step was run.".to_owned()];
     let name = Step::Backup.name();
-    let story = Step::Backup.story();
     let outcome = Outcome::Failed;
     let decision = Decision {
         title: advice,
@@ -554,22 +579,17 @@ fn bad_backup_report(Flaw { kind, what, advice }: Flaw) -> Report {
         steps: vec![name],
         ..Decision::default()
     };
-    let row = Row { name, story, outcome, seen, ..Row::default() };
-    Report { rows: vec![row], decisions: vec![decision], ..Report::default() }
+    let row = Row { name, story: Step::Backup.story(), outcome, seen, ..Row::default() };
+    Report {
+        subject: options.title(),
+        rows: vec![row],
+        decisions: vec![decision],
+        ..Report::default()
+    }
 }
 
 /// Writes the HTML report, and ends the campaign.
-fn conclude(
-    context: &Context,
-    options: &Options,
-    campaign: &Campaign,
-    mut report: Report,
-    exit_code: u8,
-) -> Rehearsed {
-    let named = Vec::from_iter(
-        options.files.iter().chain(&options.to).chain(&options.backup).map(|path| shown(path)),
-    );
-    report.subject = if named.is_empty() { "etcd's defaults".to_owned() } else { and(named) };
+fn conclude(context: &Context, campaign: &Campaign, report: Report, exit_code: u8) -> Rehearsed {
     campaign.directory.put_or_defer("index.html", report.html());
     let fails_on_warnings = fails_on_warnings(context);
     Rehearsed { report, fails_on_warnings, conclusion: campaign.finish(exit_code) }

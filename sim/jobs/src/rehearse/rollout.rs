@@ -9,9 +9,15 @@ use super::round::Judged;
 use super::steps::Step;
 use super::subject::Subject;
 
-/// Describes the result of the step `change` or `upgrade`, and of rolling it back. `worse` lists
-/// the other steps that fail because of the change.
-pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[Step]) -> Rollout {
+/// Describes the result of the step `change` or `upgrade`, and of rolling it back. `was_better`
+/// says whether a step that fails in `judged` went better before the change, which makes the change
+/// unsafe.
+pub fn rollout(
+    subject: &Subject<'_>,
+    step: Step,
+    judged: &[Judged],
+    was_better: impl Fn(Step) -> bool,
+) -> Rollout {
     let row_of = |step| {
         let found = judged.iter().find(|other| other.step == step);
         // A step that was not rehearsed gets the default row, which says that it was skipped.
@@ -30,10 +36,13 @@ pub fn rollout(subject: &Subject<'_>, step: Step, judged: &[Judged], worse: &[St
             format!("is not safe. {seen}")
         });
     }
-    if !worse.is_empty() {
-        let names = and(worse.iter().map(|step| step.name().to_owned()).collect());
+    let failed = judged.iter().filter(|other| other.row.outcome == Outcome::Failed);
+    let worse = failed.filter(|other| !other.step.is_change() && was_better(other.step));
+    let names = Vec::from_iter(worse.map(|other| other.row.name.to_owned()));
+    if !names.is_empty() {
         return unsafe_because(format!(
-            "is not safe: afterwards, the cluster does worse in {names}."
+            "is not safe: afterwards, the cluster does worse in {}.",
+            and(names)
         ));
     }
 
@@ -113,7 +122,7 @@ mod tests {
             (Outcome::Failed, Outcome::Passed, false),
         ] {
             let steps = [judged(Step::Change, change), judged(Step::Partition, other)];
-            let result = rollout(&subject, Step::Change, &steps, &[]);
+            let result = rollout(&subject, Step::Change, &steps, |_| true);
             assert_eq!(result.is_safe, is_safe, "{result:?}");
             assert_eq!(result.verdict.starts_with("is safe"), is_safe, "{result:?}");
             assert!(!result.verdict.contains("outage"), "none was measured: {result:?}");

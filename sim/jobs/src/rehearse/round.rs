@@ -102,7 +102,7 @@ pub struct Stage<'a> {
 
 /// The runs of all steps with one version of the user's files.
 pub struct Round<'a> {
-    stage: Stage<'a>,
+    pub stage: Stage<'a>,
     pub subject: Subject<'a>,
     /// The suffix of this round's file names, such as `-patch1`.
     suffix: String,
@@ -263,7 +263,7 @@ impl<'a> Round<'a> {
 
     /// Sentences on how the simulated clusters of this round's steps differ from the user's
     /// cluster.
-    pub fn changes(&self) -> impl Iterator<Item = String> {
+    pub fn deviations(&self) -> impl Iterator<Item = String> {
         self.runs.keys().filter_map(|step| self.subject.deviation(*step))
     }
 

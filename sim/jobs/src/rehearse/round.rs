@@ -293,21 +293,10 @@ impl<'a> Round<'a> {
             }
             None => judged.worsen_because(Outcome::Skipped, "The first start did not succeed."),
         }
-        let is_shown_by_run = judged.row.outcome == Outcome::Failed;
-        let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
+        // If any setting may have been misread, the files prove nothing.
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
-            for concern in self.subject.concerns(step) {
-                // A problem in the files gets the blame for a failure that nothing else explains.
-                let mut problems = self.subject.deployment.problems.iter();
-                let explains =
-                    is_unexplained && problems.any(|problem| problem.remedy == concern.remedy);
-                judged.add(
-                    if concern.is_fatal || explains { Outcome::Failed } else { Outcome::Warning },
-                    concern,
-                );
-            }
+            self.judge_files(&mut judged);
         }
-        judged.row.is_found_by_reading = judged.row.outcome == Outcome::Failed && !is_shown_by_run;
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))
             {
@@ -321,6 +310,23 @@ impl<'a> Round<'a> {
             judged.allow();
         }
         judged
+    }
+
+    /// Adds the concerns that follow from reading the files to a step whose run has been judged.
+    fn judge_files(&self, judged: &mut Judged) {
+        let is_shown_by_run = judged.row.outcome == Outcome::Failed;
+        let is_unexplained = is_shown_by_run && judged.concerns.is_empty();
+        for concern in self.subject.concerns(judged.step) {
+            // A problem in the files gets the blame for a failure that nothing else explains.
+            let mut problems = self.subject.deployment.problems.iter();
+            let explains =
+                is_unexplained && problems.any(|problem| problem.remedy == concern.remedy);
+            judged.add(
+                if concern.is_fatal || explains { Outcome::Failed } else { Outcome::Warning },
+                concern,
+            );
+        }
+        judged.row.is_found_by_reading = judged.row.outcome == Outcome::Failed && !is_shown_by_run;
     }
 
     /// For the step `change`, the guesses that only the new files need. The run has not tried that

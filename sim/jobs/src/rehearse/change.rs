@@ -88,6 +88,8 @@ pub struct Change {
     /// The size of the new cluster. Additions and removals come first, so the cluster has this size
     /// when a member is replaced.
     size: usize,
+    /// Whether the members also get another server binary.
+    changes_release: bool,
 }
 
 impl Change {
@@ -112,7 +114,13 @@ impl Change {
         // Add members before removing any, so that the cluster never has fewer copies of the data
         // than it will have at the end. All kinds from `Replace` on keep the order of the members.
         main.sort_by_key(|planned| planned.kind().min(Kind::Replace));
-        Change { before: Vec::new(), main, after: Vec::new(), size: new.deployment.members.len() }
+        Change {
+            before: Vec::new(),
+            main,
+            after: Vec::new(),
+            size: new.deployment.members.len(),
+            changes_release: old.server != new.server,
+        }
     }
 
     /// The complete change, with the extra passes that new certificates need.
@@ -163,11 +171,6 @@ impl Change {
                     .to_owned(),
             );
         }
-        let is_upgrade = self.main.iter().any(|planned| match (&planned.from, &planned.to) {
-            (Some(from), Some(to)) => from.server != to.server,
-            _ => false,
-        });
-        let files = if is_upgrade { "the new files and release" } else { "the new files" };
         if !self.before.is_empty() {
             steps.push(
                 "Keep the old URLs, and restart each member so that it also accepts the new \
@@ -181,7 +184,7 @@ impl Change {
             let names =
                 group.iter().filter_map(|planned| planned.from.as_ref().or(planned.to.as_ref()));
             let names = and(names.map(|setup| setup.member.name()).collect());
-            let action = self.instruction(group[0].kind(), files);
+            let action = self.instruction(group[0].kind());
             let order =
                 if group.len() > 1 { ", each after the previous one is healthy" } else { "" };
             steps.push(format!("For {names}{order}: {action}."));
@@ -197,9 +200,10 @@ impl Change {
         steps
     }
 
-    /// What the operator does for one kind of move, as the rest of a sentence. `files` names what
-    /// the member gets.
-    fn instruction(&self, kind: Kind, files: &str) -> String {
+    /// What the operator does for one kind of move, as the rest of a sentence.
+    fn instruction(&self, kind: Kind) -> String {
+        let files =
+            if self.changes_release { "the new files and release" } else { "the new files" };
         match kind {
             Kind::Add => JOIN.to_owned(),
             Kind::Remove => "run `etcdctl member remove ID`, and stop it".to_owned(),

@@ -79,7 +79,7 @@ pub enum Integrity {
 }
 
 /// Reads a backup, or says what is wrong with it.
-pub(crate) fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
+pub fn examine(file: &Bytes) -> Result<(Imported, Integrity), Flaw> {
     if let Some(flaw) = wrapper(file) {
         return Err(flaw);
     }
@@ -179,7 +179,7 @@ fn truncated(what: String) -> Flaw {
 }
 
 /// The flaw of a file that was once a valid backup.
-pub fn damaged(what: String) -> Flaw {
+fn damaged(what: String) -> Flaw {
     Flaw { kind: "damaged", what, advice: COPY_AGAIN.to_owned() }
 }
 

@@ -284,21 +284,19 @@ fn lost(run: &RunRecord) -> Option<Lost> {
     if !run.verdict.is_green() {
         return None;
     }
-    let writes = || {
-        run.history
-            .operations
-            .iter()
-            .filter(|request| request.call.is_write() && request.has_succeeded())
-    };
+    let mut writes = run
+        .history
+        .operations
+        .iter()
+        .filter(|request| request.call.is_write() && request.has_succeeded());
     if let (Some(restored_at), Some(restored)) =
         (restore_began(run, step_began(run)), run.history.restored.last())
     {
         let saved = run.history.operations[restored.saved.0 as usize].invoked;
-        let later =
-            writes().filter(|write| (saved..restored_at).contains(&write.completed)).count();
+        let later = writes.filter(|write| (saved..restored_at).contains(&write.completed)).count();
         return Some(Lost::SinceBackup(later));
     }
-    writes().next().map(|_| Lost::Nothing)
+    writes.next().map(|_| Lost::Nothing)
 }
 
 /// Removes the list of preceding faults from a diagnosis. The list includes the faults of the step

@@ -148,5 +148,5 @@ fn variables(deployment: &Deployment, index: usize) -> String {
     let assign = |(name, value): (&str, Option<String>)| {
         Some(format!("ETCD_{name}={}", command::line([&*value?])))
     };
-    all.into_iter().filter_map(assign).collect::<Vec<String>>().join(" ")
+    Vec::from_iter(all.into_iter().filter_map(assign)).join(" ")
 }

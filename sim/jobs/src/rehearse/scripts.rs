@@ -16,7 +16,6 @@ const UNAVAILABLE_PROGRAMS: [&str; 12] = [
 ];
 
 /// What the scripts of a run did.
-#[derive(Clone, Debug, Default)]
 pub struct Scripts {
     /// The last command that restored a snapshot, or tried to.
     restore: Option<ScriptCommand>,

@@ -108,7 +108,7 @@ impl Writer<'_> {
     /// clusters, its cluster ID and member IDs then no longer follow from its files, and its log no
     /// longer begins with its creation.
     fn age(&mut self) {
-        let first = self.names[0].clone();
+        let first = &self.names[0];
         let data = self.subject.backup_for(self.step);
         if data.is_none() {
             lines!(self:

@@ -146,7 +146,7 @@ impl Writer<'_> {
     /// back.
     pub(super) fn runbook(&mut self) {
         let runbook = self.subject.runbook;
-        let first = self.names[0].clone();
+        let first = &self.names[0];
         let apps = runbook.apps(self.deployment);
         self.lines.extend(apps.early);
         self.lines

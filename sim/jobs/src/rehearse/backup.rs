@@ -20,7 +20,7 @@ const DATABASE: [&str; 3] = ["member/snap/db", "snap/db", "db"];
 pub struct Backup {
     /// The file that the runs read.
     pub path: PathBuf,
-    /// What the backup contains. Its list of changes is cleared, to save memory.
+    /// What the backup contains. Its history of key changes is cleared, to save memory.
     pub held: Imported,
     pub integrity: Integrity,
     /// The figures that the report shows.

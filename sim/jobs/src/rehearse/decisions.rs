@@ -54,7 +54,7 @@ fn concerns(Judged { step, row, concerns, .. }: &Judged) -> Vec<(Outcome, Concer
     all
 }
 
-/// Whether two edits cannot both be made.
+/// Whether two edits are equal, or set the same flag of the same member. Only one can be made.
 fn conflict(one: &Edit, other: &Edit) -> bool {
     match (one, other) {
         (

@@ -47,7 +47,8 @@ pub fn rollout(
     }
 
     let mut steps = preparations(subject, step);
-    // Warnings that the old files had too were already excused, so any remaining warning is new.
+    // New files also bring the warnings of the step `settings`. With `--to`, those that the old
+    // files had too are already excused.
     let has_warning = row.outcome == Outcome::Warning
         || step == Step::Change && row_of(Step::Settings).outcome == Outcome::Warning;
     let has_passed = matches!(row.outcome, Outcome::Passed | Outcome::Warning);

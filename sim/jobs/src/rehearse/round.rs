@@ -69,8 +69,8 @@ impl Judged {
         });
     }
 
-    /// Whether the step has a problem that other files may have too. That cannot hold for a step
-    /// that changes the files.
+    /// Whether [`Round::excuse`] should compare this step with another version of the files. A step
+    /// that changes the files uses both versions, so it has nothing to be compared with.
     pub fn needs_excuse(&self) -> bool {
         self.row.outcome >= Outcome::Warning && !self.step.is_change()
     }
@@ -179,6 +179,7 @@ impl<'a> Round<'a> {
             && self.worst(Step::Ageing).is_none_or(|run| run.summary.verdict.is_green())
     }
 
+    /// Whether the step `first-start` has created a cluster that serves clients.
     pub fn has_started(&self) -> bool {
         self.has_passed(Step::FirstStart)
     }
@@ -303,6 +304,7 @@ impl<'a> Round<'a> {
                 judged.add(Outcome::Undecided, Concern::manual(what.clone(), settled_by));
             }
         }
+        // `--accept` excuses a step, but must not hide that the rehearsal was interrupted.
         if judged.row.outcome > Outcome::Passed
             && self.stage.context.criteria.accepted(STEP).any(|name| name == step.name())
             && !interrupt::is_requested()
@@ -373,7 +375,8 @@ impl<'a> Round<'a> {
         let concerns = match step {
             Step::Runbook if has_failed => vec![observed.scripts.remedy(&self.subject)],
             Step::Runbook => Vec::from_iter(observed.scripts.missing_bump(&self.subject)),
-            // The further steps are advised only if the step `change` has shown that they work.
+            // The further steps are what the operator does besides restarts, such as `etcdctl
+            // member update`. They are advised only if the step `change` has shown that they work.
             Step::RestartsOnly if !self.has_passed(Step::Change) => Vec::new(),
             Step::RestartsOnly => {
                 let why = if has_failed { "" } else { "Otherwise the member list is out of date." };

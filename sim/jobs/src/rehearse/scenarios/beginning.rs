@@ -34,8 +34,8 @@ impl Writer<'_> {
             }
             self.restart_each();
         }
-        // The first two of these steps send only their own requests. The step `downgrade` starts
-        // the clients after its upgrade.
+        // The steps `advertised-urls` and `lost-quorum` send only their own requests. The step
+        // `downgrade` starts the clients after its upgrade.
         if ![Step::AdvertisedUrls, Step::LostQuorum, Step::Downgrade].contains(&self.step) {
             self.start_clients();
         }

@@ -47,8 +47,8 @@ impl Writer<'_> {
             self.start_after(loss, &host, &member);
         }
         let has_probes = !self.deployment.members[0].launcher.probes.is_empty();
-        // No probe may restart a member that waits alone for the others. Only the first member
-        // waits, so only its probes matter.
+        // A second restart leaves the first member waiting alone for the others. Its probes must
+        // not restart it meanwhile.
         if self.step == Step::FullRestart && has_probes && self.names.len() > 1 {
             let first = &self.names[0];
             lines!(self:

@@ -48,7 +48,8 @@ impl Writer<'_> {
         self.end();
     }
 
-    /// Defragments each member. With a real etcd, it also tests whether a lock outlasts that.
+    /// Defragments each member. With a real etcd and several members, it also tests whether a lock
+    /// outlasts a long defragmentation.
     pub(super) fn defragmentation(&mut self) {
         self.lines.push(self.subject.conditions.limited_disks());
         self.supervise();

@@ -308,11 +308,13 @@ fn rounds<'a>(
 
 /// The worst verdict of some steps. A warning counts as undecided if `--fail-on` asks for that.
 fn worst_verdict(context: &Context, steps: &[Judged]) -> Verdict {
-    let verdicts = steps.iter().map(|judged| match judged.row.outcome {
-        Outcome::Warning if fails_on_warnings(context) => Verdict::Undecided,
-        _ => judged.verdict,
-    });
-    verdicts.fold(Verdict::Passed, Verdict::max)
+    steps
+        .iter()
+        .map(|judged| match judged.row.outcome {
+            Outcome::Warning if fails_on_warnings(context) => Verdict::Undecided,
+            _ => judged.verdict,
+        })
+        .fold(Verdict::Passed, Verdict::max)
 }
 
 /// The outcome of a step, or `None` if it is not among `steps`.
@@ -418,8 +420,8 @@ fn patched_round(
             || step == Step::Change
             || outcome_of(before, step) > Some(Outcome::Skipped)
     });
-    let suffix = format!("-patch{number}");
-    let mut after = Round::begin(first.stage, patched, &suffix, &steps)?.judge_all(&steps)?;
+    let mut after = Round::begin(first.stage, patched, &format!("-patch{number}"), &steps)?
+        .judge_all(&steps)?;
     let unasked = after.iter_mut().filter(|judged| outcome_of(before, judged.step).is_none());
     if first.can_run_later_steps() {
         first.excuse(unasked)?;

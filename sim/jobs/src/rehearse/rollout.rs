@@ -19,9 +19,12 @@ pub fn rollout(
     was_better: impl Fn(Step) -> bool,
 ) -> Rollout {
     let row_of = |step| {
-        let found = judged.iter().find(|other| other.step == step);
         // A step that was not rehearsed gets the default row, which says that it was skipped.
-        found.map(|other| other.row.clone()).unwrap_or_default()
+        judged
+            .iter()
+            .find(|other| other.step == step)
+            .map(|other| other.row.clone())
+            .unwrap_or_default()
     };
     let row = row_of(step);
     let seen = row.seen.first().map_or("", String::as_str);

@@ -333,8 +333,8 @@ fn interleave<'a>(
     })
 }
 
-/// Does one run of a sweep. In a simulated world, `check_per_10k` of 10,000 seeds run twice to
-/// check their determinism. `profile` is the saved profile of `--app`, which replay commands name.
+/// Generates a task's scenario if necessary, runs it with [`run_job`], and notes which coverage
+/// goals, states, requests and obligations the run has reached.
 fn sweep_one(
     context: &Context,
     task: &Task<'_>,
@@ -355,7 +355,50 @@ fn sweep_one(
             (Cow::Owned(Loaded::generated(script, context.registry)), seed, features, profiles)
         }
     };
-    let job = Job { scenario: &scenario, seed };
+    let Finished { record, summary, script, repeated, lines } =
+        run_job(context, &scenario, seed, suite, profile, check_per_10k);
+    let mut goals =
+        Vec::from_iter(goals::reached(&record).iter().map(|(name, _)| name.to_string()));
+    goals.extend(overlaps(&record));
+    let reached = |(name, subject): (String, Subject)| {
+        Some((name.replace(' ', "-"), has_reached(&subject, suite, &goals, &lines)?))
+    };
+    let swept = SeedResult {
+        summary,
+        features,
+        subjects: profiles.into_iter().filter_map(reached).collect(),
+        goals,
+        requests: requests::reached(&record).iter().map(ToString::to_string).collect(),
+        obligations: Counts::of(&record),
+        repeated,
+        script,
+    };
+    (swept, record)
+}
+
+/// The result of [`run_job`].
+struct Finished {
+    record: RunRecord,
+    summary: RunSummary,
+    /// The text of the scenario if it was generated, and otherwise empty.
+    script: String,
+    /// Whether the run was repeated to check its determinism.
+    repeated: bool,
+    /// The executed lines of the server's code, for [`code::Meter::has_entered`].
+    lines: Vec<usize>,
+}
+
+/// Does one run of a sweep. In a simulated world, `check_per_10k` of 10,000 seeds run twice to
+/// check their determinism. `profile` is the saved profile of `--app`, which replay commands name.
+fn run_job(
+    context: &Context,
+    scenario: &Loaded,
+    seed: u64,
+    suite: &Suite,
+    profile: Option<&str>,
+    check_per_10k: u32,
+) -> Finished {
+    let job = Job { scenario, seed };
     let choice = suite.choice.of(&scenario.name);
     // Only a generated script is saved. The criteria are written into it, so that it fails without
     // the sweep's options.
@@ -364,28 +407,31 @@ fn sweep_one(
     } else {
         String::new()
     };
+
     let is_sampled = choice.is_deterministic()
         && Streams::new(seed).stream("check-determinism").chance_per_10k(check_per_10k);
     let choice = if is_sampled { &choice.hashing_memory() } else { choice };
     let line_coverage = suite.meter.as_ref().map(code::Meter::begin_run);
     let metered_choice = line_coverage.clone().map(|coverage| choice.covering(coverage));
-    let mut record = run_in(metered_choice.as_ref().unwrap_or(choice), &scenario, seed);
+    let mut record = run_in(metered_choice.as_ref().unwrap_or(choice), scenario, seed);
+    let lines = line_coverage.map(|coverage| coverage.lines()).unwrap_or_default();
+
     // If the patch seems to cause an accepted bug, the run is repeated without accepting it.
     let regression =
-        suite.base.as_ref().and_then(|base| base.regression(choice, job.scenario, &record));
+        suite.base.as_ref().and_then(|base| base.regression(choice, scenario, &record));
     if let Some((why, strict)) = &regression {
         record = run_in(choice, strict, seed);
         script = strict.text();
         record.remarks.push(why.clone());
     }
     apps::mark_vacuous_if_unconnected(&mut record);
-    let lines = line_coverage.map(|coverage| coverage.lines()).unwrap_or_default();
     let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
         check_determinism(context, &mut record, &job, choice);
     }
     detsim_campaign::inside::explain_hang(&job, choice, &mut record);
-    let mut summary = summary(job.scenario, &record);
+
+    let mut summary = summary(scenario, &record);
     // `replay swarm --seed N` generates the scenario with default options. If this sweep has
     // others, the command stays empty, and the recorder later points it at the saved scenario.
     let is_altered = regression.is_some()
@@ -395,24 +441,10 @@ fn sweep_one(
     summary.command = if is_altered && !script.is_empty() && summary.has_failed() {
         String::new()
     } else {
-        context.replay_command(&apps::as_file(job.scenario, profile), &record, choice)
+        context.replay_command(&apps::as_file(scenario, profile), &record, choice)
     };
     summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
-    let mut swept = SeedResult { features, repeated, script, ..SeedResult::of(summary) };
-    note_goals(&mut swept, &record);
-    let reached = |(name, subject): (String, Subject)| {
-        Some((name.replace(' ', "-"), has_reached(&subject, suite, &swept.goals, &lines)?))
-    };
-    swept.subjects = profiles.into_iter().filter_map(reached).collect();
-    (swept, record)
-}
-
-/// Notes which coverage goals, states, requests and obligations a run has reached.
-fn note_goals(swept: &mut SeedResult, record: &RunRecord) {
-    swept.goals = goals::reached(record).iter().map(|(name, _)| name.to_string()).collect();
-    swept.goals.extend(overlaps(record));
-    swept.requests = requests::reached(record).iter().map(ToString::to_string).collect();
-    swept.obligations = Counts::of(record);
+    Finished { record, summary, script, repeated, lines }
 }
 
 /// Summarizes a run. For a user's scenario, the summary also says which expectations failed, and

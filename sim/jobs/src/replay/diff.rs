@@ -110,7 +110,7 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
         return Ok(Run { name: named.to_owned(), record, trace: Vec::new() });
     }
     let (found, _) = find(context, source)?;
-    // A seed in the file takes precedence over `--seed`.
+    // `--seed` is passed to both runs, but is meant only for a file that has no seed of its own.
     let seed = found.loaded.planned_seed().unwrap_or(found.job()?.seed);
     let Named { loaded, choice, .. } = found;
     choice.require_deterministic("--diff")?;
@@ -121,28 +121,25 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
         format!("without `{}`", without.join("` and `"))
     };
     for text in without {
-        let (rest, gone) = leave_out(&script, text);
+        let gone = leave_out(&mut script, text);
         if gone.is_empty() || text.trim().is_empty() {
             return Err(Usage(format!("--without: no line of {named} contains `{text}`")));
         }
         for line in gone {
             context.monitor.announce(&format!("without `{line}`"));
         }
-        script = rest;
     }
     let loaded = loaded.with_script(script);
     let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &choice, Keep::Trace);
     Ok(Run { name, record, trace })
 }
 
-/// Removes the statements that contain `text`; returns the new script and the removed lines.
-fn leave_out(script: &Script, text: &str) -> (Script, Vec<String>) {
-    let mut rest = script.clone();
-    let removed = rest.lines.extract_if(.., |line| {
+/// Removes the statements that contain `text`, and returns them.
+fn leave_out(script: &mut Script, text: &str) -> Vec<String> {
+    let removed = script.lines.extract_if(.., |line| {
         line.statement.as_ref().is_some_and(|statement| statement.to_string().contains(text))
     });
-    let gone = removed.filter_map(|line| Some(line.statement?.to_string())).collect();
-    (rest, gone)
+    removed.filter_map(|line| Some(line.statement?.to_string())).collect()
 }
 
 #[cfg(test)]
@@ -152,10 +149,10 @@ mod tests {
     #[test]
     fn lines_are_removed_by_substring() {
         let text = "cluster n1 n2\nstart all\nat 1s kill n1 # kill n2\nat 2s kill n2\nrun 3s\n";
-        let script = detsim::run::Registry::BUILT_IN.parse("test", text).expect("legal");
-        let (rest, gone) = leave_out(&script, "kill n2");
-        assert_eq!(rest.to_string(), text.replace("at 2s kill n2\n", ""));
+        let mut script = detsim::run::Registry::BUILT_IN.parse("test", text).expect("legal");
+        let gone = leave_out(&mut script, "kill n2");
+        assert_eq!(script.to_string(), text.replace("at 2s kill n2\n", ""));
         assert_eq!(gone, ["at 2s kill n2"]);
-        assert!(leave_out(&script, "kill n3").1.is_empty());
+        assert!(leave_out(&mut script, "kill n3").is_empty());
     }
 }

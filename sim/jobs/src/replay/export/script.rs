@@ -82,7 +82,7 @@ struct Event {
 /// bug.
 pub fn write(report: &Report<'_>, steps: &[Step]) -> Result<String, Obstacle> {
     let Report { record, diagnosis: Diagnosis { finding, sentence, .. }, .. } = report;
-    let cannot = steps.iter().filter(|step| step.at <= report.end).find(|step| !is_possible(step));
+    let cannot = steps.iter().find(|step| step.at <= report.end && !is_possible(step));
     if let Some(Step { statement, .. }) = cannot {
         return Err(format!("`{statement}` has no equivalent on real processes"));
     }
@@ -135,9 +135,12 @@ fn is_possible(step: &Step) -> bool {
             )
         }
         Statement::Configure(_, configuration) => matches!(configuration, Configuration::Flags(_)),
-        Statement::App { .. } | Statement::Import { .. } | Statement::Preload(_) => false,
-        Statement::DefragmentOffline { .. } | Statement::CorruptBackup { .. } => false,
-        Statement::Copy { .. } => false,
+        Statement::App { .. }
+        | Statement::Import { .. }
+        | Statement::Preload(_)
+        | Statement::DefragmentOffline { .. }
+        | Statement::CorruptBackup { .. }
+        | Statement::Copy { .. } => false,
         // The script repeats the effects of the other statements from the record, which has all
         // requests, processes and restores. A statement that only declares something, waits or
         // checks has no effect to repeat. `at` and `nemesis` never occur, because each fault that
@@ -196,10 +199,11 @@ fn member_events(report: &Report<'_>) -> Result<Vec<Event>, Obstacle> {
         }
     }
     for process in &record.history.processes {
-        let flags =
-            report.flags(process)?.into_iter().map(|(flag, value)| argument(record, &flag, &value));
-        let flags = flags.collect::<Result<String, Obstacle>>()?;
-        add(process.started, process.member, &format!("start {{}}{flags}"), "starts");
+        let mut command = "start {}".to_owned();
+        for (flag, value) in report.flags(process)? {
+            command += &argument(record, &flag, &value)?;
+        }
+        add(process.started, process.member, &command, "starts");
     }
     for (pause, member) in paused() {
         add(pause.from, member, "signal STOP {}", "is paused");
@@ -295,35 +299,23 @@ fn requests(
     events: &[Event],
     operation: &Operation,
 ) -> Result<Vec<Event>, Obstacle> {
-    let Report { record, diagnosis, names, .. } = report;
+    let Report { record, names, .. } = report;
     let Operation { id, member, invoked, completed, ref call, .. } = *operation;
     let member = name(record, member);
     let what = names.replace_ids(&words::call(call)).into_owned();
     let say = command::line(["say", &format!("{what}, at {member}")]);
-    let is_cited = diagnosis.finding.operations.contains(&id);
-    // A read that the finding does not cite may get another response without changing anything.
-    let is_compared = is_cited || !call.is_read();
-    let summary = if is_compared { responses::summary(&record.history, operation) } else { None };
+    let expect = expectation(report, operation)
+        .ok_or_else(|| format!("curl cannot show the response to `{what}`"))?;
     let is_unknown = operation.is_indefinite();
-    let is_watch = matches!(call, Call::Watch(_));
-    // The events of a watch are evidence even if the watch has no definite outcome.
-    let needs_response = is_cited && (is_watch || !is_unknown);
-    if (needs_response && summary.is_none()) || operation.login.is_some() {
-        return Err(format!("curl cannot show the response to `{what}`"));
-    }
-    let expect = summary.map(|words| {
-        format!("expect {}\n", quoted(record, &words.join(" ").replace('\'', "'\\''")))
-    });
     let sent = |commands: String| Event {
         at: invoked,
         commands: format!("{say}\n{commands}\n"),
         is_wait: false,
     };
     let awaited = |commands: String| {
-        let commands = commands + &expect.unwrap_or_default();
         // If a fault has the same time as the response, the response came first.
         let at = completed.min(report.end).before(Duration::from_nanos(1)).max(invoked);
-        Event { at, commands, is_wait: true }
+        Event { at, commands: commands + &expect, is_wait: true }
     };
     if let Call::Snapshot { .. } = call {
         let save = format!("etcdctl --endpoints=\"$client_{member}\" snapshot save {}.db", id.0);
@@ -337,7 +329,7 @@ fn requests(
     let request = format!("{member} {} {body}", path.trim_start_matches("/v3/"));
     // The prelude's `request` uses the number 0.
     let number = id.0 + 1;
-    Ok(if is_watch {
+    Ok(if let Call::Watch(_) = call {
         // The watch must be open before the next step, and its events need time to arrive.
         let sent = sent(format!("send {number} {request}\nsleep 0.2"));
         vec![sent, Event { is_wait: false, ..awaited(format!("sleep 0.5\ncancel {number}\n")) }]
@@ -350,6 +342,31 @@ fn requests(
     } else {
         vec![sent(format!("request {request}")), awaited(String::new())]
     })
+}
+
+/// The command that compares an operation's response with the recorded one. It is empty if the
+/// script can do without that comparison. `None` if the operation has a login, or if the finding
+/// needs a response that the script cannot compare.
+fn expectation(
+    Report { record, diagnosis, .. }: &Report<'_>,
+    operation: &Operation,
+) -> Option<String> {
+    if operation.login.is_some() {
+        return None;
+    }
+    let is_cited = diagnosis.finding.operations.contains(&operation.id);
+    // A read that the finding does not cite may get another response without changing anything.
+    let is_compared = is_cited || !operation.call.is_read();
+    if is_compared && let Some(words) = responses::summary(&record.history, operation) {
+        return Some(format!(
+            "expect {}\n",
+            quoted(record, &words.join(" ").replace('\'', "'\\''"))
+        ));
+    }
+    // The events of a watch are evidence even if the watch has no definite outcome.
+    let needs_response =
+        is_cited && (matches!(operation.call, Call::Watch(_)) || !operation.is_indefinite());
+    (!needs_response).then(String::new)
 }
 
 /// Puts `text` in single quotes, and replaces the members' URLs by their shell variables. The

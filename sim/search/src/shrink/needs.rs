@@ -44,8 +44,7 @@ pub fn needs(record: &RunRecord, vocabulary: Vocabulary) -> String {
         parts.push(counted(apps, "applications"));
     }
     for Faults { noun, count, members } in kinds {
-        let ending = if noun.ends_with('s') { "es" } else { "s" };
-        let mut text = counted(count, &(noun + ending));
+        let mut text = counted(count, &plural(&noun));
         if !members.is_empty() {
             text += &format!(" ({})", Vec::from_iter(members).join(" "));
         }
@@ -88,5 +87,30 @@ fn faults(statement: &Statement) -> Vec<(String, Vec<Target>)> {
         Statement::DefragmentOffline { targets, .. } => fault("offline defragmentation", targets),
         Statement::CorruptBackup { .. } => fault("damaged snapshot", &[]),
         _ => Vec::new(),
+    }
+}
+
+/// The plural of a fault's name. The ending goes on the word before `of`, or else on the last word.
+/// The names are a fixed set, in which that word always takes `s` or `es`.
+fn plural(noun: &str) -> String {
+    let (head, rest) = noun.split_at(noun.find(" of ").unwrap_or(noun.len()));
+    let ending = if head.ends_with('s') { "es" } else { "s" };
+    format!("{head}{ending}{rest}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_name_of_a_fault_agrees_with_its_count() {
+        for (one, many) in [
+            ("disk wipe", "disk wipes"),
+            ("power loss", "power losses"),
+            ("change of CA", "changes of CA"),
+        ] {
+            assert_eq!(counted(1, &plural(one)), format!("1 {one}"));
+            assert_eq!(counted(2, &plural(one)), format!("2 {many}"));
+        }
     }
 }

@@ -428,9 +428,6 @@ impl Shrinker<'_> {
         let mut beliefs = Beliefs::new(edits.iter().map(|(_, prior)| *prior).collect());
         let mut current = base.clone();
         while self.judge.has_time() {
-            // A removed setting reverts to its default, which may ask for more requests. This
-            // chosen margin allows some growth, but not a much more expensive run.
-            let operations_max = 2 * current.record.operations + 100;
             let mut attempts = Vec::new();
             // For each attempt, the beliefs to return to if it fails, and its group of edits.
             let mut if_failing = Vec::new();
@@ -447,12 +444,8 @@ impl Shrinker<'_> {
                 let tries = beliefs.rejections(&group) as u64;
                 // Each retry takes a new seed, beyond those that measure the failure rate.
                 let seed = if tries == 0 { seed } else { SEEDS[SEEDS.len() - 1] + tries };
-                // A cited request may be removed only if the signature stays the same. Otherwise a
-                // less informative finding could replace the original.
-                let has_lost_proof = lines.cited_count() < current.lines.cited_count();
-                let signature = has_lost_proof.then(|| current.record.signature.clone());
-                if let Some(attempt) = self.attempt(&lines, seed) {
-                    attempts.push((Attempt { operations_max, signature, ..attempt }, lines));
+                if let Some(attempt) = self.attempt_to_replace(&current, &lines, seed) {
+                    attempts.push((attempt, lines));
                     if_failing.push((beliefs.clone(), group.clone()));
                 }
                 // The next attempt assumes that this one passes. An invalid script needs no retry.
@@ -489,6 +482,18 @@ impl Shrinker<'_> {
         }
         let script = lines.script(seed)?;
         Some(Attempt { script, seed, operations_max: u64::MAX, signature: None })
+    }
+
+    /// Like `attempt`, but with the conditions that edited lines must meet to replace `current`.
+    fn attempt_to_replace(&self, current: &Version, lines: &Lines, seed: u64) -> Option<Attempt> {
+        // A removed setting reverts to its default, which may ask for more requests. This chosen
+        // margin allows some growth, but not a much more expensive run.
+        let operations_max = 2 * current.record.operations + 100;
+        // A cited request may be removed only if the signature stays the same. Otherwise a less
+        // informative finding could replace the original.
+        let has_lost_proof = lines.cited_count() < current.lines.cited_count();
+        let signature = has_lost_proof.then(|| current.record.signature.clone());
+        Some(Attempt { operations_max, signature, ..self.attempt(lines, seed)? })
     }
 
     /// The first attempt that reproduces the failure, with its index.

@@ -50,8 +50,8 @@ const NOT_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="
 /// The flags on which the times of all faults and requests rely.
 const TIMING: [&str; 2] = ["heartbeat-interval=", "election-timeout="];
 
-/// The keywords of the lines that most failures need.
-const FRAME: [&str; 7] = ["cluster", "option", "app", "expect", "workload", "run", "check"];
+/// The keywords of the lines that most failures need. `coarse` treats workloads separately.
+const FRAME: [&str; 6] = ["cluster", "option", "app", "expect", "run", "check"];
 
 /// The keywords of the lines whose settings hold for the whole run.
 const SETUP: [&str; 3] = ["option", "cluster", "member"];

@@ -19,7 +19,7 @@ use super::lines::{Line, Lines, Role};
 /// Settings that are never shrunk. They define the guarantees that are checked, the programs under
 /// test, or the revision at which a restored cluster continues. Without one of them, a run could
 /// fail in the same way for another reason. For example, a restore without `bump-revision=` makes
-/// revisions go backwards. Each kind of fault may add settings of its own.
+/// revisions go backwards. The settings of faults that must stay are in `is_unshrinkable`.
 const KEPT: [&str; 11] = [
     NO_COMPACTIONS,
     "cmd=",
@@ -38,7 +38,7 @@ const KEPT: [&str; 11] = [
 /// any deadline.
 const DEADLINES: [&str; 3] = ["recovery=", "within=", "client-timeout="];
 
-/// This setting must stay, because a workload compacts by default.
+/// This setting must stay, because the workload `mixed` compacts by default.
 const NO_COMPACTIONS: &str = "compactions=0%";
 
 /// Settings whose values are lists of independent items.
@@ -75,7 +75,7 @@ const TO_MINIMUM: u32 = u32::MAX;
 pub enum Edit {
     /// Removes a line.
     Line(usize),
-    /// Removes from a line the words in a range.
+    /// Removes the words in a range from a line.
     Words(usize, Range<usize>),
     /// Replaces a word with a text. The line's index comes first, and then the word's.
     Replace(usize, usize, String),
@@ -271,7 +271,8 @@ fn removable(line: &Line) -> Vec<Range<usize>> {
         let ends = Vec::from_iter(ends.chain([words.end]));
         spans
             .extend(ends.windows(2).map(|pair| pair[0] + 1..pair[1]).filter(|span| span.len() > 1));
-        // An `and` goes only with one of its sides, in `remove_dangling_ands`.
+        // An `and` is never removed alone. `remove_dangling_ands` removes it once the request or
+        // comparison on one of its sides is gone.
         spans.retain(|span| line.words[span.start] != "and");
     }
     spans

@@ -227,8 +227,9 @@ impl<'a> Evidence<'a> {
         Some((step, role))
     }
 
-    /// Adds a leadership transfer to each of the run's leaders, before the first fault of its term.
-    /// Another seed would elect another member, and the faults would then miss the leader.
+    /// For each term that has a fault, adds a step that makes the term's original leader lead again
+    /// just before the first such fault. A guess might otherwise elect another member, and the
+    /// faults would then miss the leader.
     fn with_leaders(&self, mut steps: Vec<(Step, Role)>, from: Time) -> Vec<(Step, Role)> {
         let history = &self.record.history;
         if history.members.len() < 2 {
@@ -386,9 +387,9 @@ impl<'a> Evidence<'a> {
         self.with_checks(statements)
     }
 
-    /// Appends the run's checks to these statements. For a safety violation, a `check` without
-    /// names is limited to the checkers that found a violation. A run then ends with its last
-    /// line, and does not wait for the cluster to recover.
+    /// Appends the run's checks to these statements. For a safety violation, `check all`, whose
+    /// list of checkers is empty, is limited to the checkers that found a violation. A run then
+    /// ends with its last line, and does not wait for the cluster to recover.
     fn with_checks(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
         let found =
             self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);

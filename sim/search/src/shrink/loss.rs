@@ -16,7 +16,7 @@ use detsim_record::{
 /// What is left of an acknowledged write, from the best case to the worst.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Loss {
-    /// No voter lost its data.
+    /// No member lost its data.
     Nothing,
     /// Every quorum still includes a member that has the write, or there was no write to lose.
     Minority,

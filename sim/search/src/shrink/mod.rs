@@ -429,7 +429,8 @@ impl Shrinker<'_> {
         let mut current = base.clone();
         while self.judge.has_time() {
             let mut attempts = Vec::new();
-            // For each attempt, the beliefs to return to if it fails, and its group of edits.
+            // For each attempt, the beliefs to return to if it reproduces the failure, and its
+            // group of edits.
             let mut if_failing = Vec::new();
             while attempts.len() < ATTEMPTS_AT_ONCE
                 && let Some(group) = beliefs.next_group()
@@ -442,7 +443,8 @@ impl Shrinker<'_> {
                 }
                 let is_valid = self.is_valid(&lines);
                 let tries = beliefs.rejections(&group) as u64;
-                // Each retry takes a new seed, beyond those that measure the failure rate.
+                // Each retry takes a new seed that is not among the `SEEDS`, because those later
+                // test whether the result depends on one seed.
                 let seed = if tries == 0 { seed } else { SEEDS[SEEDS.len() - 1] + tries };
                 if let Some(attempt) = self.attempt_to_replace(&current, &lines, seed) {
                     attempts.push((attempt, lines));

@@ -201,7 +201,8 @@ impl<'a> Converter<'a> {
                 let whole = if put.ignore_value { "same".to_owned() } else { text(&put.value)? };
                 let size = if whole.len() > VALUE_MAX { whole.len() as u64 } else { 0 };
                 let value = String::from_iter(whole.chars().take(VALUE_MAX));
-                // Workloads pad their values with dots.
+                // Workloads pad their values with dots, which would only clutter the script. A long
+                // value keeps its length through `size`, and a short one loses its padding.
                 let value = value.trim_end_matches('.').to_owned();
                 let key = text(&put.key)?;
                 Request::Put {
@@ -236,10 +237,13 @@ impl<'a> Converter<'a> {
         })
     }
 
-    /// Expresses a revision relative to the newest write at or below it that completed before
-    /// `operation`. A past revision whose own write is unknown becomes that of this earlier write.
-    /// Without any such write, the number stays as it is. Unless `operation` is a compaction, the
-    /// last one is referred to as well, because it decides whether the revision can be read.
+    /// Names a revision that `operation` asks for after a write, because revision numbers change
+    /// when other writes are left out.
+    ///
+    /// That write is the newest one that completed before `operation` and has a revision of at most
+    /// `number`. If there is none, the number stays as it is. The write is added to `referred`.
+    /// Unless `operation` is itself a compaction, the last compaction before it is added too,
+    /// because that decides whether the revision can still be read.
     fn refer_to_revision(&mut self, number: i64, operation: &Operation) -> Revision {
         let mut writes = self.creators.range(..=number).rev().map(|(_, write)| write);
         let Some(write) = writes.find(|write| write.precedes(operation)) else {

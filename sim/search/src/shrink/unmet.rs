@@ -156,7 +156,7 @@ pub struct Unmet {
 struct Strain {
     members: usize,
     /// The active faults, each with its member or link. The kind is `None` for a member that is
-    /// down.
+    /// down. Members are given by name, because their indices change when an edit removes one.
     faults: BTreeSet<(Option<FaultKind>, String)>,
     /// Whether the cluster was disturbed at any earlier time.
     is_recovering: bool,

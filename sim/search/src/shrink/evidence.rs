@@ -103,7 +103,8 @@ impl<'a> Evidence<'a> {
                 let mut as_invoked = faults.clone();
                 let mut by_effect = faults.clone();
                 for (operation, request) in self.convert(&mut converter, chosen) {
-                    let role = if self.is_cited(operation) { Role::Cited } else { Role::Ordinary };
+                    let is_cited = self.cited.iter().any(|cited| cited.id == operation.id);
+                    let role = if is_cited { Role::Cited } else { Role::Ordinary };
                     let statement = Statement::Operation(request);
                     as_invoked.push((Step::scheduled(operation.invoked, statement.clone()), role));
                     by_effect.push((Step::scheduled(time_of_effect(operation), statement), role));
@@ -115,10 +116,6 @@ impl<'a> Evidence<'a> {
             }
         }
         guesses
-    }
-
-    fn is_cited(&self, operation: &Operation) -> bool {
-        self.cited.iter().any(|cited| cited.id == operation.id)
     }
 
     /// Whether a cited operation made the same kind of call to the same member.
@@ -391,12 +388,11 @@ impl<'a> Evidence<'a> {
     /// list of checkers is empty, is limited to the checkers that found a violation. A run then
     /// ends with its last line, and does not wait for the cluster to recover.
     fn with_checks(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
-        let found =
+        let violations =
             self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);
-        let found = BTreeSet::from_iter(found.map(|finding| &finding.checker));
-        let found =
-            found.into_iter().filter(|name| self.vocabulary.checkers.contains(&name.as_str()));
-        let checkers = Vec::from_iter(found.cloned());
+        let names = BTreeSet::from_iter(violations.map(|finding| finding.checker.clone()));
+        let mut checkers = Vec::from_iter(names);
+        checkers.retain(|name| self.vocabulary.checkers.contains(&name.as_str()));
         statements.retain(|(statement, _)| !is_for_judge(statement));
         let checks = self
             .steps

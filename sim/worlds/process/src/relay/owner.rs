@@ -8,7 +8,6 @@ use rustix::net::netlink::{SOCK_DIAG, SocketAddrNetlink};
 use rustix::net::{
     AddressFamily, RecvFlags, SendFlags, SocketFlags, SocketType, recv, sendto, socket_with,
 };
-use rustix::process::{Pid, getpgid};
 
 const TCP: u8 = 6;
 /// The netlink message type `SOCK_DIAG_BY_FAMILY` and the flag `NLM_F_REQUEST`.
@@ -79,8 +78,15 @@ pub fn holds(pid: u32, socket: u64) -> bool {
 pub fn group(id: u32) -> impl Iterator<Item = u32> {
     let all = std::fs::read_dir("/proc").into_iter().flatten();
     let all = all.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-    let group_of = |pid: u32| getpgid(Some(Pid::from_raw(pid as i32)?)).ok();
-    all.filter(move |pid| group_of(*pid) == Pid::from_raw(id as i32))
+    all.filter(move |pid| group_of(*pid) == Some(id))
+}
+
+/// The group of a process, or `None` if the process is gone. This avoids rustix's `getpgid`, whose
+/// behaviour is undefined for a process in group 0, such as a kernel thread.
+fn group_of(pid: u32) -> Option<u32> {
+    let stat = std::fs::read(format!("/proc/{pid}/stat")).ok()?;
+    // The line begins with `PID (NAME) STATE PARENT GROUP`, and the name may contain any byte.
+    String::from_utf8_lossy(&stat).rsplit(')').next()?.split_whitespace().nth(2)?.parse().ok()
 }
 
 #[cfg(test)]
@@ -88,6 +94,14 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
+
+    #[test]
+    fn a_process_is_listed_in_its_own_group_and_in_no_other() {
+        let own = std::process::id();
+        let id = group_of(own).unwrap();
+        assert!(group(id).any(|pid| pid == own));
+        assert!(group(id + 1).all(|pid| pid != own));
+    }
 
     #[test]
     fn each_end_of_a_connection_has_a_socket_that_its_process_holds() {

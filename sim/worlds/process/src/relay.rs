@@ -376,18 +376,31 @@ impl Relay {
         let is_partitioned = !shared.lock().cuts.is_empty();
         let early_upstream =
             if is_partitioned { None } else { Some(TcpStream::connect(self.upstream)?) };
-        let Dialer { end: dialer_end, is_tapped } = match self.dialers {
+        let dialer = match self.dialers {
             Dialers::Clients if shared.tap.is_none() => Dialer::OWN_CLIENTS,
             _ => self.identify(&downstream),
         };
-        let member_end = End::Member(self.member);
-        let inbound = dialer_end.map(|end| (end, member_end));
+        let inbound = dialer.end.map(|end| (end, End::Member(self.member)));
         let Some(number) = shared.admit(inbound, &downstream)? else { return Ok(()) };
         let upstream = match early_upstream {
             Some(connected) => connected,
             None => TcpStream::connect(self.upstream)?,
         };
+        self.forward(number, dialer, downstream, upstream)
+    }
 
+    /// Carries both directions of an admitted connection until they have ended. Meanwhile the
+    /// connection is registered, so that faults can break it.
+    fn forward(
+        &self,
+        number: u64,
+        dialer: Dialer,
+        downstream: TcpStream,
+        upstream: TcpStream,
+    ) -> io::Result<()> {
+        let shared = &self.shared;
+        let Dialer { end: dialer_end, is_tapped } = dialer;
+        let member_end = End::Member(self.member);
         downstream.set_nodelay(true)?;
         upstream.set_nodelay(true)?;
         let connection = Connection {
@@ -408,7 +421,7 @@ impl Relay {
         let requests = Ends {
             number,
             tapped: is_tapped.then_some(Tapped::Requests),
-            link: inbound,
+            link: dialer_end.map(|end| (end, member_end)),
             source: downstream,
             sink: upstream,
             to: Some(member_end),

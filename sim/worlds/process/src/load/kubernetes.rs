@@ -137,6 +137,17 @@ fn check_count(what: &str, found: u64, expected: u64) -> io::Result<()> {
     )))
 }
 
+/// Runs `step` this many times. Returns how long each repetition took, in nanoseconds.
+fn timed(repetitions: u64, mut step: impl FnMut() -> io::Result<()>) -> io::Result<Vec<u64>> {
+    let mut latencies = Vec::new();
+    for _ in 0..repetitions {
+        let began = Instant::now();
+        step()?;
+        latencies.push(began.elapsed().as_nanos() as u64);
+    }
+    Ok(latencies)
+}
+
 impl ApiServer {
     /// Connects round-robin to the members of an empty cluster, for a load of `objects` objects.
     ///
@@ -173,56 +184,39 @@ impl ApiServer {
     /// If a call fails, an answer is wrong, or a connection is lost.
     pub fn run(&mut self, phase: Phase) -> io::Result<Vec<u64>> {
         let objects = self.revisions.len();
-        let repetitions = match phase {
-            Phase::Create => return self.write(objects),
-            Phase::Update => return Ok([self.write(objects)?, self.write(objects / 2)?].concat()),
-            Phase::Get => return self.get(),
-            Phase::ListPages | Phase::ListStream | Phase::ListWhole => LISTS,
-            Phase::Count => COUNTS,
-            Phase::CatchUp | Phase::Save | Phase::Compact | Phase::Defragment => 1,
-        };
-        let mut latencies = Vec::new();
-        for _ in 0..repetitions {
-            let began = Instant::now();
-            self.run_once(phase)?;
-            latencies.push(began.elapsed().as_nanos() as u64);
-        }
-        Ok(latencies)
-    }
-
-    /// Makes one repetition of a phase that has a single client.
-    fn run_once(&mut self, phase: Phase) -> io::Result<()> {
         match phase {
-            Phase::Create | Phase::Update | Phase::Get => unreachable!("it has many clients"),
-            Phase::ListPages => self.list_pages(),
-            Phase::ListStream => self.list_stream(),
-            Phase::ListWhole => {
+            Phase::Create => self.write(objects),
+            Phase::Update => Ok([self.write(objects)?, self.write(objects / 2)?].concat()),
+            Phase::Get => self.get(),
+            Phase::ListPages => timed(LISTS, || self.list_pages()),
+            Phase::ListStream => timed(LISTS, || self.list_stream()),
+            Phase::ListWhole => timed(LISTS, || {
                 let list: pb::RangeResponse = self.call(RANGE, &pods())?;
                 self.check_pods(list.kvs.len())
-            }
-            Phase::Count => {
+            }),
+            Phase::Count => timed(COUNTS, || {
                 let request = pb::RangeRequest { count_only: true, ..pods() };
                 let response: pb::RangeResponse = self.call(RANGE, &request)?;
                 self.check_pods(response.count as usize)
-            }
-            Phase::CatchUp => {
+            }),
+            Phase::CatchUp => timed(1, || {
                 // Revision 1 is that of the empty cluster, so the watch replays every write.
                 self.watch("pods", 1);
                 self.await_events(self.pod_writes)
-            }
-            Phase::Save => {
+            }),
+            Phase::Save => timed(1, || {
                 let method = "/etcdserverpb.Maintenance/Snapshot";
                 let last: pb::SnapshotResponse = self.call(method, &pb::SnapshotRequest {})?;
                 check_count("bytes of the snapshot are left", last.remaining_bytes, 0)
-            }
-            Phase::Compact => {
+            }),
+            Phase::Compact => timed(1, || {
                 let request = pb::CompactionRequest { revision: self.revision(), physical: true };
                 self.call::<pb::CompactionResponse>("/etcdserverpb.KV/Compact", &request).map(drop)
-            }
-            Phase::Defragment => {
+            }),
+            Phase::Defragment => timed(1, || {
                 let method = "/etcdserverpb.Maintenance/Defragment";
                 self.call::<pb::DefragmentResponse>(method, &pb::DefragmentRequest {}).map(drop)
-            }
+            }),
         }
     }
 

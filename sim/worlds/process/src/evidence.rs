@@ -52,7 +52,7 @@ impl ProcessWorld {
                     }
                 }
             }
-            let servers = member.servers.clone();
+            let servers = member.versions.clone();
             evidence.add_log(MemberLog { servers, dropped, lines: lines.into() });
         }
         evidence.roles.sort_by_key(|state| state.at);

@@ -33,8 +33,8 @@ impl ProcessWorld {
         }
         confine::create_log_directories(&flags)?;
         starting.host.start(&program, &arguments, confine::variables(launch)?)?;
-        if !starting.servers.contains(&version) {
-            starting.servers.push(version);
+        if !starting.versions.contains(&version) {
+            starting.versions.push(version);
         }
         starting.wal_dir = wal.unwrap_or_else(|| data.join("member/wal"));
         starting.snap_dir = data.join("member/snap");

@@ -144,7 +144,7 @@ struct Member {
     /// How many cores are reserved for it.
     cores: usize,
     /// The versions of the servers that it has run.
-    servers: Vec<String>,
+    versions: Vec<String>,
 }
 
 /// The endpoint at which workloads reach a member: its relay, if it has one.
@@ -380,7 +380,7 @@ impl ProcessWorld {
             identity: None,
             effects: Default::default(),
             cores: 0,
-            servers: Vec::new(),
+            versions: Vec::new(),
         });
         self.names.push(name.clone());
         Ok(member)

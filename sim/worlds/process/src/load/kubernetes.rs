@@ -31,10 +31,10 @@ const VALUE_MIN: usize = 2_048;
 const VALUE_MAX: usize = 8_192;
 
 /// The number of connections over which calls and watches are spread. Results are comparable only
-/// between runs with the same values of this constant and of `WRITERS`.
+/// between runs with the same values of this constant and of `CLIENTS`.
 const CONNECTIONS: usize = 4;
 /// The number of calls that are under way at a time while objects are written or read one by one.
-const WRITERS: usize = 32;
+const CLIENTS: usize = 32;
 /// The page size of Kubernetes' clients.
 const PAGE: i64 = 500;
 /// Lists and counts are repeated, since CPU time is counted in hundredths of a second.
@@ -88,7 +88,7 @@ impl Phase {
 
     /// How many calls are under way at a time.
     pub fn clients(self) -> usize {
-        if matches!(self, Phase::Create | Phase::Update | Phase::Get) { WRITERS } else { 1 }
+        if matches!(self, Phase::Create | Phase::Update | Phase::Get) { CLIENTS } else { 1 }
     }
 }
 
@@ -342,7 +342,7 @@ impl ApiServer {
         check_count("events", watches.values().sum(), count)
     }
 
-    /// Makes `count` unary calls, `WRITERS` at a time. `request` builds the call with each number,
+    /// Makes `count` unary calls, `CLIENTS` at a time. `request` builds the call with each number,
     /// and `on_response` handles its response. Returns their latencies.
     fn call_concurrently<Q: Message, A: Message + Default>(
         &mut self,
@@ -355,7 +355,7 @@ impl ApiServer {
         let mut waiting = BTreeMap::new();
         let mut latencies = Vec::new();
         while latencies.len() < count {
-            for number in numbers.by_ref().take(WRITERS - waiting.len()) {
+            for number in numbers.by_ref().take(CLIENTS - waiting.len()) {
                 let index = number % CONNECTIONS;
                 let message = framed(&request(self, number));
                 let stream = self.callers[index].call(method, &message);

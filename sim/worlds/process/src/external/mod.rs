@@ -19,8 +19,8 @@ use detsim_language::fault::{EffectCounts, Fault, FaultTarget, LinkQuality};
 use detsim_record::diagnosis::is_change;
 use detsim_record::{
     Blob, Body, Call, Compare, DeleteRange, Evidence, External, History, MemberIndex, MemberName,
-    OpId, Operator, Outcome, Put, Range, Release, Reply, Target, Time, Txn, TxnOp, Watch,
-    WatchMessage,
+    OpId, Operation, Operator, Outcome, Put, Range, Release, Reply, Target, Time, Txn, TxnOp,
+    Watch, WatchMessage,
 };
 use detsim_servers::tls::{NO_HTTP, Tls};
 use detsim_spec::errors::{CONNECTION_LOST, REFUSED};
@@ -466,8 +466,8 @@ impl World for ExternalWorld {
     fn conclude(&mut self, history: &mut History) {
         // A successful write's response contains its revision. Only the watch reveals the revisions
         // of writes with unknown outcomes, and of keys that an expired lease deleted.
-        let is_unknown = |operation: &detsim_record::Operation| operation.is_indefinite();
-        let needs_watch = !self.leases.is_empty() || history.operations.iter().any(is_unknown);
+        let needs_watch =
+            !self.leases.is_empty() || history.operations.iter().any(Operation::is_indefinite);
         let gap =
             if needs_watch && self.revision_watch.is_some() { self.catch_up().err() } else { None };
         let mut own = self.revision_watch.take().map(|watch| watch.revisions).unwrap_or_default();

@@ -66,6 +66,7 @@ impl Faults for ProcessWorld {
     }
 }
 
+/// Converts a failure to slow down or throttle a disk into an error of the run.
 pub fn disk_limit_error(error: std::io::Error) -> WorldError {
     WorldError::Harness(format!("cannot limit a disk: {error}"))
 }
@@ -150,7 +151,8 @@ impl ProcessWorld {
                 };
             }
             DiskFault::TearLogTail => damage::tear_tail(wal_dir),
-            // `Rot` may hit any record. This world draws no places, so it takes the middle one.
+            // `Rot` may damage any record. This world does not choose one at random, and always
+            // damages the middle one.
             DiskFault::CorruptLogMiddle | DiskFault::Rot => damage::corrupt_middle(wal_dir),
             DiskFault::Lose(missing) => damage::lose_segments(wal_dir, *missing),
             DiskFault::FileDamage(kind) => damage::damage_file(&member.snap_dir, *kind),

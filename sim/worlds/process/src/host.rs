@@ -1,8 +1,9 @@
 //! A member's host on this machine: its directory, log file and process.
 //!
-//! The process logs directly to a file that all its incarnations share. It is reaped only here, on
-//! the thread that also signals it, so a signal never reaches a reused PID. What a disk held
-//! before it was wiped or replaced is set aside, as `disk-1-before-wipe` and so on.
+//! Each start of a server or a tool is an *incarnation*, and all of a host's incarnations append to
+//! one log file. A process is reaped only here, on the thread that also signals it, so a signal
+//! never reaches a reused PID. What a disk held before it was wiped or replaced is set aside, as
+//! `disk-1-before-wipe` and so on.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom, Write};

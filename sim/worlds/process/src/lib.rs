@@ -95,13 +95,15 @@ pub struct ProcessWorld {
     /// The TCP relays, which exist only if the scenario breaks links or runs applications. With
     /// them, a dead member's address accepts connections and closes them, instead of refusing them.
     relays: Option<Relays>,
-    /// Present only if the run may have applications.
+    /// The client connections whose traffic is recorded. They exist only if the run may have
+    /// applications.
     connections: Option<Connections>,
     /// Present only if a user watches the run.
     audience: Option<Audience>,
     /// The list of endpoints that was last announced to the user.
     announced: String,
     addresses: Addresses,
+    /// The moment from which the run's time counts.
     began: Instant,
     /// The same moment on the clock of the servers' logs.
     began_unix_ns: i64,
@@ -162,7 +164,8 @@ fn io_error(path: &Path) -> impl Fn(std::io::Error) -> WorldError {
     move |error| WorldError::Harness(format!("{}: {error}", path.display()))
 }
 
-/// Clients whose calls share connections of HTTP/2, which batches window updates itself.
+/// Creates the clients for real sockets. Any number of calls share a connection. The clients report
+/// consumed bytes at once, because the HTTP/2 layer below them batches window updates itself.
 fn new_clients() -> client::Clients {
     client::Clients::new(client::Settings {
         calls_per_connection: usize::MAX,
@@ -414,7 +417,8 @@ impl World for ProcessWorld {
                 return WorldEvent::Interrupted;
             }
             if self.waiting.is_empty() {
-                // The runner has recorded all invocations, so their requests may go on.
+                // A relay holds an application's request back until its call is in the history.
+                // The runner has taken all events by now, so those requests are released.
                 if let Some(connections) = &mut self.connections {
                     connections.holds.clear();
                 }

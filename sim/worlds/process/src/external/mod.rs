@@ -380,8 +380,8 @@ impl ExternalWorld {
         }
     }
 
-    /// Writes a last key, and waits until the watch has seen it, and so all of the run's revisions.
-    /// The error says why it could not.
+    /// Writes a last key, and waits until the watch has seen that write. A watch reports changes in
+    /// order, so it has then seen all of the run's revisions.
     fn catch_up(&mut self) -> Result<(), String> {
         self.mark_dirty();
         let key = Blob::text(&format!("{}end", self.namespace.prefix));

@@ -35,7 +35,7 @@ const VALUE_MAX: usize = 8_192;
 const CONNECTIONS: usize = 4;
 /// The number of calls that are under way at a time while objects are written or read one by one.
 const CLIENTS: usize = 32;
-/// The page size of Kubernetes' clients.
+/// The number of objects that Kubernetes' clients request in one page of a list.
 const PAGE: i64 = 500;
 /// Lists and counts are repeated, since CPU time is counted in hundredths of a second.
 const LISTS: u64 = 4;
@@ -123,6 +123,7 @@ fn prefix(kind: &str) -> (Bytes, Bytes) {
     (format!("/registry/{kind}/").into(), format!("/registry/{kind}0").into())
 }
 
+/// The request that lists all pods.
 fn pods() -> pb::RangeRequest {
     let (key, range_end) = prefix("pods");
     pb::RangeRequest { key, range_end, ..Default::default() }

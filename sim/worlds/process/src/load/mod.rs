@@ -40,7 +40,8 @@ pub enum RequestKind {
     PutWatched(usize),
     /// Linearizable reads.
     Get,
-    /// Linearizable reads, all sent to the leader.
+    /// The same requests as `Get`, for the leader only. The caller must find the leader, and give
+    /// only its address to [`Clients::connect`].
     GetAtLeader,
     /// Serializable reads.
     GetSerializable,
@@ -90,7 +91,8 @@ impl Pace {
 /// The parameters of a load.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
-    /// The number of calls in flight in a closed loop.
+    /// The number of calls in flight in a closed loop. In either kind of loop, there are no more
+    /// connections than clients and watchers together.
     pub clients: usize,
     /// What each call asks for.
     pub kind: RequestKind,
@@ -111,7 +113,7 @@ type CallId = (usize, u32);
 pub struct Clients {
     load: Load,
     callers: Vec<Caller>,
-    /// The connection of each idle client.
+    /// The connection of each idle client. Only a closed loop uses this.
     idle: VecDeque<usize>,
     /// The scheduled time of each unanswered call.
     waiting: BTreeMap<CallId, Instant>,

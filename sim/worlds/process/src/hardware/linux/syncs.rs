@@ -50,7 +50,8 @@ fn lock(shared: &Mutex<Shared>) -> MutexGuard<'_, Shared> {
 #[derive(Debug, Default)]
 pub struct SlowSyncs {
     shared: Arc<Mutex<Shared>>,
-    /// The thread of the current process ends when this is dropped.
+    /// The thread that answers the current process's syncs has a weak reference to this value, and
+    /// ends once the value is dropped or replaced.
     current: Arc<()>,
 }
 
@@ -169,7 +170,7 @@ fn release(listener: &OwnedFd, sync: &HeldSync) {
     unsafe { libc::ioctl(listener.as_raw_fd(), libc::SECCOMP_IOCTL_NOTIF_SEND, &answer) };
 }
 
-/// Answers each sync after its delay, until `wanted` is dropped.
+/// Answers each sync after its delay, for as long as `wanted` refers to `SlowSyncs::current`.
 fn serve(listener: &OwnedFd, shared: &Mutex<Shared>, wanted: &Weak<()>) {
     // Any seed will do, because this world is not deterministic.
     let mut draws = Streams::new(listener.as_raw_fd() as u64).stream("disk");

@@ -343,12 +343,10 @@ impl Shared {
         sent_at + latency
     }
 
-    /// Whether an end must not be told that a connection is gone.
-    fn is_unnotified(&self, number: u64, end: Option<End>) -> bool {
-        let state = self.lock();
-        let unnotified =
-            state.connections.get(&number).and_then(|connection| connection.unnotified);
-        unnotified.is_some() && unnotified == end
+    /// Whether the receiving end of a link must not be told that a connection is gone.
+    fn is_unnotified(&self, number: u64, link: Option<Link>) -> bool {
+        let Some((_, to)) = link else { return false };
+        self.lock().connections.get(&number).is_some_and(|open| open.unnotified == Some(to))
     }
 }
 
@@ -416,7 +414,6 @@ impl Relay {
             link: dialer_end.map(|end| (member_end, end)),
             source: upstream.try_clone()?,
             sink: downstream.try_clone()?,
-            to: dialer_end,
         };
         let requests = Ends {
             number,
@@ -424,7 +421,6 @@ impl Relay {
             link: dialer_end.map(|end| (end, member_end)),
             source: downstream,
             sink: upstream,
-            to: Some(member_end),
         };
 
         shared.lock().connections.insert(number, connection);

@@ -8,7 +8,6 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Instant;
 
 use detsim_kernel::seed::Streams;
-use detsim_language::fault::End;
 
 use super::{Link, Overheard, Shared, close};
 
@@ -31,14 +30,13 @@ pub struct Ends {
     pub number: u64,
     /// Which direction this is, if the connection's traffic is recorded.
     pub tapped: Option<Tapped>,
-    /// The link, if the dialer is known.
+    /// The link from the source to the sink. It is `None` if the dialer is unknown, and then no
+    /// fault affects the connection.
     pub link: Option<Link>,
     /// Where bytes come from.
     pub source: TcpStream,
     /// Where bytes go.
     pub sink: TcpStream,
-    /// The end that the sink leads to.
-    pub to: Option<End>,
 }
 
 /// Relays one direction until the source closes.
@@ -52,7 +50,7 @@ pub fn carry(ends: Ends, shared: &Shared) {
 
 /// Queues each chunk of the source with its due time, until the source or the writer ends.
 fn read(ends: &Ends, chunks: SyncSender<(Instant, Vec<u8>)>, shared: &Shared) {
-    let mut draws = Streams::new(ends.number).stream(&format!("relay/{:?}", ends.to));
+    let mut draws = Streams::new(ends.number).stream(&format!("relay/{:?}", ends.link));
     let tap = shared.tap.as_ref().filter(|_| ends.tapped == Some(Tapped::Requests));
     let mut chunk = vec![0; CHUNK];
     let mut due = Instant::now();
@@ -85,7 +83,7 @@ fn write(ends: &Ends, chunks: Receiver<(Instant, Vec<u8>)>, shared: &Shared) {
     }
     // Forward the EOF once the link is open, unless the receiver must stay half-open.
     if shared.await_passage(ends.link, Instant::now())
-        && !shared.is_unnotified(ends.number, ends.to)
+        && !shared.is_unnotified(ends.number, ends.link)
     {
         // The receiver may have closed its socket already.
         let _ = ends.sink.shutdown(Shutdown::Write);

@@ -66,12 +66,7 @@ impl Suite {
         let mut scenarios =
             if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
         scenarios.extend(of_apps);
-        // A failure's name must not depend on how its file's path was typed.
-        for scenario in &mut scenarios {
-            scenario.name = tidy_path(&scenario.name);
-        }
-        scenarios.sort_by(|one, other| one.name.cmp(&other.name));
-        scenarios.dedup_by(|one, other| one.name == other.name);
+        sort_by_tidy_name(&mut scenarios);
         let demands = Demands::of_selection(&context.criteria, &scenarios, &named)?;
         let mut choice = context.choose_each(&scenarios, generates)?;
         let swarm = swarm_of(&choice, options)?;
@@ -87,24 +82,11 @@ impl Suite {
             }
         }
         if let Some(names) = &options.reproduce {
-            if !generates && swarms.is_empty() {
-                return Err(Usage(
-                    "--reproduce: this flag applies only to generated scenarios; in a scenario \
-                     file, use `option reproduce=`"
-                        .to_owned(),
-                ));
-            }
-            require_known_bugs(names, &choice).about("--reproduce")?;
+            let has_generator = generates || !swarms.is_empty();
+            require_reproducible(names, has_generator, &choice).about("--reproduce")?;
         }
-        let named_profiles = scenarios.iter().filter_map(|scenario| match &scenario.form {
-            Form::Profile(profile) => Some(&**profile),
-            _ => None,
-        });
-        let built_in = generates.then(|| swarm.scale.profiles()).into_iter().flatten();
-        let profiles = named_profiles.chain(built_in);
-        let entered =
-            Vec::from_iter(profiles.filter_map(|profile| profile.subject.enters.as_deref()));
-        let meter = Meter::new(&options.code, &choice, &entered)?;
+        let targets = target_functions(&scenarios, generates.then_some(&swarm));
+        let meter = Meter::new(&options.code, &choice, &targets)?;
         let base =
             options.code.base.as_ref().map(|base| Base::new(context, base, &choice)).transpose()?;
         let ignored = cluster::ignored(&named);
@@ -164,6 +146,27 @@ impl Suite {
     }
 }
 
+/// Normalizes the scenarios' names, sorts by them, and removes duplicates. A failure's name must
+/// not depend on how its file's path was typed.
+fn sort_by_tidy_name(scenarios: &mut Vec<Loaded>) {
+    for scenario in &mut *scenarios {
+        scenario.name = tidy_path(&scenario.name);
+    }
+    scenarios.sort_by(|one, other| one.name.cmp(&other.name));
+    scenarios.dedup_by(|one, other| one.name == other.name);
+}
+
+/// The ends of the names of the Go functions that profiles are meant to make etcd enter. The
+/// profiles are those among `scenarios`, and the built-in ones of `swarm`.
+fn target_functions<'a>(scenarios: &'a [Loaded], swarm: Option<&'a Swarm>) -> Vec<&'a str> {
+    let named = scenarios.iter().filter_map(|scenario| match &scenario.form {
+        Form::Profile(profile) => Some(&**profile),
+        _ => None,
+    });
+    let built_in = swarm.into_iter().flat_map(|swarm| swarm.scale.profiles());
+    named.chain(built_in).filter_map(|profile| profile.subject.enters.as_deref()).collect()
+}
+
 /// The generator of scenarios for a world, with the options `--faults` and `--reproduce` applied.
 fn swarm_of(choice: &Choice, options: &Options) -> Result<Swarm, Usage> {
     let swarm = choice.swarm()?;
@@ -188,8 +191,14 @@ fn try_without_faults(
     })
 }
 
-/// Fails unless each of the comma-separated `names` is `all` or a known bug of the servers.
-fn require_known_bugs(names: &str, choice: &Choice) -> Result<(), String> {
+/// Checks the value of `--reproduce`. Fails unless the sweep generates scenarios, and each of the
+/// comma-separated `names` is `all` or a known bug of the servers.
+fn require_reproducible(names: &str, has_generator: bool, choice: &Choice) -> Result<(), String> {
+    if !has_generator {
+        return Err("this flag applies only to generated scenarios; in a scenario file, use \
+                    `option reproduce=`"
+            .to_owned());
+    }
     let releases: Vec<_> = choice.servers().iter().filter_map(|server| server.release).collect();
     let defects = detsim::defects::of_releases(&releases).into_iter();
     let known: BTreeSet<&str> = defects.map(|defect| defect.name).collect();

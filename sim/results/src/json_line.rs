@@ -6,7 +6,7 @@ use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{Obligations, RunRecord, Verdict};
 use serde::Serialize;
 
-use crate::run_summary::{DefectMet, RunSummary, signature, tested};
+use crate::run_summary::{DefectMet, RunSummary};
 
 /// A run as one line of JSON.
 #[derive(Serialize)]
@@ -55,21 +55,21 @@ struct Line<'a> {
 /// A run as one line of JSON, with what was and was not checked, and the replay command if it
 /// failed. The trace hash is a hex string because a JSON number would lose precision.
 pub fn json_line(run: &RunRecord, command: &str) -> String {
-    let (sentence, also) = Diagnosis::of(run).map(|found| (found.sentence, found.also)).unzip();
+    let summary = RunSummary::of(run);
     let line = Line {
         scenario: &run.scenario,
         seed: run.seed,
         world: &run.world,
-        servers: tested(run),
+        servers: summary.tested(),
         is_vacuous: run.is_vacuous,
         accepts: &run.policy.accepted,
-        defects: DefectMet::all(run),
+        defects: summary.defects,
         avoided: &run.avoided,
         verdict: run.verdict,
-        signature: signature(run),
+        signature: summary.signature,
         reason: &run.reason,
-        sentence,
-        also: also.unwrap_or_default(),
+        sentence: Diagnosis::of(run).map(|found| found.sentence),
+        also: summary.also,
         trace_hash: run.trace_hash.map(|hash| format!("{hash:016x}")),
         simulated_s: run.simulated_ns as f64 / 1e9,
         cpu_s: run.cpu_ns as f64 / 1e9,

@@ -272,6 +272,7 @@ impl RunSummary {
         explanation.extend(BTreeSet::from_iter(labels.map(|label| format!(" {label}"))));
         let goals = run.history.app_goals().into_iter();
         let servers = real_servers(run);
+        let compat_version = run.history.processes.first().and_then(|first| first.compat_version());
         RunSummary {
             scenario: run.scenario.clone(),
             seed: run.seed,
@@ -279,7 +280,7 @@ impl RunSummary {
             has_server_logs: !servers.is_empty() && !run.evidence.logs.is_empty(),
             servers,
             is_imported: run.source.is_some(),
-            compat_version: compat_version(run).map(str::to_owned),
+            compat_version: compat_version.map(str::to_owned),
             overruled: None,
             is_vacuous: run.is_vacuous,
             accepts: run.policy.accepted.clone(),
@@ -321,7 +322,12 @@ impl RunSummary {
         if self.is_imported {
             return Vec::new();
         }
-        or_simulated(self.servers.clone(), &self.world, self.compat_version.as_deref())
+        if !self.servers.is_empty() || self.world.is_empty() {
+            return self.servers.clone();
+        }
+        // The simulated detcd has the same version as this crate.
+        let compat = self.compat_version.as_deref().unwrap_or(DEFAULT_COMPAT_VERSION);
+        vec![format!("detcd {} as etcd {compat} (simulated)", env!("CARGO_PKG_VERSION"))]
     }
 
     /// Whether the run was skipped, even if the command then changed its verdict to undecided.
@@ -389,24 +395,9 @@ fn real_servers(run: &RunRecord) -> Vec<String> {
 /// agree with detcd's `CompatVersion::NEWEST`.
 const DEFAULT_COMPAT_VERSION: &str = "3.7";
 
-fn compat_version(run: &RunRecord) -> Option<&str> {
-    run.history.processes.first()?.compat_version()
-}
-
-/// Returns `servers`, or a description of the simulated detcd if there are none. The simulated
-/// detcd has the same version as this crate.
-fn or_simulated(mut servers: Vec<String>, world: &str, compat: Option<&str>) -> Vec<String> {
-    if servers.is_empty() && !world.is_empty() {
-        let compat = compat.unwrap_or(DEFAULT_COMPAT_VERSION);
-        servers.push(format!("detcd {} as etcd {compat} (simulated)", env!("CARGO_PKG_VERSION")));
-    }
-    servers
-}
-
-/// A run's servers, real or simulated. An imported history names none.
+/// A run's servers, as [`RunSummary::tested`] names them.
 pub fn tested(run: &RunRecord) -> Vec<String> {
-    let real = real_servers(run);
-    if run.source.is_some() { real } else { or_simulated(real, &run.world, compat_version(run)) }
+    RunSummary::of(run).tested()
 }
 
 /// The [`diagnosis::signature`] of a run's primary finding; empty if it has none.

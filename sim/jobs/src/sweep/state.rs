@@ -136,6 +136,18 @@ impl Head {
         self.scenarios.get(scenario).is_some_and(|(_, seed)| seed.is_some())
     }
 
+    /// The options in which compatible sweeps must agree, each with its value, as an error message
+    /// words them.
+    fn options(&self) -> [(&str, &str); 5] {
+        [
+            ("--reproduce", self.reproduce.as_deref().unwrap_or("none")),
+            ("the world of", &self.world),
+            ("--accept", self.accept.as_deref().unwrap_or("unset")),
+            ("--faults", &self.faults),
+            ("--check-determinism", &self.check_determinism),
+        ]
+    }
+
     /// Says why a sweep with this header cannot be continued with the header `now`. `None` if they
     /// are compatible. The shards and the demands are not compared.
     fn difference(&self, now: &Head) -> Option<String> {
@@ -147,16 +159,7 @@ impl Head {
         {
             return Some(format!("the scenario {name} was added, removed or changed"));
         }
-        let reproduced = |head: &Head| head.reproduce.clone().unwrap_or_else(|| "none".to_owned());
-        let accepted = |head: &Head| head.accept.clone().unwrap_or_else(|| "unset".to_owned());
-        let options = [
-            ("--reproduce", &reproduced(self), &reproduced(now)),
-            ("the world of", &self.world, &now.world),
-            ("--accept", &accepted(self), &accepted(now)),
-            ("--faults", &self.faults, &now.faults),
-            ("--check-determinism", &self.check_determinism, &now.check_determinism),
-        ];
-        for (option, then, now) in options {
+        for ((option, then), (_, now)) in self.options().into_iter().zip(now.options()) {
             if then != now {
                 return Some(format!("it was started with {option} {then}, not {now}"));
             }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_measure::benchmark::{DISK_SYNCS, Run, Subject, Unit};
+use detsim_measure::benchmark::{DISK_SYNCS, Run, Subject, Unit, by_zone, median};
 use detsim_measure::resources::{PARTS, Resource, Utilization, listed};
 use detsim_measure::saturation::Saturation;
 
@@ -40,17 +40,17 @@ pub(super) fn zones(subject: &Subject) -> Table {
     let mut table = Table::new(["leader in"])
         .numbers(["runs"])
         .numbers(figures.iter().map(|(_, name, _)| *name));
-    let zones = subject.by_zone();
+    let zones = by_zone(&subject.runs);
     if zones.len() < 2 {
         return table;
     }
     for (zone, in_zone) in zones {
         let medians = figures.iter().map(|&(key, _, unit)| {
-            in_zone.median(key).map_or_else(String::new, |median| show(unit, median))
+            median(&in_zone, key).map_or_else(String::new, |median| show(unit, median))
         });
         table.labelled_row(
             format!("zone {zone}"),
-            [in_zone.runs.len().to_string()].into_iter().chain(medians),
+            [in_zone.len().to_string()].into_iter().chain(medians),
         );
     }
     table
@@ -208,7 +208,7 @@ fn describe_limit(run: &Run) -> String {
 
 /// Recommends a zone for the leader, if the runs have tried several zones.
 pub(super) fn placement(subject: &Subject) -> Option<String> {
-    let zones = subject.by_zone();
+    let zones = by_zone(&subject.runs);
     if zones.len() < 2 {
         return None;
     }
@@ -218,10 +218,10 @@ pub(super) fn placement(subject: &Subject) -> Option<String> {
 /// Recommends the leader's zone for one kind of request, or returns `None` unless every zone had
 /// such requests. It compares means, because the distribution has one peak per zone and a median
 /// would jump between the peaks.
-fn advice(zones: &BTreeMap<&str, Subject>, kind: &str) -> Option<String> {
+fn advice(zones: &BTreeMap<&str, Vec<Run>>, kind: &str) -> Option<String> {
     let means = zones
         .iter()
-        .map(|(zone, in_zone)| Some((in_zone.median(&format!("{kind}.mean_ns"))?, *zone)));
+        .map(|(zone, in_zone)| Some((median(in_zone, &format!("{kind}.mean_ns"))?, *zone)));
     let means: Vec<(f64, &str)> = means.collect::<Option<_>>()?;
     let best = means.iter().map(|(mean, _)| *mean).reduce(f64::min)?;
     let &(worst, avoided) = means.iter().max_by(|(one, _), (other, _)| one.total_cmp(other))?;

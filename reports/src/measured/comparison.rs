@@ -3,7 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use detsim_measure::benchmark::{COMPARED, Change, Figure, SATURATION, Subject, Unit, compare};
+use detsim_measure::benchmark::{
+    COMPARED, Change, Figure, SATURATION, Subject, Unit, by_zone, compare,
+};
 use detsim_measure::statistics::{Difference, Estimate};
 use detsim_record::Verdict;
 use detsim_record::words::and;
@@ -35,7 +37,7 @@ impl Comparison {
     pub fn of(a: &Subject, b: &Subject) -> Comparison {
         Comparison {
             titles: [a.title(), b.title()],
-            changes: compare(a, b),
+            changes: compare(&a.runs, &b.runs),
             ..Comparison::default()
         }
     }
@@ -51,7 +53,7 @@ impl Comparison {
         let missing = figures.chain(missing_zones(baseline, current)).collect();
         Comparison {
             titles,
-            changes: compare(baseline, current),
+            changes: compare(&baseline.runs, &current.runs),
             tolerance: Some(tolerance),
             missing,
             in_zones: changes_in_zones(baseline, current),
@@ -207,9 +209,9 @@ fn missing_zones(baseline: &Subject, current: &Subject) -> Vec<String> {
 /// overall medians. A zone that only one of the subjects has is not compared: see
 /// [`missing_zones`].
 fn changes_in_zones(baseline: &Subject, current: &Subject) -> Vec<(String, Change)> {
-    let current_zones = current.by_zone();
+    let current_zones = by_zone(&current.runs);
     let mut changes = Vec::new();
-    for (zone, before) in baseline.by_zone() {
+    for (zone, before) in by_zone(&baseline.runs) {
         if current_zones.len() > 1
             && let Some(after) = current_zones.get(zone)
         {

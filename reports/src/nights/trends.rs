@@ -17,7 +17,7 @@ pub(super) struct Series {
     pub medians: Vec<Option<f64>>,
 }
 
-/// Converts a nightly measurement into a `Subject`, so that `benchmark::compare` accepts it.
+/// Converts a nightly measurement into a `Subject`, so that `benchmark` can evaluate its runs.
 pub fn subject(measured: &Measured) -> Subject {
     let runs =
         measured.runs.iter().map(|figures| Run { figures: figures.clone(), ..Run::default() });

@@ -293,24 +293,9 @@ impl Subject {
         self.runs.insert(self.runs.partition_point(|earlier| earlier.seed < run.seed), run);
     }
 
-    /// Groups the runs by the zone of their leader. The zone is empty if the leader was not placed.
-    /// Of each group's fields, only `runs` is set.
-    pub fn by_zone(&self) -> BTreeMap<&str, Subject> {
-        let mut zones = BTreeMap::<&str, Subject>::new();
-        for run in &self.runs {
-            zones
-                .entry(run.leader_zone.as_deref().unwrap_or(""))
-                .or_default()
-                .runs
-                .push(run.clone());
-        }
-        zones
-    }
-
-    /// The value of a figure in each run that has it. A value of `None` becomes infinity.
+    /// The [`samples`] of a figure in all runs.
     pub fn samples(&self, key: &str) -> Vec<f64> {
-        let samples = self.runs.iter().filter_map(|run| run.figures.get(key));
-        samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
+        samples(&self.runs, key)
     }
 
     /// The largest share of the time for which a kind of resource was busy; 0 if that was not
@@ -329,8 +314,28 @@ impl Subject {
 
     /// The median of a figure over the runs. Every report shows this as the figure's value.
     pub fn median(&self, key: &str) -> Option<f64> {
-        Some(self.estimate(key)?.median)
+        median(&self.runs, key)
     }
+}
+
+/// Groups runs by the zone of their leader. The zone is empty if the leader was not placed.
+pub fn by_zone(runs: &[Run]) -> BTreeMap<&str, Vec<Run>> {
+    let mut zones = BTreeMap::<_, Vec<_>>::new();
+    for run in runs {
+        zones.entry(run.leader_zone.as_deref().unwrap_or("")).or_default().push(run.clone());
+    }
+    zones
+}
+
+/// The value of a figure in each run that has it. A value of `None` becomes infinity.
+pub fn samples(runs: &[Run], key: &str) -> Vec<f64> {
+    let samples = runs.iter().filter_map(|run| run.figures.get(key));
+    samples.map(|sample| sample.unwrap_or(f64::INFINITY)).collect()
+}
+
+/// The median of a figure over the runs that have it.
+pub fn median(runs: &[Run], key: &str) -> Option<f64> {
+    Some(Estimate::of(&samples(runs, key))?.median)
 }
 
 /// How one figure differs between A and B.
@@ -381,14 +386,14 @@ impl Change {
     }
 }
 
-/// Compares the figures that both subjects have, with one sample per seed. Figures that are always
-/// zero, as errors usually are, are skipped so that they do not weaken the other tests.
-pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
-    let zones = [a, b].map(Subject::by_zone);
+/// Compares the figures that the runs of both A and B have, with one sample per seed. Figures that
+/// are always zero, as errors usually are, are skipped so that they do not weaken the other tests.
+pub fn compare(a: &[Run], b: &[Run]) -> Vec<Change> {
+    let zones = [a, b].map(by_zone);
     let mut changes = Vec::new();
     let mut tested = Vec::new();
     for figure in COMPARED {
-        let [a_samples, b_samples] = [a, b].map(|subject| subject.samples(figure.key));
+        let [a_samples, b_samples] = [a, b].map(|runs| samples(runs, figure.key));
         if let Some(of_a) = Estimate::of(&a_samples)
             && let Some(of_b) = Estimate::of(&b_samples)
             && a_samples.iter().chain(&b_samples).any(|sample| *sample != 0.0)
@@ -405,13 +410,13 @@ pub fn compare(a: &Subject, b: &Subject) -> Vec<Change> {
 /// leader's zone. The variation between zones would otherwise hide a difference between A and B
 /// (Hodges and Lehmann, 1962: aligned ranks). If A and B have different zones, the samples are
 /// returned unscaled.
-fn aligned([a, b]: &[BTreeMap<&str, Subject>; 2], key: &str) -> [Vec<f64>; 2] {
+fn aligned([a, b]: &[BTreeMap<&str, Vec<Run>>; 2], key: &str) -> [Vec<f64>; 2] {
     if !a.keys().eq(b.keys()) {
-        return [a, b].map(|zones| zones.values().flat_map(|zone| zone.samples(key)).collect());
+        return [a, b].map(|zones| zones.values().flat_map(|runs| samples(runs, key)).collect());
     }
     let mut all = [Vec::new(), Vec::new()];
     for (a_zone, b_zone) in a.values().zip(b.values()) {
-        let in_zone = [a_zone.samples(key), b_zone.samples(key)];
+        let in_zone = [samples(a_zone, key), samples(b_zone, key)];
         let median = Estimate::of(&in_zone.concat()).map(|both| both.median);
         // A median of zero or infinity cannot scale anything, so such a zone stays as it is.
         let scale = median.filter(|median| median.is_normal()).unwrap_or(1.0);

@@ -117,7 +117,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             // The speed of real processes varies from day to day, so their figures are compared
             // only if the binary or the script has changed.
             Some(then) if now.simulation.is_some() || !differences(then, &now).is_empty() => {
-                compare(&subject(then), &subject(&now))
+                compare(&subject(then).runs, &subject(&now).runs)
             }
             _ => Vec::new(),
         };

@@ -84,9 +84,12 @@ pub fn json_line(run: &RunRecord, command: &str) -> String {
     serde_json::to_string(&line).expect("a line is plain data")
 }
 
-/// Parses a line that [`json_line`] wrote. The times, and the fields that the line lacks, are
-/// those of an empty run. So `command` is meaningful only if the run has failed. Returns `None` if
-/// the line is not such a result.
+/// Parses a line that [`json_line`] wrote, which is how detsim learns the result of a run in a
+/// child process. Returns `None` if the line is not such a result.
+///
+/// The times, and the fields that the line lacks, are those of an empty run. So `command` is
+/// meaningful only if the run has failed. Unlike in [`RunSummary::of`], `servers` also names a
+/// simulated server.
 pub fn parse(line: &str) -> Option<RunSummary> {
     let serde_json::Value::Object(fields) = serde_json::from_str(line).ok()? else {
         return None;
@@ -130,5 +133,14 @@ mod tests {
         assert!(!json_line(&run, "").contains('\n'));
         let passed = RunRecord { verdict: Verdict::Passed, ..run };
         assert!(!json_line(&passed, "detsim replay it").contains("command"));
+    }
+
+    #[test]
+    fn a_line_is_read_back_with_its_verdict_hash_and_sentence() {
+        let run = RunRecord { reason: "a reason".to_owned(), ..stale_read() };
+        let read = parse(&json_line(&run, "detsim replay it")).unwrap();
+        assert_eq!((read.verdict, read.trace_hash), (run.verdict, run.trace_hash));
+        assert_eq!(read.explanation, Diagnosis::of(&run).unwrap().sentence);
+        assert_eq!(parse("{}"), None);
     }
 }

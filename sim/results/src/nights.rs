@@ -82,7 +82,8 @@ pub struct Night {
     #[serde(default)]
     pub is_blind: bool,
     /// The reasons why the nightly run is incomplete, such as `shard 2/4 is missing`. Any entry
-    /// fails it.
+    /// fails it. The archive stores these texts, and [`INTERRUPTED`] and [`NOTHING_RAN`] are
+    /// recognized by them, so those two must not be reworded.
     #[serde(default)]
     pub gaps: Vec<String>,
     /// Warnings about anything else that was skipped or repaired.
@@ -92,7 +93,8 @@ pub struct Night {
     pub limits: Vec<String>,
 }
 
-/// Figures by keys such as `write.p99_ns`. `None` means that a request was not served.
+/// The figures of one run of a benchmark, by keys such as `write.p99_ns`. `None` stands for
+/// infinity, such as the latency of a request that was not served.
 pub type Figures = BTreeMap<String, Option<f64>>;
 
 /// The performance of one test in one nightly run.

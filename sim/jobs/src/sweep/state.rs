@@ -39,11 +39,11 @@ pub struct Head {
     pub faults: String,
     /// The share of seeds that run twice.
     pub check_determinism: String,
-    /// The known bugs that generated scenarios may trigger.
+    /// The value of `--reproduce`: the known bugs that generated scenarios may trigger.
     reproduce: Option<String>,
-    /// The known bugs that are accepted.
+    /// The words of `--accept` that apply while each run is checked, such as known bugs.
     accept: Option<String>,
-    /// The demands on the runs, which a merge applies too. They do not affect what a run does.
+    /// The demands on the runs, which a merge applies too. They affect only the verdicts.
     pub demands: Demands,
     /// The `world` and `environment` of each scenario whose environment differs from the sweep's.
     own_worlds: BTreeMap<String, (String, Option<Environment>)>,
@@ -87,6 +87,8 @@ impl Head {
             if own.environment() != suite.choice.environment() {
                 let world = (own.label(), own.environment().cloned());
                 self.own_worlds.insert(scenario.name.clone(), world);
+                // A world without real servers drops the accepted bugs from its criteria. If the
+                // sweep has such a world, only a scenario's own world still names them.
                 self.accept = self.accept.or(own.criteria.accepted_words());
             }
             let text = digest(scenario.text().as_bytes());
@@ -189,8 +191,11 @@ pub struct StateFile {
 
 /// Several sweeps as one.
 pub struct Merged {
+    /// The new state file, which has the lines of all sweeps.
     pub state: StateFile,
+    /// The first sweep's header, but for all shards and with the demands of all sweeps.
     pub head: Head,
+    /// The runs of all sweeps, each counted once.
     pub results: Results,
     /// A description of each shard that is missing or unfinished.
     pub gaps: Vec<String>,

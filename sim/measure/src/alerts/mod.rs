@@ -28,7 +28,8 @@ struct Alert {
     minutes: usize,
     /// The condition in PromQL, for the members of one cluster.
     query: &'static str,
-    /// Evaluates the same condition at one step of the series.
+    /// Evaluates the condition at one step of the series. Where it differs from `query`, a comment
+    /// in the entry says so.
     holds: fn(&Series, usize) -> bool,
 }
 

@@ -14,7 +14,7 @@ pub struct Planted {
     /// Scenarios with planted bugs. Default: the whole group `planted`.
     scenarios: Vec<String>,
     /// Time budget per scenario: `10m`, `90s`.
-    #[arg(long, default_value = "2m", value_parser = time)]
+    #[arg(long, default_value = "2m", value_parser = time, conflicts_with = "sweep")]
     budget: Duration,
     /// Look for the bugs with generated scenarios instead, within this total time.
     #[arg(long, value_name = "TIME", value_parser = time)]

@@ -99,6 +99,7 @@ fn a_wrong_argument_gets_an_error_that_says_what_to_write() {
         ("run --accept scenario=x", "`untested=SCENARIO`"),
         ("rehearse --accept step=disk-los", "`disk-loss`"),
         ("bench --load read=10%", "reads"),
+        ("planted --sweep 1s --budget 1s", "cannot be used with"),
         ("bench --outages good.scenario", "cannot be used with"),
         ("sweep --branches 5%", "`detsim enumerate`"),
     ] {

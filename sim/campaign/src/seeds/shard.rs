@@ -77,7 +77,11 @@ impl Shard {
             Some((number, of)) => (positive(number)?.get() - 1, positive(of)?.get()),
         };
         if index >= of {
-            return Err(malformed());
+            return Err(if text.starts_with("auto") {
+                lacking("a job whose index is within the shard count")
+            } else {
+                malformed()
+            });
         }
         Ok(Shard { index, of })
     }
@@ -147,6 +151,7 @@ mod tests {
             Shard::read(text, variable).expect_err("it is refused")
         };
         assert!(refusal("auto", job).starts_with("`auto` needs the variables of a Slurm array"));
+        assert!(refusal("auto/2", job).starts_with("`auto/2` needs a job whose index"));
         for wrong in ["0/4", "5/4", "4", "1/0", "a/b"] {
             assert!(refusal(wrong, |_| None).contains("expected a shard like `3/8`"), "{wrong}");
         }

@@ -6,7 +6,8 @@ use std::{fs, io};
 use crate::{About, Usage};
 
 /// Copies a directory recursively, except for the top-level entries that are named in `left_out`.
-/// Symlinks and special files are not copied.
+/// Symlinks and special files are not copied. Unlike `detsim_process::copy_directory`, this does
+/// not copy the permissions of directories, so files can be added to the copy of a read-only one.
 ///
 /// # Errors
 ///
@@ -40,7 +41,8 @@ pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
 }
 
 fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
-    // Write through a symlink instead of replacing it.
+    // Write through a symlink instead of replacing it. A path that leads to no file, such as a
+    // dangling symlink, cannot be resolved and is used as it is.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let before = fs::metadata(path).ok();
     if before.as_ref().is_some_and(|found| !found.is_file()) {

@@ -322,7 +322,8 @@ fn create_numbered(location: &Path) -> io::Result<PathBuf> {
 /// The base name of a run's files: `SCENARIO-SEED`.
 ///
 /// For a scenario file, only the stem is used, because the file may be in the output directory of
-/// an earlier command. The stem of such a file may already end with the seed.
+/// an earlier command. The stem of such a plan or record may already end with the seed, which is
+/// then not repeated. The name of a `.scenario` file always gets the seed.
 fn file_name(record: &RunRecord) -> String {
     let path = Path::new(&record.scenario);
     let is_file = path.extension().is_some() || path.is_file();

@@ -99,7 +99,8 @@ impl EndpointArgs {
             identity: self.cert.clone().zip(self.key.clone()),
             insecure_skip_tls_verify: self.insecure_skip_tls_verify,
         };
-        // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given.
+        // As in etcdctl, a URL without a scheme uses TLS if any TLS option is given, and a URL
+        // with `http://` never does.
         let mut tls_by_endpoint = parsed
             .iter()
             .map(|endpoint| endpoint.has_tls.unwrap_or(files != ClientFiles::default()));

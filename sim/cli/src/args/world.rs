@@ -23,7 +23,8 @@ pub struct WorldArgs {
     ///
     /// It can also be a patch release such as `etcd=3.5.4`, or `detcd=PATH`. If this machine lacks
     /// a release, detsim builds it with Go, or downloads it if Go is not installed. Repeat the
-    /// option for members that start with `server=2`. Default: the `detcd` beside `detsim`.
+    /// option for members that start with `server=2`. Default: the file's `# Server:` lines, or
+    /// else the `detcd` beside `detsim`.
     #[arg(long, value_name = "NAME=PATH")]
     server: Vec<String>,
     /// Use mutual TLS with real servers.

@@ -7,7 +7,8 @@ use clap_complete::Shell;
 use detsim_campaign::library::Library;
 use detsim_jobs::sweep;
 
-/// The (subcommand, argument) pairs for which the shell offers the names of scenarios.
+/// The (subcommand, argument) pairs for which the shell offers the names of scenarios. An argument
+/// is given by its clap ID, which is the name of its field.
 const SCENARIOS: [(&str, &str); 5] = [
     ("run", "scenarios"),
     ("show", "scenario"),

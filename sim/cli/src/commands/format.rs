@@ -13,6 +13,8 @@ pub struct Fmt {
     /// scenarios.
     files: Vec<PathBuf>,
     /// Report what would change, without changing it.
+    ///
+    /// The exit code is 2 if anything would change.
     #[arg(long)]
     check: bool,
 }

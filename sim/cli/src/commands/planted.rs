@@ -26,8 +26,8 @@ pub struct Planted {
     #[arg(long, value_name = "TIME", value_parser = time, conflicts_with = "sweep")]
     shrink: Option<Duration>,
     /// Measure whether each bug always gets the same signature (the name of its failure). This
-    /// compares so many failing seeds of each bug, or as many as `--budget` allows.
-    #[arg(long, value_name = "SEEDS", conflicts_with_all = ["sweep", "shrink"])]
+    /// compares up to N failing seeds of each bug, within `--budget`.
+    #[arg(long, value_name = "N", conflicts_with_all = ["sweep", "shrink"])]
     signatures: Option<NonZeroUsize>,
 }
 

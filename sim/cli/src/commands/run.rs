@@ -50,6 +50,9 @@ pub struct RunArgs {
     #[command(flatten)]
     job: JobArgs,
     /// Run every seed twice in fresh processes and compare the traces.
+    ///
+    /// This writes no output directory and shrinks no failure, so `--out` and `--shrink` have no
+    /// effect.
     #[arg(long)]
     check_determinism: bool,
     /// Print a row for each scenario, even if there are many.

@@ -99,7 +99,9 @@ pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usag
         // If the user has their own `scenarios` directory, exit code 0 must mean that their
         // scenarios passed, so those run instead of the tour.
         options.is_tour = tour.iter().all(|name| library.names().any(|known| known == name));
-        options.scenarios = if options.is_tour { tour } else { Vec::new() };
+        if options.is_tour {
+            options.scenarios = tour;
+        }
         options.seeds = Some(Seeds::one(1));
     }
     execute(context, run_args, &options)

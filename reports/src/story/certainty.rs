@@ -92,7 +92,7 @@ pub fn verdict(certainty: &Certainty) -> Vec<String> {
         share(earlier),
         start_time(earlier)
     )];
-    sentences.extend(deciding_source(certainty, earlier));
+    sentences.extend(deciding_source(certainty));
     sentences
 }
 
@@ -121,11 +121,11 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
     match last_avoidable(certainty).filter(|avoidable| avoidable.at >= after.at) {
         None => {
             sentences.extend([certain, format!("The outcome was decided {rise}")]);
-            sentences.extend(deciding_source(certainty, before));
+            sentences.extend(deciding_source(certainty));
         }
         Some(avoidable) => {
             sentences.push(format!("The risk of failure rose most {rise}"));
-            sentences.extend(deciding_source(certainty, before));
+            sentences.extend(deciding_source(certainty));
             sentences.push(format!(
                 "The failure was avoidable at {}: {} branches fail.",
                 start_time(avoidable),
@@ -138,9 +138,8 @@ fn describe_rise(certainty: &Certainty, from: BranchOutcomes) -> Vec<String> {
 }
 
 /// Names the source of randomness that averts the failure most often when only it is reseeded, or
-/// says that no source stands out. `before` has the branches from the same time that reseeded all
-/// sources. Returns `None` if no source was reseeded alone.
-fn deciding_source(certainty: &Certainty, before: BranchOutcomes) -> Option<String> {
+/// says that no source stands out. Returns `None` if no source was reseeded alone.
+fn deciding_source(certainty: &Certainty) -> Option<String> {
     let (source, outcomes) =
         certainty.kinds.iter().min_by_key(|(_, outcomes)| outcomes.per_mille())?;
     let highest = certainty.kinds.iter().map(|(_, outcomes)| outcomes.per_mille()).max()?;
@@ -151,7 +150,8 @@ fn deciding_source(certainty: &Certainty, before: BranchOutcomes) -> Option<Stri
         }
         // All sources have about the same effect. If each alone averts the failure much less often
         // than all together, it takes several of them.
-        let sentence = if outcomes.per_mille() > before.per_mille() + NOTABLE_PER_MILLE {
+        let all_reseeded = outcomes_at(certainty, outcomes.at)?;
+        let sentence = if outcomes.per_mille() > all_reseeded.per_mille() + NOTABLE_PER_MILLE {
             "No single source of randomness decided the outcome."
         } else {
             "Reseeding any one source of randomness could have averted the failure."
@@ -288,6 +288,19 @@ mod tests {
              5.990 s fail the same way."
         );
         assert_eq!(rendered.len(), 2);
+    }
+
+    #[test]
+    fn single_sources_are_compared_with_the_branches_from_the_same_time() {
+        let moments = [
+            outcomes(0, 1, 8),
+            outcomes(4_000, 1, 8),
+            outcomes(5_000, 7, 8),
+            outcomes(6_000, 8, 8),
+        ];
+        let kinds = [("network", outcomes(4_000, 10, 12)), ("disk", outcomes(4_000, 11, 12))];
+        let rendered = verdict(&of(&moments, &kinds));
+        assert_eq!(rendered[1], "No single source of randomness decided the outcome.");
     }
 
     #[test]

@@ -149,9 +149,11 @@ fn deciding_source(certainty: &Certainty) -> Option<String> {
             return Some(format!("There was no time to reseed {untried} separately."));
         }
         // All sources have about the same effect. If each alone averts the failure much less often
-        // than all together, it takes several of them.
+        // than all together, it takes several of them. Nor is "any one source" true if some source
+        // never averted the failure.
         let all_reseeded = outcomes_at(certainty, outcomes.at)?;
-        let sentence = if outcomes.per_mille() > all_reseeded.per_mille() + NOTABLE_PER_MILLE {
+        let needs_several = outcomes.per_mille() > all_reseeded.per_mille() + NOTABLE_PER_MILLE;
+        let sentence = if needs_several || highest == 1_000 {
             "No single source of randomness decided the outcome."
         } else {
             "Reseeding any one source of randomness could have averted the failure."
@@ -301,6 +303,14 @@ mod tests {
         let kinds = [("network", outcomes(4_000, 10, 12)), ("disk", outcomes(4_000, 11, 12))];
         let rendered = verdict(&of(&moments, &kinds));
         assert_eq!(rendered[1], "No single source of randomness decided the outcome.");
+    }
+
+    #[test]
+    fn a_source_that_never_averted_the_failure_is_not_said_to_avert_it() {
+        let moments = [outcomes(4_000, 5, 8), outcomes(5_000, 8, 8)];
+        let kinds = [("network", outcomes(4_000, 11, 12)), ("disk", outcomes(4_000, 12, 12))];
+        let rendered = verdict(&of(&moments, &kinds));
+        assert_eq!(rendered[2], "No single source of randomness decided the outcome.");
     }
 
     #[test]

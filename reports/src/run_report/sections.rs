@@ -10,7 +10,7 @@ use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
-use detsim_record::words::{self, seconds};
+use detsim_record::words::{self, counted, seconds};
 use detsim_record::{
     Call, Clock, FaultKind, Finding, OpId, Operation, Outcome, PerMember, RunRecord, Severity, Time,
 };
@@ -92,7 +92,7 @@ fn outcomes(run: &RunRecord) -> String {
     }
     let [ok, failed, unknown] = [ok, failed, unknown].map(grouped);
     let text = format!("{ok} ok, {failed} failed, {unknown} unknown");
-    if open > 0 { format!("{text}, {} open watches", grouped(open)) } else { text }
+    if open > 0 { format!("{text}, {}", counted(grouped(open), "open watches")) } else { text }
 }
 
 /// Renders the summary of the run's events. Clicking a line shows its time in the timeline.

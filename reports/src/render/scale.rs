@@ -30,8 +30,7 @@ impl Scale {
 
     /// Round values for tick marks.
     pub fn marks(&self) -> impl Iterator<Item = u64> {
-        self.round_values()
-            .filter(|value| *value > 0 && (0.0..=1.0).contains(&self.position(*value)))
+        self.round_values().filter(|value| (0.0..=1.0).contains(&self.position(*value)))
     }
 
     /// Candidates for tick marks, in ascending order. The narrower the scale, the denser they are.

@@ -241,11 +241,7 @@ fn add_range_deletes(rows: &mut Rows, run: &RunRecord, entries: &Entries) {
         if delete.range_end.is_empty() {
             continue;
         }
-        // As in etcd, a range that ends with a zero byte has no upper bound.
-        let is_inside = |key: &Blob| {
-            *key >= delete.key && (delete.range_end.0.as_ref() == [0] || *key < delete.range_end)
-        };
-        for (_, versions) in rows.iter_mut().filter(|(key, _)| is_inside(key)) {
+        for (_, versions) in rows.iter_mut().filter(|(key, _)| delete.span().holds(key)) {
             // The key existed if its last known write in this cluster was a put. `None` sorts
             // before any value, so the range has exactly the writes of earlier revisions.
             let before = versions.range((cluster, 0, None)..(cluster, revision, None)).next_back();

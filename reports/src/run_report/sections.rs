@@ -12,7 +12,8 @@ use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::words::{self, counted, seconds};
 use detsim_record::{
-    Call, Clock, FaultKind, Finding, OpId, Operation, Outcome, PerMember, RunRecord, Severity, Time,
+    Call, Checker, Clock, FaultKind, Finding, OpId, Operation, Outcome, PerMember, RunRecord,
+    Severity, Time,
 };
 use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
 use detsim_results::tally::precautions;
@@ -32,7 +33,7 @@ pub fn header(run: &RunRecord, command: &str) -> Markup {
             p class={ "verdict " (verdict) } { (verdict) }
             h1 { (run.scenario) }
             (html::measurements(&measurements(run)))
-            p.command { code id="command" { (command) } button type="button" id="copy" { "copy" } }
+            (html::command(command))
             @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
             @for remark in &run.remarks { p.reason { (remark_prefix(run)) " " (remark) } }
             @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
@@ -204,7 +205,7 @@ fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 
 /// A finding's severity, time and members.
 fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
-    let concerns_app = finding.checker == "app";
+    let concerns_app = finding.checker == Checker::App.name();
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
         Severity::Liveness if concerns_app => "an application did not recover",

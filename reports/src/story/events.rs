@@ -136,20 +136,35 @@ fn describe_downtime(run: &RunRecord, band: &Band, timelines: &MemberTimelines) 
     format!("{}; {} {completion}", band.what, member_names(run, &last))
 }
 
-/// Events for first starts, and for wiped, restored or copied disks.
-pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
+/// Events for the first start of each member. [`faults`] describes restarts.
+pub fn first_starts(run: &RunRecord) -> Vec<Event> {
     let mut events = Vec::new();
-    let mut has_started = vec![false; run.history.members.len()];
+    let mut never_started = BTreeSet::from_iter(run.history.members.indices());
     for event in run.history.nemesis_events.iter() {
-        let mut first = Vec::new();
+        let mut members = Vec::new();
+        for fault_event in &event.fault_events {
+            if let FaultEvent::Started(member) = fault_event
+                && never_started.remove(member)
+            {
+                members.push(*member);
+            }
+        }
+        if !members.is_empty() {
+            let text = with_verb(run, &members, "starts", "start");
+            events.push(Event::instant(event.at.0, Topic::Beginning, text, members));
+        }
+    }
+    events
+}
+
+/// Events for wiped, restored or copied disks.
+pub fn disk_changes(run: &RunRecord) -> Vec<Event> {
+    let mut events = Vec::new();
+    for event in run.history.nemesis_events.iter() {
         let mut wiped = Vec::new();
         let mut restored = Vec::new();
         for fault_event in &event.fault_events {
             match fault_event {
-                FaultEvent::Started(member) if has_started.at(*member) == Some(&false) => {
-                    has_started[*member] = true;
-                    first.push(*member);
-                }
                 FaultEvent::Wiped(member) => wiped.push(*member),
                 FaultEvent::Restored(member) => restored.push(*member),
                 FaultEvent::Copied { from, to } => {
@@ -169,10 +184,6 @@ pub fn first_starts_and_disks(run: &RunRecord) -> Vec<Event> {
                 _ => format!("the disks of {who} are {change}"),
             };
             events.push(Event::instant(event.at.0, Topic::Disk, text, members));
-        }
-        if !first.is_empty() {
-            let text = with_verb(run, &first, "starts", "start");
-            events.push(Event::instant(event.at.0, Topic::Beginning, text, first));
         }
     }
     events

@@ -75,7 +75,8 @@ impl Story {
         let bands = bands(run, &timelines);
         let services = services(run, &timelines);
         let mut events = events::faults(run, &bands, &timelines);
-        events.extend(events::first_starts_and_disks(run));
+        events.extend(events::first_starts(run));
+        events.extend(events::disk_changes(run));
         events.extend(events::version_changes(run));
         events.extend(events::elections(run, &timelines));
         events.extend(events::outages(run, &services));

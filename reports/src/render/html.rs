@@ -55,8 +55,9 @@ pub fn unescape(escaped: &str) -> String {
         .fold(escaped.to_owned(), |text, (entity, character)| text.replace(entity, character))
 }
 
-/// Replaces control characters, noncharacters, and characters that reorder or hide the text around
-/// them. All are in the Basic Multilingual Plane.
+/// Replaces control characters other than tab and newline, noncharacters, and characters that
+/// reorder or hide the text around them. Only the Basic Multilingual Plane is covered, so each code
+/// fits into the four digits of a JSON escape.
 fn replace_hidden(text: &str, escape: fn(u32) -> String) -> String {
     let mut visible = String::with_capacity(text.len());
     for character in text.chars() {

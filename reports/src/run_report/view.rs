@@ -1,7 +1,7 @@
 //! Prepares the data that the report's scripts draw, as arrays of numbers and preformatted text.
-//! Times are in nanoseconds. Numbers that JavaScript would round, such as seeds and IDs, are
-//! strings. Lists that grow with the run hold tuples, which become JSON arrays: the names of fields
-//! would multiply the size of the report.
+//! Times are in nanoseconds, unless the history has a logical clock. JavaScript would round the
+//! 64-bit IDs of members and clusters, so both are numbered instead. Lists that grow with the run
+//! hold tuples, which become JSON arrays: the names of fields would multiply the report's size.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,8 +30,8 @@ const DESCRIPTION_CHARS_MAX: usize = 400;
 /// If a finding cites no operations, the timeline shows this many nanoseconds before it.
 const BEFORE_NS: u64 = 15_000_000_000;
 
-/// An interval of a member's timeline: start, end, state, term, and the leader's member index (-1
-/// if unknown).
+/// An interval of a member's timeline: start, end, the position of its state in `MemberState`,
+/// term, and the leader's member index (-1 if unknown).
 type Phase = (u64, u64, u8, u64, i64);
 
 /// The position of each key in [`View::keys`].
@@ -40,7 +40,9 @@ type KeyIndices<'a> = BTreeMap<&'a Blob, usize>;
 /// All data of a run that the scripts need.
 #[derive(Serialize)]
 pub struct View<'a> {
+    /// The time at which the run ended.
     ended: u64,
+    /// The time at which the last fault ended, if there was one.
     healed: Option<u64>,
     members: Vec<&'a str>,
     /// Whether the members' Raft roles are known.
@@ -51,6 +53,7 @@ pub struct View<'a> {
     has_keys: bool,
     /// For an imported history, the position of each operation in its source file.
     locations: &'a [String],
+    /// For an imported history, the longest partial linearization, if the search recorded one.
     order: Option<&'a LongestOrder>,
     /// The timeline of each member. It is empty if the history does not say when members ran.
     #[serde(rename = "lives")]
@@ -70,6 +73,7 @@ pub struct View<'a> {
     bands: Vec<BandView<'a>>,
     /// The nemesis events, as (time, description, affected members).
     nemesis_events: Vec<(u64, String, &'a [MemberIndex])>,
+    /// The number of lanes in which the operations are drawn.
     lanes: usize,
     ops: Operations,
     /// The watch messages, as (time, watch operation, description, indices of keys).
@@ -122,7 +126,7 @@ type Row = (
     String,         // the cause
     Vec<u32>,       // the readers
     usize,          // the number of observations
-    usize,          // the cluster's number
+    usize,          // the cluster's number from 1, or 0 if it is unknown
 );
 
 #[derive(Serialize)]
@@ -136,6 +140,7 @@ struct FindingView {
     name: String,
     is_expected: bool,
     at: u64,
+    /// `from` and `to` bound the finding's evidence. See [`span`].
     from: u64,
     to: u64,
     ops: Vec<u32>,

@@ -20,7 +20,8 @@ pub struct Service {
     pub is_served: bool,
 }
 
-/// Availability by member index. In the gaps between intervals the member is down or not queried.
+/// The availability intervals of each member. In the gaps between them, the member is down, or its
+/// process has not yet shown whether it serves.
 pub fn services(run: &RunRecord, timelines: &MemberTimelines) -> Vec<Vec<Service>> {
     let of_member = |member| {
         let sent = run.history.sent_to(member);

@@ -69,6 +69,13 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
     if !never.is_empty() && !table.is_empty() {
         notes.push(format!("The applications never met these situations: {}.", never.join(", ")));
     }
+    notes.extend(scenario_notes(runs));
+    (table, notes)
+}
+
+/// Returns a note for each scenario that left an application untested, because no fault was
+/// injected or because none reached that application.
+fn scenario_notes(runs: &[RunSummary]) -> Vec<String> {
     // The scenarios in which some run had a fault, and those in which some run passed without one.
     let mut disturbed = BTreeSet::new();
     let mut undisturbed = BTreeSet::new();
@@ -80,6 +87,7 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
             undisturbed.insert(&run.scenario);
         }
     }
+    let mut notes = Vec::new();
     for name in undisturbed.difference(&disturbed) {
         notes.push(format!(
             "In {name}, no fault was injected while an application ran. A sweep chooses faults \
@@ -100,7 +108,7 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
             ));
         }
     }
-    (table, notes)
+    notes
 }
 
 /// Renders the table and the notes for a terminal. The result is empty if no run had an

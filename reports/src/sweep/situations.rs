@@ -76,30 +76,29 @@ fn table_and_notes(runs: &[RunSummary]) -> (Table, Vec<String>) {
 /// Returns a note for each scenario that left an application untested, because no fault was
 /// injected or because none reached that application.
 fn scenario_notes(runs: &[RunSummary]) -> Vec<String> {
-    // The scenarios in which some run had a fault, and those in which some run passed without one.
-    let mut disturbed = BTreeSet::new();
+    // For each scenario that had a fault, the applications that no fault has reached in any run.
+    let mut unreached: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    // The scenarios in which some run passed without a fault.
     let mut undisturbed = BTreeSet::new();
     for run in runs {
         let Some(met) = &run.situations else { continue };
         if !met.is_empty() {
-            disturbed.insert(&run.scenario);
+            let names =
+                unreached.entry(&run.scenario).or_insert_with(|| run.unreached_apps.clone());
+            names.retain(|name| run.unreached_apps.contains(name));
         } else if run.verdict.is_green() {
-            undisturbed.insert(&run.scenario);
+            undisturbed.insert(run.scenario.as_str());
         }
     }
+    undisturbed.retain(|scenario| !unreached.contains_key(scenario));
     let mut notes = Vec::new();
-    for name in undisturbed.difference(&disturbed) {
+    for name in undisturbed {
         notes.push(format!(
             "In {name}, no fault was injected while an application ran. A sweep chooses faults \
              only for `--app`, and for a `profile` with `app` before its `run`."
         ));
     }
-    for scenario in disturbed {
-        // Keep the applications that every run left unreached. `own` has at least the run that made
-        // the scenario count as disturbed.
-        let own = Vec::from_iter(runs.iter().filter(|run| run.scenario == *scenario));
-        let mut names = own[0].unreached_apps.clone();
-        names.retain(|name| own.iter().all(|run| run.unreached_apps.contains(name)));
+    for (scenario, names) in unreached {
         if !names.is_empty() {
             let names = detsim_record::words::and(names);
             notes.push(format!(
@@ -130,5 +129,28 @@ pub(super) fn section(runs: &[RunSummary]) -> Markup {
                 @for note in notes { p.rest { (note) } }
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use detsim_record::samples::healthy;
+
+    #[test]
+    fn a_run_without_applications_does_not_count_as_reaching_them() {
+        let missed = RunSummary {
+            situations: Some(vec![Situation::AnyFault]),
+            unreached_apps: vec!["worker".to_owned()],
+            ..RunSummary::of(&healthy())
+        };
+        let notes = text(&[missed.clone(), RunSummary::of(&healthy())]);
+        assert!(notes.starts_with("No fault reached worker in any run"), "{notes}");
+
+        let reached = RunSummary {
+            situations: Some(vec![Situation::AnyFault, Situation::LostAnswer]),
+            ..RunSummary::of(&healthy())
+        };
+        assert!(!text(&[missed, reached]).contains("No fault reached"));
     }
 }

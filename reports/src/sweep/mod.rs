@@ -21,6 +21,7 @@ use crate::render::table::{Cell, Table};
 use crate::summary::{Group, REASONS_MAX, Totals, by_scenario_and_world, clock, groups};
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
+use detsim_results::command;
 use detsim_results::nights::test_title;
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
@@ -137,7 +138,7 @@ fn failure(group: &Group<'_>) -> Markup {
                     a href=(address(&small.scenario)) { "scenario" }
                     @if small.is_unfinished {
                         ". Shrinking is unfinished; to continue: "
-                        code { "detsim shrink " (small.scenario) }
+                        code { (command::line(["detsim", "shrink", small.scenario.as_str()])) }
                     }
                 }
             }
@@ -294,6 +295,23 @@ mod tests {
         let text = index("run", &[run], &catalog, &html! {});
         assert!(text.contains("Nothing &lt;breaks&gt;.") && text.contains("scenarios.html#s0"));
         assert!(catalog.html().contains("id=\"s0\"") && catalog.html().contains("cluster n1"));
+    }
+
+    #[test]
+    fn the_command_that_continues_shrinking_is_quoted() {
+        let small = detsim_results::run_summary::ShrunkRun {
+            needs: "3 members".to_owned(),
+            has_untested: true,
+            is_unfinished: true,
+            failing_seeds: 0,
+            explanation: String::new(),
+            consequences: Vec::new(),
+            scenario: "my test-7-small.scenario".to_owned(),
+            html_report: "my test-7-small.html".to_owned(),
+        };
+        let run = RunSummary { small: Some(small), ..RunSummary::of(&stale_read()) };
+        let text = index("run", &[run], &Catalog::default(), &html! {});
+        assert!(text.contains("detsim shrink 'my test-7-small.scenario'"), "{text}");
     }
 
     #[test]

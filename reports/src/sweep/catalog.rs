@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use detsim_results::nights::test_title;
 use maud::{Markup, html};
 
 use super::STYLE;
@@ -58,10 +59,11 @@ impl Catalog {
         document("scenarios", STYLE, &body)
     }
 
-    /// Renders a scenario's name as a link to its source, followed by its description.
+    /// Renders a scenario's name as a link to its source, followed by its description. A
+    /// scenario that is not in the catalog, such as a generated one, gets only its title.
     pub(super) fn describe(&self, name: &str) -> Markup {
         let known = self.scenarios.iter().enumerate().find(|(_, (known, _))| *known == name);
-        let Some((number, (_, entry))) = known else { return html! { (name) } };
+        let Some((number, (_, entry))) = known else { return html! { (test_title(name)) } };
         html! {
             a href={ (FILE) "#s" (number) } { (name) }
             p.description { (crate::render::html::prose(&entry.description)) }

@@ -186,7 +186,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
         let totals = Totals::of(runs.iter().copied());
         let worst = totals.worst();
         let row = cells![
-            Cell::from(test_title(scenario)).markup(catalog.describe(scenario)).class("name"),
+            Cell::default().markup(catalog.describe(scenario)).class("name"),
             world,
             Cell::from(totals.verdicts()).class(worst.name()),
             Cell::default().markup(seeds(&runs, &totals)),
@@ -312,6 +312,14 @@ mod tests {
         let run = RunSummary { small: Some(small), ..RunSummary::of(&stale_read()) };
         let text = index("run", &[run], &Catalog::default(), &html! {});
         assert!(text.contains("detsim shrink 'my test-7-small.scenario'"), "{text}");
+    }
+
+    #[test]
+    fn the_table_of_scenarios_shows_the_title_of_generated_ones() {
+        let scenario = detsim_results::tally::GENERATED.to_owned();
+        let run = RunSummary { scenario, ..RunSummary::of(&healthy()) };
+        let table = scenarios(&[run], &Catalog::default()).into_string();
+        assert!(table.contains(">generated scenarios</td>"), "{table}");
     }
 
     #[test]

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 
 use maud::Markup;
 
-use crate::render::table::{self, Cell};
+use crate::render::table::{Cell, Table};
 use detsim_results::run_summary::RunSummary;
 
-/// The table's rows and columns.
+/// The kinds of request and their possible outcomes, which together define what could be covered.
 #[derive(Clone, Debug, Default)]
-pub struct Table<'a> {
+pub struct RequestTable<'a> {
     /// The rows: request kinds, in display order.
     pub requests: Vec<&'a str>,
     /// The columns: possible outcomes.
@@ -56,7 +56,7 @@ impl Reached {
     /// Says in one terminal line how many cells of the table were reached. The result is empty if
     /// the table has no cells. `self` must hold outcomes of requests and not coverage goals,
     /// because each of its entries counts as a cell.
-    pub fn summary(&self, table: &Table<'_>) -> String {
+    pub fn summary(&self, table: &RequestTable<'_>) -> String {
         match table.requests.len() * table.endings.len() {
             0 => String::new(),
             all => {
@@ -76,8 +76,8 @@ impl Reached {
     }
 
     /// Renders the table as a section of the HTML report.
-    pub fn section(&self, table: &Table<'_>) -> Markup {
-        let mut shown = table::Table::new(["request"]).numbers(table.endings.iter().copied());
+    pub fn section(&self, table: &RequestTable<'_>) -> Markup {
+        let mut shown = Table::new(["request"]).numbers(table.endings.iter().copied());
         for request in &table.requests {
             let cell = |ending: &&str| self.cell(&format!("{request}: {ending}"));
             shown.labelled_row(*request, table.endings.iter().map(cell));

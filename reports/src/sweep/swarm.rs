@@ -31,7 +31,7 @@ pub struct CoverageGoals<'a> {
     /// The states that may overlap, in display order.
     pub states: Vec<CoverageGoal<'a>>,
     /// The kinds of request and their possible outcomes.
-    pub requested: requests::Table<'a>,
+    pub requested: requests::RequestTable<'a>,
     /// All rules, as `checker/rule`.
     pub rules: Vec<String>,
     /// The features that this sweep cannot generate, each with the reason.
@@ -267,7 +267,7 @@ mod tests {
                 CoverageGoal { name: "split-vote", meaning: "a vote was split" },
                 CoverageGoal { name: "torn-tail", meaning: "a tail was torn <off>" },
             ],
-            requested: requests::Table {
+            requested: requests::RequestTable {
                 requests: vec!["get", "put"],
                 endings: vec!["succeeds", "is lost"],
             },

@@ -2,7 +2,7 @@
 
 use detsim::requests;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::sweep::requests::Table;
+use detsim_reports::sweep::requests::RequestTable;
 use detsim_results::run_summary::RunSummary;
 
 /// Creates a test case for a verdict about the whole job, such as a missing shard, that belongs to
@@ -21,6 +21,6 @@ pub fn failure_line(summary: &RunSummary) -> String {
 
 /// The table of all kinds of requests and all of their outcomes. Reports mark which combinations
 /// have occurred.
-pub(crate) fn request_table() -> Table<'static> {
-    Table { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
+pub(crate) fn request_table() -> RequestTable<'static> {
+    RequestTable { requests: requests::kinds(), endings: requests::ENDINGS.to_vec() }
 }

@@ -10,7 +10,7 @@ use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_reports::sweep::catalog::{self, Catalog, Entry, Found};
 use detsim_reports::sweep::index;
-use detsim_reports::sweep::requests::{Reached, Table};
+use detsim_reports::sweep::requests::{Reached, RequestTable};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
@@ -56,8 +56,8 @@ impl Runs {
 
     /// The table of all possible requests and outcomes, with which `requested` is compared. It is
     /// empty for few scenarios, because nobody expects those to cover every request.
-    pub fn requests(&self) -> Table<'static> {
-        if self.is_long() { request_table() } else { Table::default() }
+    pub fn requests(&self) -> RequestTable<'static> {
+        if self.is_long() { request_table() } else { RequestTable::default() }
     }
 }
 

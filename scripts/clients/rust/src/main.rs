@@ -58,7 +58,10 @@ fn status(code: &str, text: &str) -> (String, String) {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [endpoint, process_file] = &arguments[..] else { return ExitCode::from(2) };
+    let [endpoint, process_file] = &arguments[..] else {
+        eprintln!("expected two arguments: ENDPOINT PID_FILE");
+        return ExitCode::from(2);
+    };
     let Ok(mut client) = Client::connect([endpoint], None).await else {
         println!("WRONG  nobody answers");
         return ExitCode::FAILURE;

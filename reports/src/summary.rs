@@ -78,6 +78,7 @@ impl Totals {
         Vec::from_iter(shown).join(", ")
     }
 
+    /// The cells of a row of the terminal's table, which begins with these three labels.
     fn cells(&self, [scenario, world, seeds]: [&str; 3], colours: Colours) -> [Cell; 8] {
         let colour = (colours == Colours::Ansi).then(|| colour(self.worst()));
         cells![
@@ -117,7 +118,7 @@ pub const ROWS_MAX: usize = 40;
 
 /// If there are more than [`ROWS_MAX`] scenarios, renames each run after its scenario's directory,
 /// so that those runs share a table row. A remark then names its scenario, and a skipped run loses
-/// its explanation. With fewer scenarios, the runs are returned unchanged.
+/// its explanation. Otherwise, the runs are returned unchanged.
 pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let scenarios = BTreeSet::from_iter(runs.iter().map(|run| run.scenario.as_str()));
     if scenarios.len() <= ROWS_MAX {
@@ -262,6 +263,7 @@ pub fn failures(runs: &[RunSummary], directory: &str) -> String {
     groups(runs).iter().map(|group| describe_failure(group, directory)).collect()
 }
 
+/// Describes one group for [`failures`], with its first run as the example.
 fn describe_failure(group: &Group<'_>, directory: &str) -> String {
     let first = group.runs[0];
     let scenarios: BTreeSet<&str> = group.runs.iter().map(|run| run.scenario.as_str()).collect();
@@ -276,7 +278,8 @@ fn describe_failure(group: &Group<'_>, directory: &str) -> String {
         text += &format!("  {}\n", first.headline());
     }
     text.extend(first.last_output.iter().map(|line| format!("    {line}\n")));
-    // Runs that the command made undecided share a group, but each scenario has its own reason.
+    // A run is overruled if it misses a criterion of the command, such as `--fail-on remarks`. Such
+    // runs are grouped by that criterion, but each scenario misses it for its own reason.
     let mut listed = BTreeSet::from([&first.scenario]);
     for run in group.runs.iter().filter(|run| run.overruled.is_some()) {
         if listed.insert(&run.scenario) {

@@ -9,7 +9,7 @@ use scripts::tidy::{self, Tree};
 const USAGE: &str = "\
 usage: cargo run --bin scripts -- VERB
   jobs            lists or runs the jobs of CI; call it as .ci/full
-  ignored JOB     prints the ignored tests that a job runs
+  ignored JOB     prints the ignored tests that a job runs; separate several jobs by commas
   tidy            checks the repository's style rules";
 
 fn main() -> ExitCode {
@@ -32,7 +32,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Prints the filters that select the ignored tests of these comma-separated jobs.
+/// Prints the filters that select the ignored tests of these comma-separated jobs. Only one of the
+/// jobs needs to have such a test, because the jobs that an `each` generates share their steps.
 fn print_ignored(tree: &Tree, jobs: &str) -> Result<bool, String> {
     let filters = tidy::ignored::filters(tree, jobs);
     if filters.is_empty() {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use detsim_record::{History, MemberIndex, PerMember, RaftRole, RaftState, RunRecord, Time};
 
-/// A member's state. The scripts of a run's report get the position of a variant as a number, so
-/// the order of the variants must not change.
+/// A member's state. The JavaScript in a run's HTML report gets the position of a variant as a
+/// number, so the order of the variants must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum MemberState {
     /// The member has no running process.

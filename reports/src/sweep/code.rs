@@ -33,7 +33,8 @@ fn packages<'a>(lines: &Lines<'a>) -> BTreeMap<&'a str, Share> {
 }
 
 /// Returns the coverage of the lines that a patch changed, and for each file the changed lines that
-/// never ran, as in `lease/lessor.go:12-14,20`. Returns `None` if no patch was given.
+/// never ran, as in `lease/lessor.go:12-14,20`. The lines that a changed condition guards count as
+/// changed. Returns `None` if no patch was given.
 fn patch_coverage(code: &CodeCoverage, lines: &Lines<'_>) -> Option<(Share, Vec<String>)> {
     let mut all = Vec::new();
     let mut missed = Vec::new();
@@ -108,7 +109,8 @@ pub fn profile(code: &CodeCoverage) -> String {
     text
 }
 
-/// Tabulates the functions of a package, those with the most unexecuted lines first.
+/// Tabulates the functions of a package, those with the most unexecuted lines first. The number
+/// of runs that entered a function is a lower bound, because the measurement stops counting early.
 fn functions(code: &CodeCoverage, package: &str) -> Table {
     let mut rows = Vec::new();
     for (name, function) in &code.functions {

@@ -196,7 +196,8 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
             seconds(totals.cpu_ns, 2),
         ];
         table.row_with_class((worst == Verdict::Passed).then_some("all-passed"), row);
-        // These notes are for the runs without a finding, such as skipped ones.
+        // The notes say why runs were skipped or undecided. An overruled run has a signature, but
+        // that names a criterion of the command, such as `--fail-on remarks`, and not a finding.
         let without_finding =
             runs.iter().filter(|run| run.signature.is_empty() || run.overruled.is_some());
         let reasons: BTreeSet<&str> = without_finding.map(|run| run.explanation.as_str()).collect();

@@ -22,7 +22,7 @@ pub fn counts(reached: &Reached, states: &[CoverageGoal<'_>]) -> Vec<(String, u6
     pairs.map(|pair| (pair.clone(), counts.get(&*pair).copied().unwrap_or(0))).collect()
 }
 
-/// Says in one terminal line how many pairs overlapped. The result is empty if there are no states.
+/// Says in one terminal line how many pairs overlapped. The result is empty if there are no pairs.
 pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
     let all = counts(reached, states);
     let met = all.iter().filter(|(_, runs)| *runs > 0).count();

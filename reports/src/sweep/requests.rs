@@ -1,5 +1,5 @@
 //! Counts how many runs saw each kind of request end with each outcome. A combination that no run
-//! saw is untested.
+//! saw is untested. [`Reached`] does the counting, and a sweep uses it for coverage goals as well.
 
 use std::collections::BTreeMap;
 

@@ -52,7 +52,7 @@ impl JobResult {
         self.result == Outcome::Passed && is_unchanged_since(root, &self.commit)
     }
 
-    /// The outcome and the time, as two columns.
+    /// The outcome and the time, as two columns. A remark follows if the job took too long.
     pub fn columns(&self) -> String {
         let outcome = match self.result {
             Outcome::Passed => "passed",
@@ -102,7 +102,8 @@ pub fn read(root: &Path) -> Result<Vec<JobResult>, String> {
     results.collect::<Result<_, _>>().map_err(|error| format!("{PATH}: {error}"))
 }
 
-/// Replaces the job's last result. Other processes may do so at the same time.
+/// Replaces the job's last result. The file is locked meanwhile, because other threads and
+/// processes record their results in it too.
 ///
 /// # Errors
 ///

@@ -118,7 +118,8 @@ impl Runner<'_> {
         Ok(status.success())
     }
 
-    /// Bash, in the environment of a job.
+    /// Returns a command that starts bash in the environment of a job. The programs that Cargo has
+    /// built (`$BUILT`) and those that `need.sh` has installed (`$TOOLS`) come first on its `PATH`.
     fn bash(&self) -> Command {
         let tools = self.built.with_file_name("tools");
         let inherited = std::env::var("PATH").unwrap_or_default();

@@ -1,7 +1,7 @@
 //! Rules about citations: every document, section and bug number that a text file names exists.
 //!
-//! A citation is a document's file name. It may be followed by `#anchor`, or by a comma and section
-//! numbers. The section numbers may continue on the next line of a comment.
+//! A citation is a document's file name. It may be followed by `#anchor`, or by words such as
+//! `sections 2 and 3.1`, which may continue on the next line of a comment.
 
 use super::documents::{anchor, headings};
 use super::text::SELF;
@@ -10,12 +10,12 @@ use super::{Findings, Tree};
 /// The list of bugs, which has a row for each number.
 const BUGS: &str = "docs/historical-bugs.md";
 
-/// Documents that our programs write.
+/// Documents that our programs write, and that may therefore be cited without being in the tree.
 const GENERATED: [&str; 2] = ["issue.md", "night.md"];
 
 const COMMENT_MARKS: [&str; 4] = ["//!", "///", "//", "#"];
 
-/// Checks every text file.
+/// Checks every text file, except those of tidy itself, whose fixture has deliberate violations.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     let bugs = tree.text(BUGS);
     for (path, source) in tree.texts.iter().filter(|(path, _)| !path.starts_with(SELF)) {

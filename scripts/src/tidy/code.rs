@@ -4,6 +4,7 @@ use super::{Findings, Tree};
 
 /// A name that is banned.
 struct Ban {
+    /// The name of the rule that a finding reports. Several bans may share one.
     rule: &'static str,
     /// The banned strings. An alphanumeric start or end matches only at a word boundary.
     words: &'static [&'static str],
@@ -17,9 +18,9 @@ struct Ban {
 
 const EVERYWHERE: &[&str] = &[""];
 
-/// Code that may use real time: the production shell, the process world, the command line's
-/// progress output, the scripts, and their tests. Other simulators put their clocks behind the same
-/// types; in their crates, clippy requires a reason for each use.
+/// The code that may use real time and threads. It runs or manages real servers, schedules whole
+/// runs, or serves developers and tests. The worlds on turmoil and madsim are listed too, because
+/// they must give simulated time to hyper as an `Instant`. There, clippy requires a reason for it.
 const REAL_TIME: &[&str] = &[
     "server/shell/",
     "server/os/",
@@ -191,7 +192,8 @@ pub fn is_in_word(character: char) -> bool {
     character.is_alphanumeric() || character == '_'
 }
 
-/// Whether the line contains `word` with no adjacent letter, digit or underscore.
+/// Whether the line contains `word` other than as part of a longer identifier. An end of `word`
+/// that is punctuation, such as the `!` of a macro, may be followed or preceded by anything.
 pub fn has_word(line: &str, word: &str) -> bool {
     line.match_indices(word).any(|(at, _)| {
         let extends_left = word.starts_with(is_in_word) && line[..at].ends_with(is_in_word);

@@ -1,4 +1,5 @@
-//! A test that `cargo test` ignores must name a job that runs it, or it would rot.
+//! A test that `cargo test` ignores must name a CI job that runs it, or it could break unnoticed.
+//! The reason in its attribute does so by ending with `: .ci/full JOB`.
 
 use super::{Findings, Tree};
 use crate::ci::table::{self, Table};

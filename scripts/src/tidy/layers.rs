@@ -142,7 +142,8 @@ struct File<'a> {
     code: &'a str,
 }
 
-/// The first place where one module uses another.
+/// The first place where one module uses another. `used` may also be a name that is not a module,
+/// such as an item of the crate's root. Such a name has no layer and is part of no cycle.
 struct Import<'a> {
     user: &'a str,
     used: &'a str,

@@ -10,6 +10,7 @@ const BLOB_BYTES_MAX: u64 = 512 * 1024;
 const ENTRIES_MAX: usize = 22;
 /// A Rust file with more lines than this must give a reason in its header.
 const LINES_LONG: usize = 600;
+/// A Rust file with more lines than this must be split, whatever the reason.
 const LINES_MAX: usize = 1500;
 
 /// Names too vague to be useful.
@@ -43,7 +44,7 @@ const ROOT_FILES: [&str; 8] = [
     "SECURITY.md",
 ];
 
-/// Checks every path.
+/// Checks the place, name and size of every file, and the size of every directory.
 pub fn check(tree: &Tree, findings: &mut Findings) {
     for (path, bytes) in &tree.sizes {
         check_location(path, findings);
@@ -93,6 +94,7 @@ fn check_directory_sizes(tree: &Tree, findings: &mut Findings) {
     }
 }
 
+/// Reports a file that is not allowed at the root, or that is in an unknown top-level directory.
 fn check_location(path: &str, findings: &mut Findings) {
     let message = match path.split_once('/') {
         Some((directory, _)) if DIRECTORIES.contains(&directory) => return,
@@ -105,6 +107,7 @@ fn check_location(path: &str, findings: &mut Findings) {
     findings.add(path, 0, "place", message);
 }
 
+/// Reports a vague word in a path, and a file of the wrong type among the scenarios.
 fn check_name(path: &str, findings: &mut Findings) {
     let stems = path.split('/').map(|part| part.split('.').next().unwrap_or_default());
     for stem in stems {

@@ -39,7 +39,8 @@ impl Judge {
     }
 }
 
-/// The gRPC status code and message of a result.
+/// The gRPC status code and message of a result. An error that arose in the client library has no
+/// such code, so it gets a label that equals none of them.
 fn status_of<T>(answer: Result<T>) -> (String, String) {
     match answer {
         Ok(_) => ("Ok".to_owned(), String::new()),
@@ -206,6 +207,7 @@ async fn locks(judge: &mut Judge, client: &mut Client) -> Result<()> {
     Ok(())
 }
 
+/// Kills the server with SIGKILL, and checks that the same client finds its data after the restart.
 async fn restart(judge: &mut Judge, client: &mut Client, process_file: &str) -> Result<()> {
     client.put("r", "kept", None).await?;
     let mut watch = client.watch("r", None).await?;
@@ -227,6 +229,7 @@ async fn restart(judge: &mut Judge, client: &mut Client, process_file: &str) -> 
     Ok(())
 }
 
+/// Tests authentication. This part must come last, because it leaves authentication enabled.
 async fn users(judge: &mut Judge, client: &mut Client, endpoint: &str) -> Result<()> {
     client.user_add("root", "secret", None).await?;
     client.role_add("root").await?;

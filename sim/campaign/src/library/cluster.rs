@@ -49,7 +49,7 @@ pub fn ignored(named: &[String]) -> Vec<String> {
     let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
     let is_ignored = |file: &&String| {
         has_deployment_extension(file)
-            && named.iter().all(|name| tidy_path(name) != **file)
+            && named.iter().flat_map(|list| list.split(',')).all(|name| tidy_path(name) != **file)
             && read(Request { files: vec![file.into()], ..Request::default() }).is_ok()
     };
     let advice = "to test the cluster that it describes, name the file itself";
@@ -109,4 +109,21 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
         form: Form::Cluster(Arc::new(cluster)),
         ..Loaded::composed(&name, &format!("{setup}\n{LOAD}"), registry)?
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_in_a_comma_separated_list_counts_as_named() {
+        let directory =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/rehearsals/sound");
+        let warns_of_unit = |list: String| {
+            let warnings = ignored(&[directory.to_owned(), list]);
+            warnings.iter().any(|warning| warning.contains("/etcd.service is not tested"))
+        };
+        assert!(warns_of_unit("other.env".to_owned()));
+        assert!(!warns_of_unit(format!("{directory}/etcd.service,other.env")));
+    }
 }

@@ -151,7 +151,9 @@ fn children_of(parents: &[Pid]) -> Vec<Pid> {
     let pid = |text: &str| Pid::from_raw(text.trim().parse().ok()?);
     let child = |entry: fs::DirEntry| {
         let process = pid(entry.file_name().to_str()?)?;
-        let status = fs::read_to_string(entry.path().join("status")).ok()?;
+        let status = fs::read(entry.path().join("status")).ok()?;
+        // Linux cuts the name of a process after 15 bytes, even in the middle of a character.
+        let status = String::from_utf8_lossy(&status);
         let parent = pid(status.lines().find_map(|line| line.strip_prefix("PPid:"))?)?;
         parents.contains(&parent).then_some(process)
     };

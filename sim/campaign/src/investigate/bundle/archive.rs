@@ -70,7 +70,7 @@ pub struct Entry {
 }
 
 /// The content of a bundle.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Archive {
     pub manifest: Manifest,
     pub plan: String,

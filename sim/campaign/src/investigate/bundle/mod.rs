@@ -71,17 +71,18 @@ pub fn save(
             ))
         })?;
     }
-    let archive = Archive {
-        plan: run.plan.clone(),
-        record: record.to_json(),
-        ..pack_files(&choice, &plan, carries_files)?
-    };
+    let (manifest, files) = pack_files(&choice, &plan, carries_files)?;
+    let archive = Archive { manifest, plan: run.plan.clone(), record: record.to_json(), files };
     write(file, archive.to_bytes().in_file(file)?)
 }
 
-/// An archive that lists the programs and files that a run in `choice` has used, and has no plan or
-/// record yet. It contains the files themselves only if `carries_files`.
-fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Archive, Usage> {
+/// Lists the programs and files that a run in `choice` has used. Also returns their contents by
+/// checksum, in a map that is empty unless `carries_files`.
+fn pack_files(
+    choice: &Choice,
+    plan: &Loaded,
+    carries_files: bool,
+) -> Result<(Manifest, BTreeMap<String, Vec<u8>>), Usage> {
     let mut files = BTreeMap::new();
     let mut pack = |path: &Path| {
         let bytes = std::fs::read(path).in_file(path)?;
@@ -109,7 +110,7 @@ fn pack_files(choice: &Choice, plan: &Loaded, carries_files: bool) -> Result<Arc
         }
         manifest.inputs.push(Entry { name, input });
     }
-    Ok(Archive { manifest, files, ..Archive::default() })
+    Ok((manifest, files))
 }
 
 /// A bundle that has been read into memory. No file has been unpacked, and no program started.

@@ -190,7 +190,9 @@ impl Bundle {
         directory.put(PLAN, &archive.plan)?;
         let mut loaded = self.plan.clone();
         let choice = if archive.manifest.carries_files {
-            with_carried_files(archive, &self.servers, directory, &mut loaded, context)?
+            let choice = with_carried_files(archive, &self.servers, directory, &loaded, context)?;
+            redirect_imports(&mut loaded, &choice.inputs)?;
+            choice
         } else {
             with_local_files(&archive.manifest, &loaded, context)?
         };
@@ -214,13 +216,12 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
     })
 }
 
-/// Writes the carried files into `directory`, and chooses a world that reads no others. It also
-/// points the imports of `plan` to the carried snapshots.
+/// Writes the carried files into `directory`, and chooses a world that reads no others.
 fn with_carried_files(
     Archive { manifest, files, .. }: &Archive,
     servers: &[ServerBinary],
     directory: &OutputDirectory,
-    plan: &mut Loaded,
+    plan: &Loaded,
     context: &Context,
 ) -> Result<Choice, Usage> {
     // `Archive::read` has checked that `files` has each checksum of the manifest.
@@ -236,20 +237,21 @@ fn with_carried_files(
         )));
     }
     let mut context = context.clone();
-    let home = |index: usize| PathBuf::from(format!("server-{}", index + 1));
+    let server_directory = |index: usize| PathBuf::from(format!("server-{}", index + 1));
     // The carried servers are used unless the options name another server or another world.
     if context.server.is_empty()
         && context.world.as_ref().is_none_or(|world| world == detsim_sandbox::NAME)
     {
         // The name is safe in a path, because a header can name only `etcd` or `detcd`.
         for (index, ServerBinary { name, .. }) in servers.iter().enumerate() {
-            let path = unpack(&home(index).join(name), &manifest.servers[index])?;
+            let path = unpack(&server_directory(index).join(name), &manifest.servers[index])?;
             context.server.push(format!("{name}={}", path.display()));
         }
     }
     let mut choice = Choice::of_plan(plan, &context)?;
+    // A server's tool is looked for in the directory of the server's binary.
     if let Some((path, sum)) = utility(&choice).zip(manifest.utility.as_ref()) {
-        unpack(&home(0).join(path.file_name().unwrap_or_default()), sum)?;
+        unpack(&server_directory(0).join(path.file_name().unwrap_or_default()), sum)?;
     }
     for sum in manifest.inputs.iter().flat_map(|entry| &entry.input.sha256) {
         unpack(&Path::new(FILES).join(sum), sum)?;
@@ -257,15 +259,20 @@ fn with_carried_files(
     let inputs =
         manifest.inputs.iter().map(|entry| (entry.name.clone(), entry.input.clone())).collect();
     choice.inputs = Arc::new(Inputs::only(inputs, directory.path().join(FILES)));
+    Ok(choice)
+}
+
+/// Replaces the path of each snapshot that `plan` imports by the path of its unpacked copy.
+fn redirect_imports(plan: &mut Loaded, carried: &Inputs) -> Result<(), Usage> {
     for name in imports(plan) {
-        let path = choice.inputs.open(name).map(|(path, _)| path);
-        *name = shown(&path.ok_or_else(|| {
+        let (path, _) = carried.open(name).ok_or_else(|| {
             Usage(format!(
                 "the bundle does not contain the snapshot {name}, which its plan imports"
             ))
-        })?);
+        })?;
+        *name = shown(&path);
     }
-    Ok(choice)
+    Ok(())
 }
 
 /// Chooses a world that reads this machine's files, and warns about those that differ from the

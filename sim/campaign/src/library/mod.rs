@@ -291,10 +291,8 @@ mod tests {
 
     #[test]
     fn every_shipped_scenario_is_named_by_its_group_and_its_stem() {
-        // Some short profiles have the stem of a long one.
-        for name in
-            Library::embedded(Registry::BUILT_IN).names().filter(|it| !it.starts_with("profiles/"))
-        {
+        // `Loaded::is_shipped` relies on this.
+        for name in Library::embedded(Registry::BUILT_IN).names() {
             assert_eq!(name.matches('/').count(), 1, "{name}");
         }
     }

@@ -37,8 +37,8 @@ impl Tree {
             .current_dir(root)
             .output()?;
         if !listed.status.success() {
-            let given = String::from_utf8_lossy(&listed.stderr).trim().to_owned();
-            return Err(io::Error::other(format!("git ls-files: {given}")));
+            let stderr = String::from_utf8_lossy(&listed.stderr).trim().to_owned();
+            return Err(io::Error::other(format!("git ls-files: {stderr}")));
         }
         let mut tree = Tree::default();
         for path in String::from_utf8_lossy(&listed.stdout).split_terminator('\0') {

@@ -60,7 +60,8 @@ pub struct Progress {
     /// A status to show instead of the number of findings.
     pub status: Option<String>,
     runs: u64,
-    findings: u64,
+    /// The number of runs that have failed, which is printed as the number of findings.
+    failed_runs: u64,
     /// The real time since the work began.
     pub elapsed: Duration,
     /// The simulated time of the run that has advanced farthest. It is set only if no run has ended
@@ -76,7 +77,7 @@ impl Progress {
     /// Counts a finished run.
     pub fn count(&mut self, has_failed: bool) {
         self.runs += 1;
-        self.findings += u64::from(has_failed);
+        self.failed_runs += u64::from(has_failed);
     }
 
     /// The elapsed time, in thousandths of the estimated total. It is 0 without an estimate.
@@ -108,7 +109,7 @@ impl fmt::Display for Progress {
             Some(all) => format!("{} of {}", self.runs, counted(all, "runs")),
             None => counted(self.runs, "runs"),
         };
-        let findings = self.status.clone().unwrap_or_else(|| counted(self.findings, "findings"));
+        let findings = self.status.clone().unwrap_or_else(|| counted(self.failed_runs, "findings"));
         // The rate is in tenths of a run per second.
         let tenths = self.runs * 10_000 / (self.elapsed.as_millis() as u64).max(1);
         write!(f, "{runs}, {findings}, {}.{} runs/s", tenths / 10, tenths % 10)?;
@@ -142,7 +143,7 @@ mod tests {
     fn a_line_shows_rate_findings_and_time_left() {
         let mut now = Progress::new(Goal { runs: Some(500), ..Goal::default() });
         assert_eq!(now.to_string(), "0 of 500 runs, 0 findings, 0.0 runs/s");
-        now = Progress { runs: 40, findings: 1, elapsed: Duration::from_secs(20), ..now };
+        now = Progress { runs: 40, failed_runs: 1, elapsed: Duration::from_secs(20), ..now };
         assert_eq!(now.to_string(), "40 of 500 runs, 1 finding, 2.0 runs/s, 3m 50s left");
         now.goal = Goal::within(Duration::from_secs(60));
         assert_eq!(now.to_string(), "40 runs, 1 finding, 2.0 runs/s, 40s left");

@@ -138,10 +138,10 @@ impl Mutes {
         let failures = failure_histories(nights);
         let mut warnings = Vec::new();
         for Line { place, text: name, .. } in self.failures() {
-            let names = names_of(name);
+            let aliases = names_of(name);
             // The histories are sorted by status, so a failure that still occurs is found first.
             let found =
-                failures.iter().find(|failure| names.iter().any(|name| name == failure.name));
+                failures.iter().find(|failure| aliases.iter().any(|alias| alias == failure.name));
             let what = match found.map(|failure| failure.status) {
                 Some(FailureStatus::Resolved) => {
                     "is resolved, so this line no longer mutes anything. You can remove the line"
@@ -153,8 +153,8 @@ impl Mutes {
                 Some(_) => continue,
                 None => {
                     let known = failures.iter().map(|failure| failure.name);
-                    let longer = known.clone().find(|known| known.starts_with(name));
-                    let hint = match nearest(name, known).as_deref().or(longer) {
+                    let completion = known.clone().find(|known| known.starts_with(name));
+                    let hint = match nearest(name, known).as_deref().or(completion) {
                         Some(meant) => format!("; did you mean `{meant}`?"),
                         None => String::new(),
                     };

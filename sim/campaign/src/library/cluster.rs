@@ -98,9 +98,9 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     lines.extend(deployment.configuration());
     lines.extend(deployment.first_start(deployment.patience()));
     let setup = lines.join("\n");
-    let statements = Loaded::composed(&name, &setup, registry)?.script.lines.into_iter();
+    let setup_lines = Loaded::composed(&name, &setup, registry)?.script.lines.into_iter();
     let cluster = Cluster {
-        setup: statements.filter_map(|line| line.statement).collect(),
+        setup: setup_lines.filter_map(|line| line.statement).collect(),
         members: deployment.members.len(),
         election: deployment.election(),
         recovery: deployment.patience(),

@@ -1,6 +1,9 @@
 //! Checks the form of the scripts in `findings/`, which CI cannot run. Each script must be in a
 //! subject's directory, source the shared code, describe its finding in a header, and be in the
 //! index.
+//!
+//! Each script shows a surprising behaviour of other software. The rule is named after that, since
+//! a [`Finding`](super::Finding) here means a violation of a style rule.
 
 use super::documents::links;
 use super::{Findings, Tree};

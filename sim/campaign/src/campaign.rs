@@ -43,7 +43,8 @@ pub struct Campaign {
 /// How a job has ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Conclusion {
-    /// 0 if the job has succeeded, and otherwise the code of its worst `Verdict`.
+    /// 0 if the job has succeeded, and otherwise the code of its worst `Verdict`. A signal or a
+    /// report that could not be written can change it, as [`Campaign::finish`] says.
     pub exit_code: u8,
     /// The directory of the job's reports. The main report is `index.html`.
     pub directory: PathBuf,

@@ -46,8 +46,8 @@ pub struct Context {
     pub threads: Option<usize>,
     /// Shows the progress of the job to the user.
     pub monitor: &'static dyn Monitor,
-    /// The directory for the report, which must be empty. `None` means a new one below
-    /// `detsim-out`.
+    /// The directory for the report, which must be empty unless the job is being resumed. `None`
+    /// means a numbered directory in the default place, which is usually `detsim-out`.
     pub out: Option<PathBuf>,
     /// The program's name in the commands that reports suggest.
     pub program: String,

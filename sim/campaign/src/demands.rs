@@ -117,8 +117,9 @@ impl Demands {
 
     /// Changes the verdict to undecided for each run that does not meet the demands.
     ///
-    /// `advice` gets the name of a scenario that tested nothing. It returns a sentence on how to
-    /// allow that, or `None` if the user has already allowed it.
+    /// `advice` gets the name of a scenario that tested nothing, and returns `None` if the user has
+    /// allowed that. Otherwise it returns the text to append to the run's explanation, which is
+    /// empty or begins with a space.
     pub fn enforce(&self, runs: &mut [RunSummary], advice: impl Fn(&str) -> Option<String>) {
         let tested_nothing =
             |run: &RunSummary| run.was_skipped() || (run.is_vacuous && !run.has_failed());
@@ -178,8 +179,8 @@ fn add_to_command(run: &mut RunSummary, option: &str) {
     }
 }
 
-/// Applies the demands and the muted failures to runs, before their verdicts decide the command's
-/// exit code.
+/// Applies the demands to runs, before their verdicts decide the command's exit code. The file of
+/// muted failures is consulted only for lines that allow a scenario to test nothing.
 #[derive(Debug, Default)]
 pub struct Gate {
     demands: Demands,

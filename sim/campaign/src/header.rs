@@ -71,7 +71,7 @@ pub(crate) fn marks_its_end(recorder: &Build) -> bool {
 }
 
 /// Returns a script's text with the header lines for `environment` at the end of its first comment
-/// block. Any older header lines are removed.
+/// block. Any older header lines are removed, and so is the end marker.
 pub fn write(script: &str, environment: Option<&Environment>) -> String {
     with_comments(script, environment.into_iter().flat_map(header_lines))
 }
@@ -143,7 +143,8 @@ fn header_lines(environment: &Environment) -> Vec<String> {
 ///
 /// # Errors
 ///
-/// If a header line is malformed. The message quotes the line, and says what was expected.
+/// If a header line is malformed, or names a server although no line names a world. The message
+/// quotes the line, and says what was expected.
 pub fn read(story: &[String]) -> Result<Option<Environment>, String> {
     let after = |mark: &'static str| story.iter().filter_map(move |line| line.strip_prefix(mark));
     let Some(given) = after(WORLD).next() else {

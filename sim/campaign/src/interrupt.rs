@@ -49,6 +49,7 @@ pub fn handle_signals() -> io::Result<()> {
     thread::Builder::new().name("signals".to_owned()).spawn(|| wait_for(signals)).map(drop)
 }
 
+/// Reacts to each signal, for as long as the process lives.
 fn wait_for(mut signals: Signals) {
     while let Some(signal) = signals.forever().next() {
         if signal == SIGINT && IGNORES_SIGINT.load(Relaxed) {
@@ -61,6 +62,7 @@ fn wait_for(mut signals: Signals) {
             kill_descendants();
             emulate_default_handler(signal).expect("both signals end a process");
         }
+        // Signals that follow at once are dropped, so that they do not count as a second request.
         thread::sleep(SAME_SIGNAL);
         signals.pending().for_each(drop);
     }

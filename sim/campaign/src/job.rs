@@ -57,11 +57,12 @@ pub enum Keep {
     Trace,
 }
 
-/// Resolves a scenario's random choices, or generates a script from its profile, for one seed.
+/// Resolves a scenario's random choices for one seed. For a profile or a deployment, it generates
+/// the seed's script.
 ///
 /// # Errors
 ///
-/// If the scenario is a profile, and the world cannot be created to learn its capabilities.
+/// If a script must be generated, and the world cannot be created to learn its capabilities.
 pub fn draw<'a>(
     choice: &Choice,
     scenario: &'a Loaded,
@@ -77,8 +78,8 @@ pub fn draw<'a>(
     Ok(Cow::Owned(scenario.drawn(script)))
 }
 
-/// The script that a seed runs for a scenario. If that is a profile, `swarm` generates the script
-/// around it, and the result also has its features.
+/// Returns the script that a seed runs for a scenario. For a profile or a deployment, `swarm`
+/// generates the script. For any other scenario, the result lists no features and no profiles.
 pub fn draw_with(swarm: &Swarm, choice: &Choice, scenario: &Loaded, seed: u64) -> Drawn {
     let script = match &scenario.form {
         Form::Fixed | Form::Drawn => scenario.script.clone(),

@@ -21,7 +21,8 @@ fn shortage_by(read: impl Fn(&str) -> String) -> Option<String> {
     let available = field(&read("/proc/meminfo"), "MemAvailable:");
     let below_limit = cgroup_limit(read).map(|limit| limit.saturating_sub(used));
     let free = below_limit.into_iter().chain(available).min()?;
-    // The checkers need up to half of the history's size in addition.
+    // The checkers need up to half of the history's size in addition. The process's memory stands
+    // in for that size.
     (free < used / 2).then(|| {
         format!(
             "detsim uses {} MB of memory, and only {} MB are left: shorten the \

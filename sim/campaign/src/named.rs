@@ -20,7 +20,8 @@ pub struct Named {
 }
 
 impl Named {
-    /// Loads a scenario or plan, and chooses its world. For `swarm`, generates the seed's scenario.
+    /// Loads a scenario or plan, and chooses its world. The name `swarm` stands for the random
+    /// scenario that a sweep generates from the seed.
     ///
     /// # Errors
     ///

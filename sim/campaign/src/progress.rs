@@ -40,7 +40,7 @@ impl Monitor for Silent {}
 pub struct Goal {
     /// The number of runs, if known.
     pub runs: Option<u64>,
-    /// The time budget, if any. No run starts after it.
+    /// The time budget, if any. Once it is spent, runs start only to reach `runs_min`.
     pub time: Option<Duration>,
     /// The minimum number of runs, regardless of the budget.
     pub runs_min: u64,

@@ -22,7 +22,7 @@ use self::muted::Mutes;
 use crate::{About, Usage};
 
 /// `--accept none` stops generated scenarios from accepting unfixed bugs of etcd, which they do by
-/// default.
+/// default. In a script, `option warn=none` uses the same word for an empty list of warnings.
 const NONE: &str = "none";
 
 /// `--accept untested=SCENARIO` allows a scenario to be always skipped, or to check nothing.

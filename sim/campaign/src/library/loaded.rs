@@ -60,8 +60,14 @@ impl Loaded {
     /// Names a script and extracts its header comment.
     pub fn new(name: &str, script: Script, registry: Registry) -> Loaded {
         let story = script.story().into_iter().map(str::to_owned).collect();
-        let name = name.to_owned();
-        Loaded { name, script, story, form: Form::Fixed, recorded_by: None, registry }
+        Loaded {
+            name: name.to_owned(),
+            script,
+            story,
+            form: Form::Fixed,
+            recorded_by: None,
+            registry,
+        }
     }
 
     /// Parses a script that has no choices.

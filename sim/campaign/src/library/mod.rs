@@ -232,8 +232,9 @@ impl Library {
                 return self.matching(&format!("profiles/{}", current_name(stem)));
             }
             if let Some(now) = successor(stem) {
-                let what = format!("`{sought}` no longer exists: use `{now}` in its place");
-                return Err(Usage(what));
+                return Err(Usage(format!(
+                    "`{sought}` no longer exists: use `{now}` in its place"
+                )));
             }
         }
         let meant = detsim::language::did_you_mean(sought, self.names_and_groups());

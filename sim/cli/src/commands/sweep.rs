@@ -46,7 +46,7 @@ pub struct Sweep {
     resume: bool,
     /// Print the seeds' scenarios, and run nothing.
     ///
-    /// If the range of seeds has no end, only its first seed is printed.
+    /// If the range of seeds has no end, only the first seed that would run is printed.
     #[arg(long, conflicts_with_all = ["budget", "resume", "json"])]
     dry_run: bool,
     /// Print each seed's generated scenario when it finishes.

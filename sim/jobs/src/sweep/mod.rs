@@ -177,8 +177,8 @@ fn save_warnings(
     saved
 }
 
-/// Generates the scripts that a sweep would run. If the range of seeds has no end, only its first
-/// seed is used.
+/// Generates the scripts that a sweep would run. If the range of seeds has no end, only the
+/// shard's first seed is used.
 ///
 /// # Errors
 ///
@@ -188,10 +188,11 @@ pub fn scripts(
     options: &Options,
 ) -> Result<impl Iterator<Item = Script>, Usage> {
     let suite = Suite::new(context, options)?;
-    let Seeds { first, last } = options.seeds();
+    let seeds = options.seeds();
     let shard = options.shard.unwrap_or_default();
-    let seeds = (first..=last.unwrap_or(first)).filter(move |seed| shard.has(*seed));
-    Ok(seeds.flat_map(move |seed| {
+    let limit = if seeds.last.is_some() { usize::MAX } else { 1 };
+    let own_seeds = seeds.iter().filter(move |seed| shard.has(*seed)).take(limit);
+    Ok(own_seeds.flat_map(move |seed| {
         let named = suite.scenarios.iter().map(|scenario| suite.draw(scenario, seed));
         let all = suite.generates.then(|| suite.swarm.draw(seed)).into_iter().chain(named);
         Vec::from_iter(all.map(|drawn| drawn.script))

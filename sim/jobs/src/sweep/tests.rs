@@ -27,6 +27,17 @@ fn directory(name: &str) -> PathBuf {
     std::env::temp_dir().join(format!("detsim-sweep-command-{process}-{name}"))
 }
 
+#[test]
+fn an_endless_range_gives_the_script_of_the_first_seed_of_the_shard() {
+    let texts = |options: Options| {
+        let context = Context::default();
+        Vec::from_iter(scripts(&context, &options).unwrap().map(|script| script.to_string()))
+    };
+    let of_shard = texts(Options { shard: Some("4/8".parse().unwrap()), ..short() });
+    assert_eq!(of_shard.len(), 1);
+    assert_eq!(of_shard, texts(Options { seeds: Some(Seeds::one(3)), ..short() }));
+}
+
 /// It samples the generator, the loop world and, through its pinned plans, the sandbox.
 #[test]
 fn the_simulation_version_rises_when_seeds_give_other_runs() {

@@ -71,16 +71,8 @@ pub fn parse(
     words: &mut Vec<OsString>,
     mut notify: impl FnMut(String),
 ) -> Result<ArgMatches, clap::Error> {
-    // An old command is the first argument, or follows `help`.
-    let is_help = words.get(1).is_some_and(|word| word == "help");
-    let at = if is_help { 2 } else { 1 };
-    if let Some((old, new)) =
-        COMMANDS.iter().find(|(old, _)| words.get(at).is_some_and(|word| word == old))
-    {
-        // `detsim help` accepts only a command's name, without its options.
-        let new_words = new.split(' ').filter(|word| !(is_help && word.starts_with("--")));
-        words.splice(at..=at, new_words.map(OsString::from));
-        notify(format!("`{old}` is now written `{new}`"));
+    if let Some(notice) = replace_command(words) {
+        notify(notice);
     }
     // Each pass replaces one unknown option by known ones, so the loop ends.
     loop {
@@ -94,21 +86,38 @@ pub fn parse(
         if unknown == "--branches" {
             return Err(clap::Error::raw(ErrorKind::UnknownArgument, BRANCHES_REMOVED));
         }
-        let found = replacement(words, unknown).filter(|(_, new)| has_options(cli, words, new));
-        let Some((range, new)) = found else { return Err(error) };
+        notify(replace_option(cli, words, unknown).ok_or(error)?);
+    }
+}
+
+/// Replaces an old command in `words`, if there is one, and returns the notice for the user.
+fn replace_command(words: &mut Vec<OsString>) -> Option<String> {
+    // An old command is the first argument, or follows `help`.
+    let is_help = words.get(1)? == "help";
+    let at = if is_help { 2 } else { 1 };
+    let command = words.get(at)?;
+    let (old, new) = COMMANDS.iter().find(|(old, _)| command == old)?;
+    // `detsim help` accepts only a command's name, without its options.
+    let new_words = new.split(' ').filter(|word| !(is_help && word.starts_with("--")));
+    words.splice(at..=at, new_words.map(OsString::from));
+    Some(format!("`{old}` is now written `{new}`"))
+}
+
+/// Replaces the first use of an old `option` in `words`, and returns the notice for the user.
+/// Returns `None`, and leaves `words` as they are, if this command has no replacement for it.
+fn replace_option(cli: &Command, words: &mut Vec<OsString>, option: &str) -> Option<String> {
+    let (range, new) =
+        replacement(words, option).filter(|(_, new)| has_options(cli, words, new))?;
+    let new_words = new.iter().map(OsString::from);
+    if new[0].starts_with("--") {
         let old = words[range.clone()].join(" ".as_ref());
-        if new[0].starts_with("--") {
-            notify(format!("`{}` is now written `{}`", old.display(), new.join(" ")));
-            words.splice(range, new.into_iter().map(OsString::from));
-        } else {
-            // The option has become a positional argument.
-            notify(format!(
-                "`{unknown}` is no longer needed: give `{}` as the last argument",
-                new[0]
-            ));
-            words.drain(range);
-            words.extend(new.into_iter().map(OsString::from));
-        }
+        words.splice(range, new_words);
+        Some(format!("`{}` is now written `{}`", old.display(), new.join(" ")))
+    } else {
+        // The option has become a positional argument.
+        words.drain(range);
+        words.extend(new_words);
+        Some(format!("`{option}` is no longer needed: give `{}` as the last argument", new[0]))
     }
 }
 

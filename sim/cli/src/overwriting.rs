@@ -105,6 +105,9 @@ pub fn check_outputs(context: &Context, matches: &ArgMatches) -> Result<(), Usag
 
 /// Removes the JUnit report of an earlier command, which [`check_outputs`] must have recognized as
 /// one. This command may end before it writes its own, and a CI server must not read the old one.
+///
+/// A dry run writes no report, and so removes none. A symlink such as `/dev/stdout` also stays,
+/// because the new report must be written through it.
 pub fn remove_old_junit(matches: &ArgMatches) {
     if let Some((_, inner)) = matches.subcommand() {
         return remove_old_junit(inner);
@@ -138,6 +141,8 @@ impl Output {
         if others.iter().any(|other| is_same(file, other)) {
             return Some("the command also uses that file for something else".to_owned());
         }
+        // The user has already chosen to write to a file that the shell has opened, and a missing
+        // or empty file has nothing to lose.
         if is_inherited(file) || !has_content(file) {
             return None;
         }

@@ -13,6 +13,9 @@ const COMMANDS: [(&str, &str); 3] =
 /// Each old option, and the words that replace it. `{}` stands for the option's value. If `{}`
 /// follows `=`, the replacement is repeated for each item of a comma-separated value. A word before
 /// the old option limits the row to that command.
+///
+/// The first row that fits is used. So if an option has rows without and with a value, in that
+/// order, it takes a value only if the value is attached with `=`.
 const OPTIONS: &[(&str, &str)] = &[
     ("--strict", "--fail-on caveats"),
     ("--fail-on-remarks", "--fail-on remarks"),

@@ -13,7 +13,7 @@ use detsim_record::RunRecord;
 pub struct Source {
     /// A scenario's name or file, or the `.bundle`, `.plan`, `.json` or `.html` file of a run.
     pub name: String,
-    /// The seed, if the file does not name it.
+    /// The seed. It overrides the one that the file names.
     pub seed: Option<u64>,
     /// Whether the programs of a bundle may run without the monitor's confirmation.
     pub is_trusted: bool,

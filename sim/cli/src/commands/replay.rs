@@ -37,7 +37,7 @@ pub struct Replay {
     /// The second run, for `--diff`.
     #[arg(requires = "diff", conflicts_with = "without")]
     other: Option<String>,
-    /// The seed, if the file does not name it.
+    /// The seed. It overrides the one that the file names.
     #[arg(long)]
     seed: Option<u64>,
     /// Write an HTML report, and print only its path.

@@ -15,9 +15,10 @@ use crate::args::{CriteriaArgs, WorkerArgs, WorldArgs, configured, time};
 pub struct Shrink {
     /// A scenario, `swarm`, or a run's bundle, plan, record or report.
     run: String,
-    /// The seed, if the file does not name it.
+    /// The seed of the failing run.
     ///
-    /// Default: the first seed that fails.
+    /// Default: the seed that the file names, or else the first of the seeds 1..100 that fails.
+    /// `swarm` and profiles have no default.
     #[arg(long)]
     seed: Option<u64>,
     /// Stop after this much CPU time.

@@ -32,7 +32,8 @@ pub struct Sweep {
     seeds: Option<Seeds>,
     /// Start no run after this time: `10m`, `8h`.
     ///
-    /// Default: one minute, unless the range of seeds has an end.
+    /// Each scenario still runs at least once. Default: one minute, unless the range of seeds has
+    /// an end.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
     /// Run this share of the seeds a second time in a fresh process, and check that the traces are
@@ -105,6 +106,8 @@ fn night_seeds(text: &str) -> Result<NightSeeds, &'static str> {
 #[derive(Args, Debug)]
 pub struct Merge {
     /// The output directories of the shards.
+    ///
+    /// `--archive` and `--keep-runs` apply only to the shards of a nightly run.
     #[arg(required = true)]
     directories: Vec<PathBuf>,
     #[command(flatten)]

@@ -106,6 +106,11 @@ impl Demands {
         Ok(())
     }
 
+    /// An option that only one of two commands applies while it checks each run, if there is one.
+    pub fn differing_option<'a>(&'a self, other: &'a Demands) -> Option<&'a String> {
+        self.judged_with.symmetric_difference(&other.judged_with).next()
+    }
+
     /// Combines the demands of two commands, such as two shards. Whatever either demands or excuses
     /// holds for all runs, but an option counts as applied only if both commands have applied it.
     pub fn add(&mut self, other: Demands) {

@@ -272,6 +272,8 @@ fn a_sweep_of_scenarios_resumes_unless_they_changed() {
     let workdir = team("sweep-scenarios");
     workdir.check("sweep ci --seeds 1..2 --shrink 0s", 7, &["replay ci/bad.scenario --seed"]);
     workdir.check("sweep ci --seeds 1..3 --shrink 0s --resume", 7, &["in 3 runs"]);
+    let stricter = "sweep ci --seeds 1..4 --resume --fail-on findings";
+    workdir.check(stricter, 2, &["`--fail-on findings` was added or removed"]);
     workdir.write("ci/bad.scenario", PASSES);
     workdir.check("sweep ci --seeds 1..4 --resume", 2, &["ci/bad.scenario was added, removed or"]);
 }

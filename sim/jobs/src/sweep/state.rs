@@ -222,7 +222,10 @@ impl StateFile {
         // `difference` ignores the shard, because the sweeps of a merge have different ones.
         let other_shard = (then.shard != head.shard)
             .then(|| format!("it was started as shard {}, not {}", then.shard, head.shard));
-        if let Some(difference) = then.difference(head).or(other_shard) {
+        // The records of the finished runs are gone, so they cannot be checked in another way.
+        let other_option = then.demands.differing_option(&head.demands);
+        let other_checks = other_option.map(|option| format!("`{option}` was added or removed"));
+        if let Some(difference) = then.difference(head).or(other_shard).or(other_checks) {
             let path = shown(&path);
             return Err(Usage(format!(
                 "{path} cannot be resumed: {difference}. Use the same options, or begin a new \

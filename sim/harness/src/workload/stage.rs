@@ -11,8 +11,8 @@ use std::time::Duration;
 use detsim_kernel::seed::{Draw, Stream, Streams};
 use detsim_language::value::Settings;
 use detsim_record::{
-    Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Operation, Outcome, Reply,
-    Time, Watch, WatchMessage, Watched,
+    Body, Call, ClientId, Event, Header, History, MemberIndex, OpId, Outcome, Reply, Time, Watch,
+    WatchMessage, Watched,
 };
 use detsim_spec::model::{Model, Span};
 use detsim_spec::watches::concerns;
@@ -220,10 +220,7 @@ impl Stage {
     /// ID that no other slot has or will get.
     fn complete(&mut self, op: OpId, outcome: Outcome, workload: &mut dyn Workload) {
         let slot = self.owners.remove(&op).expect("an operation ends once");
-        let record = &mut self.history.operations[op.0 as usize];
-        record.completed = self.now;
-        record.outcome = Some(outcome.clone());
-        let record = record.clone();
+        let record = self.history.complete(op, outcome.clone(), self.now).clone();
         if matches!(outcome, Outcome::Unknown(_)) {
             self.clients[slot].0 += self.streams.len() as u32;
         }
@@ -383,19 +380,8 @@ impl Clients for Stage {
             self.owners.values().all(|busy| *busy != slot),
             "a slot does one operation at a time"
         );
-        let id = self.history.next_op();
+        let id = self.history.invoke(self.clients[slot], member, call, self.now);
         self.owners.insert(id, slot);
-        self.history.operations.push(Operation {
-            id,
-            client: self.clients[slot],
-            member,
-            invoked: self.now,
-            call,
-            completed: Time::NEVER,
-            outcome: None,
-            login: None,
-            sequence: Default::default(),
-        });
         let after = self.latency();
         self.schedule(after, Due::Arrive(id));
     }

@@ -10,21 +10,24 @@ use crate::files::Text;
 use crate::{Member, Setting, Unreadable};
 
 /// The common long options that take no value. Any other option is assumed to take one.
-const SWITCHES: [&str; 10] = [
+const SWITCHES: [&str; 13] = [
     "detach",
     "init",
     "interactive",
     "no-healthcheck",
     "oom-kill-disable",
     "privileged",
+    "publish-all",
+    "quiet",
     "read-only",
     "replace",
     "rm",
+    "sig-proxy",
     "tty",
 ];
 
 /// The short options that take no value. They can be combined, as in `-it`.
-const SHORT_SWITCHES: [char; 4] = ['d', 'i', 't', 'P'];
+const SHORT_SWITCHES: [char; 5] = ['d', 'i', 'q', 't', 'P'];
 
 /// Describes a command line as a Compose service, or returns `None` if it creates no container.
 ///
@@ -156,6 +159,13 @@ mod tests {
         assert_eq!(service["ports"], json!(["1:2", "3:4"]));
         assert_eq!(service["environment"], json!(["A=a", "B=b", "C=c", "D=d"]));
         assert_eq!(service["image"], "etcd");
+    }
+
+    #[test]
+    fn a_switch_does_not_take_the_image_as_its_value() {
+        for switch in ["--publish-all", "--quiet", "--sig-proxy", "-q"] {
+            assert_eq!(service(switch)["image"], "etcd", "{switch}");
+        }
     }
 
     #[test]

@@ -109,10 +109,13 @@ impl Reader<'_> {
         let previous_start =
             entries[..last_start].iter().rposition(|entry| entry.line.contains(STARTING));
         let Entry { number: line, fields: settings, .. } = &entries[last_start];
+        // An earlier run may have had another member ID, so only this one shows the peers.
+        let last_run = &entries[last_start..];
         // etcd logs its arguments and variables before `STARTING`, so keep the lines before it too.
         let entries = &entries[previous_start.map_or(0, |previous| previous + 1)..];
         let mut member = match self.logged_command(text, *line, entries)? {
-            // Another name would show that the log lacks the lines about the variables.
+            // The logged command is complete only if it gives the name that etcd has used.
+            // Otherwise the log lacks some variables, and the settings of `STARTING` must do.
             Some(member) if settings["name"] == member.name() => member,
             _ => {
                 self.guess(
@@ -125,7 +128,7 @@ impl Reader<'_> {
             }
         };
         if settings["initial-cluster"] == "" && member.setting("initial-cluster").is_none() {
-            self.recover_peers(&mut member, entries);
+            self.recover_peers(&mut member, last_run);
         }
         Ok(Member { release: settings["etcd-version"].as_str().map(str::to_owned), ..member })
     }

@@ -145,6 +145,12 @@ fn one_unit_is_the_pattern_for_all_members_that_it_lists() {
 }
 
 #[test]
+fn a_hash_sign_within_a_line_of_a_unit_is_kept() {
+    let unit = "[Service]\nExecStart=/bin/etcd \"--initial-cluster-token=a #b\"";
+    assert_has(&of_files(1, &[("etcd.service", unit)]), &["\"a #b\""]);
+}
+
+#[test]
 fn drop_ins_environment_files_and_specifiers_are_applied() {
     assert_has(
         &of_fixture("debian/lib/systemd/system/etcd.service"),

@@ -65,8 +65,10 @@ impl Directive {
     }
 
     fn words(&self) -> Result<Vec<String>, Unreadable> {
-        // For systemd, `#` begins a comment only at the start of a line.
-        self.split(&self.value.replace(" #", " \\#"))
+        // For systemd, `#` begins a comment only at the start of a line. A unit cannot contain NUL,
+        // so that character stands in for `#` while the words are split as in a shell.
+        let words = self.split(&self.value.replace('#', "\0"))?;
+        Ok(words.iter().map(|word| word.replace('\0', "#")).collect())
     }
 
     /// Splits a text that this directive contains or refers to into words.

@@ -20,6 +20,9 @@ pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -
 }
 
 /// Executes a scenario, and returns a record that the checkers have not examined yet.
+///
+/// This replaces the runner's function of the same name, and adds two things to its record: the
+/// client request behind each entry of the Raft log, and the situations that applications have met.
 pub fn record(
     registry: &Registry,
     setup: &Setup<'_>,

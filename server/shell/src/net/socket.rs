@@ -470,9 +470,10 @@ impl Socket {
         self.tls.as_ref().is_some_and(|tls| tls.wants_write())
     }
 
-    /// Shuts down the write side if all is written; otherwise the caller must try again. The socket
-    /// stays open: closing it while the remote end still sends would cause a reset and lose
-    /// undelivered data.
+    /// Ends the connection's output, all of which the caller must have written. With TLS, this
+    /// first sends the close alert. If the socket cannot take that alert yet, the write side stays
+    /// open, and the caller must try again. The socket itself is not closed, because closing it
+    /// while the remote end still sends would cause a reset and lose undelivered data.
     ///
     /// # Errors
     ///

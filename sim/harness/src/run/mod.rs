@@ -303,12 +303,13 @@ fn shut_down(
     }
 }
 
-/// Completes the history with the end time and the faults that are still active. Returns what the
-/// world has observed inside the members.
+/// Completes the history with the end time, the faults that are still active, and the stacks of
+/// members that should have exited. Then frees the members, so everything that reads them must come
+/// before that. Returns what the world has observed inside the members.
 fn end_history(runner: &mut Runner<'_>) -> Internals {
     runner.history.ended = runner.world.now();
-    // `healed` and `survivors` describe the final recovery period, if there are survivors.
-    // `quiet_periods` lists only the earlier ones, so the entry of a final `converge` is removed.
+    // A final `converge` has recorded its recovery period twice: in `healed` with `survivors`, and
+    // in `quiet_periods`. The checkers read both, so the second copy is removed.
     let healed = runner.history.healed.filter(|_| !runner.history.survivors.is_empty());
     runner.history.quiet_periods.retain(|period| Some(period.healed) != healed);
     runner.history.unended = runner.cluster.faults.active_effects(runner.world);
@@ -377,8 +378,9 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
             "made only {made} of {asked} requests, because each client waits for a response \
              before it sends again"
         );
-        // The shares are chosen margins. Lacking half of the requests without a cause earns a
-        // remark, and lacking a tenth only limits what the run has shown.
+        // If more than half of the requests are missing although no fault has slowed the cluster,
+        // the scenario has too few clients, and the user gets a remark. If more than a tenth are
+        // missing, the report only says that the full rate was not tested.
         if made + MISSING_MIN.max(asked_after_start / 2) < asked_after_start && !has_faults {
             runner
                 .omissions

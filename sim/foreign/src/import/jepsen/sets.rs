@@ -7,7 +7,7 @@ use super::super::edn::Edn;
 use super::super::{KeyedAccess, by_key};
 use super::keys::{self, Keyed};
 use super::{Paired, Part, Wrong};
-use crate::objects::{Effects, Growth, Shape};
+use crate::objects::{Effects, End, Growth, Shape};
 
 /// The name of the only set in a history without keys.
 const SET: &str = "set";
@@ -15,22 +15,24 @@ const SET: &str = "set";
 /// One part for each set. An error says what is not understood.
 pub(super) fn parts(ops: &[Paired]) -> Result<Vec<Part>, Wrong> {
     let all = if has_pairs(ops) { keys::of_one(ops, SET) } else { keys::split(ops, SET)? };
-    // How often each element was added to each set, if that is more than once.
-    let mut repeated: BTreeMap<(&str, String), usize> = BTreeMap::new();
-    for add in all.iter().filter(|keyed| !keyed.op.is_read()) {
-        *repeated.entry((&add.key, add.written()?.to_string())).or_default() += 1;
+    // How often each element may have been added to each set.
+    let mut additions: BTreeMap<(&str, String), usize> = BTreeMap::new();
+    for add in all.iter().filter(|keyed| !keyed.op.is_read() && keyed.op.end != End::Failed) {
+        *additions.entry((&add.key, add.written()?.to_string())).or_default() += 1;
     }
-    repeated.retain(|_, times| *times > 1);
     let mut growths = Vec::with_capacity(all.len());
     for keyed in &all {
         let key = keyed.key.clone();
         let (value, growth) = if keyed.op.is_read() {
-            // A multiset shows an element as often as it was added, so the copies of repeated
-            // elements are dropped. Other copies stay, because they are violations.
+            // A multiset shows an element as often as it was added, so such copies are dropped.
+            // More copies than that stay, because they are a violation.
             let mut elements = elements(keyed)?;
             elements.sort_unstable();
-            elements.dedup_by(|a, b| a == b && repeated.contains_key(&(&key, a.clone())));
-            (keyed.read()?, Growth::Read(key.clone(), elements))
+            let kept = elements.chunk_by(String::eq).flat_map(|copies| {
+                let added = additions.get(&(&key, copies[0].clone()));
+                if added >= Some(&copies.len()) { &copies[..1] } else { copies }
+            });
+            (keyed.read()?, Growth::Read(key.clone(), kept.cloned().collect()))
         } else {
             let element = keyed.written()?;
             (element, Growth::Add(key.clone(), element.to_string()))

@@ -392,6 +392,16 @@ fn a_duplicate_of_an_element_that_was_read_before_is_blamed_on_its_read() {
 }
 
 #[test]
+fn a_read_may_repeat_an_element_only_as_often_as_it_was_added() {
+    for (end, read, violations) in [("ok", "[1 1]", 0), ("ok", "[1 1 1]", 1), ("fail", "[1 1]", 1)]
+    {
+        let add = |end| (0, "add", "1", end, "1");
+        let history = events(&[add(end), add("ok"), (0, "read", "nil", "ok", read)]);
+        assert_eq!(found(&history).len(), violations, "{end} {read}");
+    }
+}
+
+#[test]
 fn a_lost_element_is_explained_by_its_acknowledged_addition() {
     let history = imported(
         "{:type :invoke, :process 0, :f :add, :value 1}

@@ -299,24 +299,27 @@ impl Judge<'_> {
 
     /// Reports elements that are duplicated, or that no operation can have added.
     fn report_unexplained(&self, found: &[&str]) -> Vec<Violation> {
-        let mut seen = BTreeSet::new();
+        let mut seen = BTreeMap::new();
         let mut violations = Vec::new();
         for element in found {
-            let is_twice = !seen.insert(element);
-            if !is_twice && self.object.added.contains_key(element) {
+            let copies = *seen.entry(element).and_modify(|copies| *copies += 1).or_insert(1);
+            // The second copy proves a duplicate, so further copies are not reported again.
+            if copies > 2 || (copies == 1 && self.object.added.contains_key(element)) {
                 continue;
             }
             // The first read that shows the problem is blamed.
-            let copies_min = if is_twice { 2 } else { 1 };
             let count =
                 |read: &Read<'_>| read.found.iter().filter(|found| *found == element).count();
-            let reader = self.object.reads.iter().find(|read| count(read) >= copies_min);
+            let reader = self.object.reads.iter().find(|read| count(read) >= copies);
             let reader = reader.expect("some read returned the element").operation;
             let adds = |operation: &usize| self.added_by(*operation).any(|added| added == *element);
             // `added` lacks only the operations that failed. So if it lacks the element, any
             // operation that adds the element has failed.
             let (rule, why) = match (0..self.operations.len()).find(adds) {
-                _ if is_twice => (Rule::DuplicateElement, format!("{element} appears twice")),
+                _ if copies > 1 => (
+                    Rule::DuplicateElement,
+                    format!("{element} appears more often than it was added"),
+                ),
                 Some(failed) => {
                     let failed = self.name(failed);
                     (

@@ -388,7 +388,10 @@ fn a_duplicate_of_an_element_that_was_read_before_is_blamed_on_its_read() {
          {:type :invoke, :process 0, :f :read, :value nil}
          {:type :ok, :process 0, :f :read, :value [1 1]}",
     );
-    assert_eq!(explanation(&history), "`read [1 1]` (line 5): 1 appears twice");
+    assert_eq!(
+        explanation(&history),
+        "`read [1 1]` (line 5): 1 appears more often than it was added"
+    );
 }
 
 #[test]

@@ -172,13 +172,17 @@ def few_descriptors(server):
 @case
 def signals(server):
     names = "USR1 USR2 ALRM VTALRM PROF XCPU XFSZ IO PWR PIPE CHLD URG WINCH RTMAX"
+    endings = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+    # A server would inherit a signal that is ignored here, as SIGHUP is under `nohup`.
+    for ending in endings:
+        signal.signal(ending, signal.SIG_DFL)
     member = Member(server, 1)
     assert member.serves()
     for name in names.split():
         member.process.send_signal(getattr(signal, f"SIG{name}"))
     time.sleep(1)
     answers = {"it survives those that Go ignores": member.serves(10)}
-    for ending in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+    for ending in endings:
         member.process.send_signal(ending)
         answers[f"{ending.name} ends it"] = member.process.wait(60) == -ending
         member = Member(server, 1)

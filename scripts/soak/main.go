@@ -1,8 +1,8 @@
 // soak keeps three members under the load of a Kubernetes API server, over mutual TLS and through
 // etcd's own client. Every minute it kills one, compacts, and compares hashes; every five it
 // defragments one. It fails if an acknowledged write is lost, a watcher misses or alters an event,
-// hashes differ, or memory or descriptors grow in the second half of a run of 20 minutes or more.
-// It runs only on Linux.
+// or hashes differ. A run of 20 minutes or more also fails if, in its second half, any member's
+// descriptors or the first member's memory grow. It runs only on Linux.
 //
 //	soak -server target/release/detcd -dir /tmp/soak [-minutes 60]
 //
@@ -360,9 +360,10 @@ func main() {
 			}
 		}
 		compareHashes(members, revision)
-		requireFlat(fmt.Sprintf("n%d: anonymous MB", index+1), m.anonymousMB)
 		requireFlat(fmt.Sprintf("n%d: descriptors", index+1), m.descriptors)
 	}
+	// The other members restart every few minutes, so their samples come from different processes.
+	requireFlat("n1: anonymous MB", members[0].anonymousMB)
 	if updates := acknowledged.Load() - int64(*objects); events.Load() != 3*updates {
 		fail("three watchers have seen %d events of %d updates", events.Load(), updates)
 	}

@@ -117,7 +117,7 @@ impl fmt::Display for Progress {
             write!(f, ", {} left", rough_duration(left))?;
         }
         if let Some(reached) = self.reached {
-            write!(f, "; a run has reached {:.1} s", reached.as_secs_f64())?;
+            write!(f, "; a run has reached {:.1} s of its scenario", reached.as_secs_f64())?;
         }
         Ok(())
     }

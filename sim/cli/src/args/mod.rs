@@ -53,7 +53,9 @@ pub fn time(text: &str) -> Result<Duration, Usage> {
         .chunk_by(|last, next| !(last.is_ascii_alphabetic() && next.is_ascii_digit()));
     let read: Option<Duration> = parts.map(|part| duration(str::from_utf8(part).ok()?)).sum();
     let read = read.filter(|time| !time.is_zero());
-    read.ok_or_else(|| Usage(format!("expected a time like `10m` or `8m30s`, found `{text}`")))
+    read.ok_or_else(|| {
+        Usage(format!("expected a time like `2ms`, `90s` or `8m30s`, found `{text}`"))
+    })
 }
 
 #[cfg(test)]

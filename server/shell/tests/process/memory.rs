@@ -85,15 +85,20 @@ fn a_value_that_changed_in_the_file_stops_the_member_unless_values_are_kept_in_m
         let mut member = cluster.start(0, &detcd());
         member.wait_until_ready();
         put(&member, 1, &"YWFh".repeat(1_000));
+        // This commit leaves an old copy of the value in a free page, as a timed commit may.
+        member.post("/v3/maintenance/hash", "{}");
         // The latest megabytes stay in memory.
         (2..8).for_each(|key| put(&member, key, &"YmJi".repeat(VALUE_BYTES / 3)));
         // This waits for the commit.
         member.post("/v3/maintenance/hash", "{}");
         let path = scratch.path("n1/member/snap/db");
-        let file = std::fs::read(&path).expect("it is there");
-        let at = file.windows(3_000).position(|it| it.iter().all(|byte| *byte == b'a'));
+        let content = std::fs::read(&path).expect("it is there");
         let file = std::fs::File::options().write(true).open(path).expect("it is there");
-        file.write_all_at(b"b", at.expect("it is committed") as u64).expect("it is written");
+        for (at, bytes) in content.windows(3_000).enumerate() {
+            if bytes.iter().all(|byte| *byte == b'a') {
+                file.write_all_at(b"b", at as u64).expect("it is written");
+            }
+        }
         let read = "POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"0001\"}";
         let answer = member.exchange(read).unwrap_or_default();
         assert_eq!(answer.contains("YWFh"), is_locked, "{answer}");

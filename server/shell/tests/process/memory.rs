@@ -93,12 +93,13 @@ fn a_value_that_changed_in_the_file_stops_the_member_unless_values_are_kept_in_m
         member.post("/v3/maintenance/hash", "{}");
         let path = scratch.path("n1/member/snap/db");
         let content = std::fs::read(&path).expect("it is there");
-        let file = std::fs::File::options().write(true).open(path).expect("it is there");
+        let file = std::fs::File::options().write(true).open(&path).expect("it is there");
         for (at, bytes) in content.windows(3_000).enumerate() {
             if bytes.iter().all(|byte| *byte == b'a') {
                 file.write_all_at(b"b", at as u64).expect("it is written");
             }
         }
+        assert!(std::fs::read(path).expect("it is there") != content, "the value is committed");
         let read = "POST /v3/kv/range HTTP/1.0\r\nContent-Length: 14\r\n\r\n{\"key\":\"0001\"}";
         let answer = member.exchange(read).unwrap_or_default();
         assert_eq!(answer.contains("YWFh"), is_locked, "{answer}");

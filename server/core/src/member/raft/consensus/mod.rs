@@ -391,6 +391,9 @@ impl Consensus {
     /// raft-rs decodes proposed configuration changes with its own numbering, and drops those of
     /// etcd's that it cannot decode. So a leader appends them here, following raft-rs's rule: one
     /// unapplied change at a time; further ones become empty entries.
+    ///
+    /// That decoding is raft-rs's only use of the parser of the crate `protobuf`, whose stack can
+    /// overflow (RUSTSEC-2024-0437). So no leader may step a configuration change into raft-rs.
     fn step_proposal(&mut self, mut message: eraftpb::Message) -> Result<(), Dropped> {
         let raft = &mut self.node.raft;
         let is_change = |entry: &Entry| entry.entry_type != EntryType::EntryNormal;

@@ -67,3 +67,31 @@ fn a_change_that_raft_refuses_is_an_error_and_has_no_effect() {
     assert!(leader.apply_conf_change(&removal).is_err());
     assert_eq!(leader.conf_state(), before);
 }
+
+/// raft-rs drops a proposed change that its parser refuses. So the bytes of a change that is in the
+/// log, although no parser accepts them, have not been through that parser.
+#[test]
+fn no_proposed_change_reaches_the_parser_of_raft() {
+    let unfinished_number = Bytes::from_static(&[0x08, 0x80]);
+    let entry = |entry_type| Entry { entry_type, data: unfinished_number.clone(), ..Entry::new() };
+    for kind in [EntryType::EntryConfChange, EntryType::EntryConfChangeV2] {
+        for entries in [vec![entry(kind)], vec![entry(EntryType::EntryNormal), entry(kind)]] {
+            let count = entries.len() as u64;
+            let proposal = eraftpb::Message {
+                msg_type: MessageType::MsgPropose,
+                from: 2,
+                entries: entries.into(),
+                ..Default::default()
+            };
+            let mut leader = elected();
+            let before = leader.view().last_index;
+            assert!(leader.node.raft.step(proposal.clone()).is_err(), "the parser refuses it");
+            assert!(leader.step(RaftMessage(Box::new(proposal))).is_ok());
+            assert_eq!(leader.view().last_index, before + count, "{kind:?}");
+            let appended = leader.node.raft.raft_log.unstable_entries().last().unwrap();
+            assert_eq!((appended.entry_type, &appended.data), (kind, &unfinished_number));
+        }
+    }
+    let mut leader = elected();
+    assert!(leader.propose([(EntryKind::ConfChange, unfinished_number)]).is_ok());
+}

@@ -175,7 +175,7 @@ fn phase_of_ours(phase: &str, work: &Path) {
 
 fn save(disk: &Arc<dyn Disk>) {
     let bolt = Bolt::open(Arc::clone(disk), "source/db", BoltOptions::ETCD).expect("a database");
-    let mut stream = SnapshotStream::new(bolt.read(), COMPAT).expect("a stream");
+    let mut stream = SnapshotStream::new(bolt.body(), COMPAT).expect("a stream");
     let messages = std::iter::from_fn(|| stream.next_message().expect("pages").map(Ok));
     let saved = backup::save(&**disk, &NamedPath::new("saved", "saved"), messages);
     saved.expect("room on the disk");

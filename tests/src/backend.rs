@@ -179,8 +179,7 @@ fn body(index: u64) -> Vec<Chunk> {
     assert_eq!(other.backend.pin(PinId(1)).unwrap().index, index);
     let mut chunks: Vec<Chunk> = Vec::new();
     while chunks.last().is_none_or(|chunk| !chunk.is_last) {
-        let offset = chunks.iter().map(|chunk| chunk.bytes.len() as u64).sum();
-        chunks.push(other.backend.chunk(PinId(1), offset).unwrap().unwrap());
+        chunks.push(other.backend.next_chunk(PinId(1)).unwrap().unwrap());
     }
     assert!(chunks.len() > 2);
     chunks

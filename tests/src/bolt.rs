@@ -230,9 +230,10 @@ fn a_snapshot_body_is_a_valid_bbolt_file() {
     test_dir.we_write(&transactions);
     let mut bolt = Bolt::open(test_dir.disk(), DB, test_dir.options).unwrap();
     let tx = bolt.read();
+    let mut chunks = bolt.body();
     let mut body = Vec::new();
-    for chunk in tx.body(32 << 10) {
-        body.extend_from_slice(&chunk.unwrap());
+    while chunks.remaining_bytes() > 0 {
+        body.extend_from_slice(&chunks.next_chunk(32 << 10).unwrap());
         bolt.commit([BucketChange::put("meta", Bytes::from_static(b"later"), body.clone())])
             .unwrap();
     }

@@ -36,6 +36,10 @@ defects! {
     BackendBufferDup "backend.buffer_dup";
     /// A stored value keeps its offset when its leaf page is rewritten elsewhere.
     BackendStaleOffset "backend.stale_offset";
+    /// A member starts without comparing its database's pages with their checksum.
+    BootDamageAccepted "boot.damage_accepted";
+    /// A snapshot is sent without comparing the database's pages with their checksums.
+    BackupDamageCopied "backup.damage_copied";
     /// B13: members with no waiting client skip a transaction's ranges, and so miss the error that
     /// makes it fail on another member.
     ApplySkipRangeRemote "apply.skip_range_remote";

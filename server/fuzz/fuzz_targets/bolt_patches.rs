@@ -1,5 +1,6 @@
 //! Fuzzes the database reader. The input is a list of patches (offset, length, bytes) to a valid
-//! database file. Meta page checksums are recomputed so that the fuzzer gets past them.
+//! database file. So that the fuzzer gets past the checksums, those of the meta pages are
+//! recomputed, and that of the other pages is erased, as in a file that etcd wrote.
 #![no_main]
 use std::sync::Arc;
 use std::sync::LazyLock;
@@ -16,7 +17,7 @@ const OPTIONS: BoltOptions = BoltOptions {
     map_bytes: 0,
     growth_bytes: 1,
     cache_bytes: 4096,
-    sequential: "key",
+    ..BoltOptions::ETCD
 };
 
 fn put(bucket: &'static str, key: &[u8], value: &[u8]) -> BucketChange {
@@ -44,6 +45,7 @@ fn seal(bytes: &mut [u8]) {
             (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3)
         });
         page[72..80].copy_from_slice(&checksum.to_le_bytes());
+        page[80..88].fill(0);
     }
 }
 
@@ -69,7 +71,7 @@ libfuzzer_sys::fuzz_target!(|input: &[u8]| {
     let findings = check(&disk, PATH);
     let mut bolt = match open() {
         Ok(bolt) => bolt,
-        // Only the sum of the pages' checksums shows this damage, and `check` does not read it.
+        // One meta page is invalid, and `check` accepts the other without a checksum of its pages.
         Err(BoltError::Unverified { .. }) => return,
         Err(_) => return assert!(!findings.is_ok_and(|findings| findings.is_empty())),
     };

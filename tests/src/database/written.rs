@@ -109,7 +109,7 @@ pub(super) fn save_snapshot(
         changes.push(schema::storage_version(Some(&version)));
     }
     bolt.commit(&changes).unwrap();
-    let mut stream = SnapshotStream::new(bolt.read(), compat).unwrap();
+    let mut stream = SnapshotStream::new(bolt.body(), compat).unwrap();
     let messages =
         std::iter::from_fn(|| stream.next_message().map_err(BackupError::from).transpose());
     save(&*work.disk, &NamedPath::new("saved", "saved"), messages).unwrap();

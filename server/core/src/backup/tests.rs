@@ -71,7 +71,7 @@ fn file(path: &str) -> NamedPath {
 }
 
 fn save_to(disk: &dyn Disk, bolt: &Bolt, path: &str) -> Result<Saved, BackupError> {
-    let mut stream = SnapshotStream::new(bolt.read(), CompatVersion::V3_6)?;
+    let mut stream = SnapshotStream::new(bolt.body(), CompatVersion::V3_6)?;
     let messages = std::iter::from_fn(|| stream.next_message().map_err(Into::into).transpose());
     save(disk, &file(path), messages)
 }
@@ -151,7 +151,7 @@ fn a_stream_ends_in_the_hash_of_its_blobs() {
     let (bolt, _) = database(&disk);
     let size = bolt.size_bytes();
     assert!(size > 2 * BLOB_BYTES as u64);
-    let mut stream = SnapshotStream::new(bolt.read(), CompatVersion::V3_6).unwrap();
+    let mut stream = SnapshotStream::new(bolt.body(), CompatVersion::V3_6).unwrap();
     let mut sent = 0;
     let mut messages = Vec::new();
     while let Some(message) = stream.next_message().unwrap() {
@@ -167,7 +167,7 @@ fn a_stream_ends_in_the_hash_of_its_blobs() {
         assert!(message.blob.len() == BLOB_BYTES || message.remaining_bytes == 0);
     }
     assert_eq!(sent, size);
-    let mut old = SnapshotStream::new(bolt.read(), CompatVersion::V3_5).unwrap();
+    let mut old = SnapshotStream::new(bolt.body(), CompatVersion::V3_5).unwrap();
     assert_eq!(old.next_message().unwrap().unwrap().version, "");
 }
 

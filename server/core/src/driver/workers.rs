@@ -12,6 +12,8 @@ use crate::proto::etcdserverpb::SnapshotResponse;
 use crate::report::LogLine;
 use crate::state::{RaftRecord, Recovered, Repair};
 use crate::storage::backend::{Backend, Cause, Chunk, Failure, LogStore, OpenTransfers};
+use crate::storage::bolt::BoltError;
+use crate::storage::damage;
 use crate::storage::database::{DatabaseSize, PinId};
 use crate::storage::log::Staged;
 use crate::storage::snap::V2Store;
@@ -45,8 +47,6 @@ pub struct DatabaseWorker {
     backend: Backend,
     /// Snapshots being streamed to clients, in the configured version's format.
     exports: LiteMap<PinId, SnapshotStream>,
-    /// The number of bytes read so far from each state being sent to a peer.
-    sent: LiteMap<PinId, u64>,
     config: Config,
     lines: Vec<LogLine>,
 }
@@ -54,13 +54,7 @@ pub struct DatabaseWorker {
 impl DatabaseWorker {
     /// Wraps an open database.
     pub fn new(backend: Backend, config: Config) -> DatabaseWorker {
-        DatabaseWorker {
-            backend,
-            exports: LiteMap::new(),
-            sent: LiteMap::new(),
-            config,
-            lines: Vec::new(),
-        }
+        DatabaseWorker { backend, exports: LiteMap::new(), config, lines: Vec::new() }
     }
 
     /// How large the database is.
@@ -71,9 +65,9 @@ impl DatabaseWorker {
     /// The open transfers, as far as this worker has run their jobs.
     pub fn transfers(&self) -> OpenTransfers {
         let mut open = self.backend.transfers();
-        // `exports` and `sent` are keyed by pins, so they exceed the backend's count only if they
-        // leak entries. Taking the maximum exposes such a leak.
-        open.pins = open.pins.max(self.exports.len()).max(self.sent.len());
+        // `exports` is keyed by pins, so it exceeds the backend's count only if it leaks entries.
+        // Taking the maximum exposes such a leak.
+        open.pins = open.pins.max(self.exports.len());
         open
     }
 
@@ -100,15 +94,11 @@ impl DatabaseWorker {
                 DatabaseDone::Sendable { to, message, pin, size_bytes: backend.pinned_bytes(pin) }
             }
             DatabaseJob::ReadForPeer(pin) => {
-                let sent = self.sent.entry(pin).or_default();
-                let chunk = backend.chunk(pin, *sent)?;
-                *sent += chunk.as_ref().map_or(0, |chunk| chunk.bytes.len() as u64);
-                DatabaseDone::ChunkForPeer(pin, chunk)
+                DatabaseDone::ChunkForPeer(pin, backend.next_chunk(pin)?)
             }
             DatabaseJob::Unpin(pin) => {
                 backend.unpin(pin);
                 self.exports.remove(&pin);
-                self.sent.remove(&pin);
                 DatabaseDone::CleanedUp
             }
             DatabaseJob::Task(id, task) => DatabaseDone::Answered(id, backend.perform(task)?),
@@ -185,12 +175,16 @@ impl DatabaseWorker {
     /// Reads the next message of a client's snapshot stream.
     fn read_chunk(&mut self, pin: PinId) -> Result<SnapshotResponse, String> {
         let no_file = || "there is no file to read".to_owned();
+        let mut failed = |error: BoltError| {
+            self.lines.extend(error.is_damage().then(|| damage::found_line(&error)));
+            error.to_string()
+        };
         if !self.exports.contains_key(&pin) {
-            let pages = self.backend.pages(pin).ok_or_else(no_file)?;
-            let stream = SnapshotStream::new(pages, self.config.compat);
-            self.exports.insert(pin, stream.map_err(|error| error.to_string())?);
+            let body = self.backend.body(pin).ok_or_else(no_file)?;
+            let stream = SnapshotStream::new(body, self.config.compat);
+            self.exports.insert(pin, stream.map_err(&mut failed)?);
         }
         let stream = self.exports.get_mut(&pin).expect("the export was just inserted");
-        stream.next_message().map_err(|error| error.to_string())?.ok_or_else(no_file)
+        stream.next_message().map_err(failed)?.ok_or_else(no_file)
     }
 }

@@ -14,7 +14,7 @@ use crate::auth::password;
 use crate::mvcc::{Counting, Store, View, units_of};
 use crate::proto::etcdserverpb as pb;
 use crate::state::{Fork, Forked};
-use crate::stored::{Pins, ReadError, StoredRow};
+use crate::stored::{DamagedPage, Pins, ReadError, StoredRow};
 
 /// The most work that one step of the member may do, whatever its input. A *unit* of this budget is
 /// one key, entry, event or watcher visited, or a kibibyte of values. Longer work is divided into
@@ -80,7 +80,8 @@ pub enum Job {
     Load(Vec<StoredRow>),
     /// The events of a large revision.
     Events(LargeRevision),
-    /// The hash of the key space at a revision.
+    /// The hash of the key space at a revision. It is different if the database's file is damaged,
+    /// as in etcd, which hashes the rows in the file.
     HashKv(i64),
     /// Only frees the value and the view. The view may be the last reference to a large store.
     Discard(Garbage),
@@ -121,6 +122,8 @@ pub struct WorkDone {
     pub result: Result<WorkResult, ApiError>,
     /// Why a value could not be read from the database's file. The member stops then.
     pub read_failure: Option<String>,
+    /// The damage that a `Job::HashKv` has found.
+    pub damage: Option<DamagedPage>,
 }
 
 /// A result by kind of job.
@@ -174,6 +177,7 @@ impl Work {
     pub fn run(self) -> WorkDone {
         let Work { id, view, job, waiter, .. } = self;
         let mut read_failure = None;
+        let mut damage = None;
         let note_failure = |error: ReadError| {
             read_failure = Some(error.to_string());
             ApiError::Stopped
@@ -190,7 +194,11 @@ impl Work {
             }
             Job::Load(rows) => Pins::load(&rows).map(WorkResult::Loaded).map_err(note_failure),
             Job::Events(large) => large.read(&view).map(WorkResult::Events).map_err(note_failure),
-            Job::HashKv(revision) => view.hash_kv(revision).map(WorkResult::HashKv),
+            Job::HashKv(revision) => view.hash_kv(revision).and_then(|mut response| {
+                damage = view.scrub().map_err(note_failure)?;
+                response.hash = damage.map_or(response.hash, |page| page.spoil(response.hash));
+                Ok(WorkResult::HashKv(response))
+            }),
             Job::HashPassword { password: text, cost, salt } => {
                 password::hash(&text, cost, salt).map(WorkResult::Password)
             }
@@ -199,7 +207,7 @@ impl Work {
             }
         };
         let read_failure = read_failure.or_else(|| view.read_failure().map(str::to_owned));
-        WorkDone { id, result, read_failure }
+        WorkDone { id, result, read_failure, damage }
     }
 }
 

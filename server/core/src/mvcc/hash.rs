@@ -1,6 +1,7 @@
 //! Key space hashes, which members compare to detect corruption (contract-cluster.md, section 8.6):
 //! CRC-32C over the pairs of the `key` bucket as etcd stores them. It is combined from the
-//! checksums of the rows, so hashing reads no value.
+//! checksums of the rows, so it is the hash of what was written. `Job::HashKv` then checks that the
+//! file still holds that.
 
 use std::sync::PoisonError;
 

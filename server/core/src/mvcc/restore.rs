@@ -65,9 +65,9 @@ impl Restore {
         }
     }
 
-    /// Lets the store read archived values from the database that `places` describes. Does nothing
-    /// if archiving is off.
+    /// Tells the store about its database. Unless archiving is off, it reads values from there.
     pub fn read_from(&mut self, places: &Places) {
+        self.store.state.database = Some(places.clone());
         if self.store.is_archiving {
             self.store.state.log.attach(places);
         }

@@ -19,6 +19,7 @@ use crate::api::ApiError;
 use crate::planted::Planted;
 use crate::proto::etcdserverpb as pb;
 use crate::proto::mvccpb::KeyValue;
+use crate::stored::Places;
 
 /// The compacted revision before the first compaction, as in etcd.
 pub(super) const NEVER_COMPACTED: i64 = -1;
@@ -34,6 +35,8 @@ pub(super) struct StoreState {
     /// The last hash computed by any view. It is cached because corruption checks request it
     /// repeatedly, even when there are no writes.
     pub last_hash: Arc<Mutex<Option<CompactionHash>>>,
+    /// The database's file, if the store was loaded from one.
+    pub database: Option<Places>,
     /// The first failure to read a stored value through this clone.
     pub read_failure: OnceLock<String>,
     /// Whether all puts of a transaction are checked before its ranges, as in etcd 3.5.
@@ -60,6 +63,7 @@ impl StoreState {
             compact_revision: NEVER_COMPACTED,
             hashes: Arc::default(),
             last_hash: Arc::default(),
+            database: None,
             read_failure: OnceLock::new(),
             checks_puts_first: false,
             defect: Planted::NONE,

@@ -9,6 +9,7 @@ use super::state::StoreState;
 use super::txn;
 use crate::api::ApiError;
 use crate::proto::etcdserverpb as pb;
+use crate::stored::{DamagedPage, Places, ReadError};
 
 /// An immutable view of the store, as of the revision at which it was taken.
 #[derive(Clone, Debug)]
@@ -81,5 +82,14 @@ impl View {
     /// If the revision is in the future, or is compacted and its hash was not kept.
     pub fn hash_kv(&self, revision: i64) -> Result<pb::HashKvResponse, ApiError> {
         hash::hash_kv(&self.state, revision)
+    }
+
+    /// Reads the store's whole database from the disk, and returns the first page that is damaged.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    pub fn scrub(&self) -> Result<Option<DamagedPage>, ReadError> {
+        self.state.database.as_ref().map_or(Ok(None), Places::scrub)
     }
 }

@@ -4,6 +4,7 @@
 
 pub mod backend;
 pub mod bolt;
+pub(crate) mod damage;
 pub mod database;
 pub mod directory;
 pub mod disk;

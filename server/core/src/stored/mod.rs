@@ -9,6 +9,7 @@
 //! many slow clients have it in a pending response. Only a read of a single small row makes a
 //! private copy.
 
+mod checksums;
 mod copies;
 mod offsets;
 mod places;
@@ -21,6 +22,7 @@ use std::{fmt, io};
 
 use bytes::Bytes;
 
+pub use self::checksums::{ChecksumUpdate, Checksums, DamagedPage, SharedChecksums};
 use self::copies::{Held, RowCopy};
 pub use self::places::{Era, Placed, Places, Removed};
 

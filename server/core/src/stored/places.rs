@@ -16,7 +16,7 @@ use bytes::Bytes;
 
 use super::copies::Copies;
 use super::offsets::Offsets;
-use super::{ReadError, Reader, RowId, StoredRow};
+use super::{DamagedPage, ReadError, Reader, RowId, SharedChecksums, StoredRow};
 
 /// The rows of one database. Clones share them.
 #[derive(Clone)]
@@ -31,6 +31,7 @@ struct Shared {
 
 struct Table {
     file: Arc<dyn Reader>,
+    checksums: SharedChecksums,
     offsets: Offsets,
     /// The rows of a bucket that is so small that it has no page of its own.
     inline: BTreeMap<RowId, Bytes>,
@@ -68,9 +69,10 @@ pub struct Era {
 }
 
 impl Table {
-    fn new(file: Box<dyn Reader>) -> Table {
+    fn new(file: Box<dyn Reader>, checksums: SharedChecksums) -> Table {
         Table {
             file: file.into(),
+            checksums,
             offsets: Offsets::default(),
             inline: BTreeMap::new(),
             removed: Vec::new(),
@@ -121,9 +123,9 @@ impl Table {
 }
 
 impl Places {
-    /// Creates an empty table for the rows in `file`.
-    pub fn new(file: Box<dyn Reader>) -> Places {
-        let table = RwLock::new(Table::new(file));
+    /// Creates an empty table for the rows in `file`, whose pages have these checksums.
+    pub fn new(file: Box<dyn Reader>, checksums: SharedChecksums) -> Places {
+        let table = RwLock::new(Table::new(file, checksums));
         Places(Arc::new(Shared { table, copies: Copies::default(), eras: Mutex::default() }))
     }
 
@@ -134,8 +136,13 @@ impl Places {
     }
 
     /// Switches to a defragmented copy of the file. `rows` must list all rows of the copy.
-    pub fn move_to<'a>(&self, file: Box<dyn Reader>, rows: impl Iterator<Item = Placed<'a>>) {
-        let mut moved = Table::new(file);
+    pub fn move_to<'a>(
+        &self,
+        file: Box<dyn Reader>,
+        checksums: SharedChecksums,
+        rows: impl Iterator<Item = Placed<'a>>,
+    ) {
+        let mut moved = Table::new(file, checksums);
         moved.place(rows);
         let mut table = self.table_mut();
         moved.removed = std::mem::take(&mut table.removed);
@@ -179,6 +186,19 @@ impl Places {
     /// worker holds the lock, because a step of the member must not wait.
     pub fn reaches(&self, id: RowId) -> bool {
         self.0.table.try_read().is_ok_and(|table| id <= table.last)
+    }
+
+    /// Reads the whole database from the disk, and returns the first page that is damaged.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read.
+    pub fn scrub(&self) -> Result<Option<DamagedPage>, ReadError> {
+        let table = self.0.table.read().unwrap_or_else(PoisonError::into_inner);
+        let file = Arc::clone(&table.file);
+        let checksums = table.checksums.clone();
+        drop(table);
+        checksums.scrub(&*file)
     }
 
     pub(super) fn copies(&self) -> &Copies {

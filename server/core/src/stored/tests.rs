@@ -24,8 +24,12 @@ impl Reader for HalfCached {
 
 const ID: RowId = [2, 0];
 
+fn no_pages() -> SharedChecksums {
+    SharedChecksums::new(Checksums::new(4096))
+}
+
 fn row_at(offset: u64) -> StoredRow {
-    let places = Places::new(Box::new(HalfCached(b"row.raw.row.r")));
+    let places = Places::new(Box::new(HalfCached(b"row.raw.row.r")), no_pages());
     places.place([Placed { id: ID, offset: Some(offset), row: b"row" }].into_iter());
     StoredRow { places, id: ID, size_bytes: 3, checksum: crc32c::crc32c(b"row") }
 }
@@ -77,7 +81,7 @@ fn a_removed_row_stays_in_its_file_until_all_earlier_eras_end() {
     let row = row_at(0);
     let [oldest, older, _current] = [(); 3].map(|()| row.places.begin_era());
     let removed = row.places.remove(&[ID]);
-    row.places.move_to(Box::new(HalfCached(b"another file")), std::iter::empty());
+    row.places.move_to(Box::new(HalfCached(b"another file")), no_pages(), std::iter::empty());
     drop(older);
     assert_eq!(row.read().unwrap().bytes, "row");
     drop(oldest);

@@ -7,6 +7,7 @@ mod alerts;
 mod cluster;
 mod conformance;
 mod connections;
+mod damage;
 mod gates;
 mod logs;
 mod memory;

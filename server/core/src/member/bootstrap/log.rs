@@ -14,6 +14,7 @@ use crate::membership::{Identity, MemberChange, MemberInfo};
 use crate::proto::raftpb::{ConfChange, ConfChangeType};
 use crate::proto::v2pb::Metadata;
 use crate::report::{Level, LogLine, Stop};
+use crate::storage::damage;
 use crate::storage::log::{EntryKind, HardState, LogEntry, LogImage};
 use crate::storage::schema::DatabaseImage;
 
@@ -59,7 +60,7 @@ pub fn refuse_lost_log(config: &Config, database: &DatabaseImage) -> Option<Refu
         config.wal_dir()
     );
     let message = "database is ahead of the raft log";
-    let line = LogLine::fatal(message).with("error", &*error);
+    let line = damage::with_remedy(LogLine::fatal(message).with("error", &*error));
     Some(Refusal { line, stop: exit::panic(format!("{message}: {error}")) })
 }
 

@@ -105,6 +105,8 @@ pub enum WorkWaiter {
     Client(RequestId),
     PeerHashKv(CallId),
     CorruptionCheck,
+    /// The leader verifies its own file, while it compares the hashes of compactions.
+    CompactCheck,
     /// A login whose password is being verified.
     Login(Box<Login>),
     /// An auth request whose password is being hashed.
@@ -137,6 +139,7 @@ impl WorkWaiter {
             WorkWaiter::Watchers
             | WorkWaiter::PeerHashKv(_)
             | WorkWaiter::CorruptionCheck
+            | WorkWaiter::CompactCheck
             | WorkWaiter::LargeEntry
             | WorkWaiter::RangeStream(_) => None,
         }

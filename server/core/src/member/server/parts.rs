@@ -173,7 +173,9 @@ impl Server {
         let actions = self.maintenance.periodic_check.timer(facts);
         self.perform_all(actions, now, out);
         let State { store, membership, .. } = &self.state;
-        self.maintenance.compact_check.timer(store, facts, membership, &mut self.calls, out);
+        let action =
+            self.maintenance.compact_check.timer(store, facts, membership, &mut self.calls, out);
+        self.perform_all(action, now, out);
         if self.removal_deadline().is_some_and(|at| at <= facts.now) && out.has_budget() {
             self.remove_old_versions(facts, now, out);
         }

@@ -11,6 +11,7 @@ use crate::member::clients::pending_requests::WaitReason;
 use crate::member::cluster::downgrade;
 use crate::member::cluster::reconfigure::member_list;
 use crate::member::io::{Output, Outputs, PeerAnswer};
+use crate::member::maintenance::corruption::CompactCheck;
 use crate::member::part::calls::{peer_refusal, status};
 use crate::member::part::facts::completed;
 use crate::member::part::waiters::{ProposalWaiter, ReadWaiter, Search, WorkWaiter};
@@ -19,6 +20,7 @@ use crate::mvcc::Counting;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
 use crate::report::LogLine;
+use crate::storage::damage;
 use crate::time::Now;
 
 impl Server {
@@ -270,6 +272,7 @@ impl Server {
                 self.contender_unconfirmed(id, error, now, out);
             }
             WorkWaiter::CorruptionCheck
+            | WorkWaiter::CompactCheck
             | WorkWaiter::LargeEntry
             | WorkWaiter::RangeStream(_)
             | WorkWaiter::Watchers => {}
@@ -280,9 +283,10 @@ impl Server {
     pub(super) fn work_done(&mut self, done: WorkDone, now: Now, out: &mut Outputs) {
         if let Some(error) = done.read_failure {
             let text = "failed to read a value from the database";
-            out.log(LogLine::fatal(text).with("error", &*error));
+            out.log(damage::with_remedy(LogLine::fatal(text).with("error", &*error)));
             return self.shutdown.stop(exit::fatal(format!("{text}: {error}")));
         }
+        out.extend_lines(done.damage.map(damage::found_line));
         let Some(waiter) = self.waiting.work.take(done.id) else {
             if let Ok(result) = done.result {
                 out.push(Output::Work(self.waiting.work.discard(self.state.store.view(), result)));
@@ -297,6 +301,15 @@ impl Server {
                 self.reply(id, completed(answer, self.header(0)), out);
             }
             WorkWaiter::PeerHashKv(call) => self.answer_hash_kv(call, result, out),
+            WorkWaiter::CorruptionCheck if done.damage.is_some() => {
+                let facts = &self.facts(now);
+                let alarm = self.maintenance.periodic_check.found_damage(facts);
+                self.perform(alarm, now, out);
+            }
+            WorkWaiter::CompactCheck => {
+                let alarm = done.damage.map(|_| CompactCheck::found_damage(&self.facts(now)));
+                self.perform_all(alarm, now, out);
+            }
             WorkWaiter::CorruptionCheck => {
                 let facts = &self.facts(now);
                 let check = &mut self.maintenance.periodic_check;

@@ -25,6 +25,7 @@ use crate::mvcc::Store;
 use crate::planted::Defect;
 use crate::report::{LogLine, Stop};
 use crate::state::{Recovered, State};
+use crate::storage::damage;
 use crate::storage::database::DatabaseSize;
 use crate::storage::log::{HardState, LogEntry};
 use crate::storage::schema::DatabaseImage;
@@ -92,6 +93,11 @@ impl Start {
     }
 }
 
+/// The last line of a member that cannot start from what its files hold.
+fn damaged_line(stop: &Stop) -> LogLine {
+    damage::with_remedy(LogLine::fatal("server stopped").with("error", &stop.reason))
+}
+
 impl Server {
     /// Loads the database, starts raft and the parts, and proposes the member's attributes.
     pub fn new(
@@ -102,7 +108,7 @@ impl Server {
         out: &mut Outputs,
     ) -> Result<Server, Stop> {
         let [timeouts, jitter, logins, mut ids] = entropy(seed);
-        let recovered = start.recover(&config)?;
+        let recovered = start.recover(&config).inspect_err(|stop| out.log(damaged_line(stop)))?;
         // Since 3.6, etcd refuses to start if the database lists more learners than the limit.
         if config.compat > CompatVersion::V3_5
             && let Err(error) = recovered.membership().check_learners(config.max_learners, 0)
@@ -111,7 +117,8 @@ impl Server {
             out.log(LogLine::fatal("discovery failed").with("error", &*reason));
             return Err(exit::fatal(reason));
         }
-        let consensus = start.start_raft(&config, &recovered, timeouts, now.monotonic)?;
+        let consensus = start.start_raft(&config, &recovered, timeouts, now.monotonic);
+        let consensus = consensus.inspect_err(|stop| out.log(damaged_line(stop)))?;
         // The hub and the state begin empty. `adopt` below gives both the recovered store.
         let hub = WatchHub::new(WatchSettings::of(&config), jitter, Store::new().revision());
         let maintenance = Maintenance::new(&config, start.identity, &recovered, now.monotonic, out);

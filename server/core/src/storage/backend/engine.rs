@@ -5,7 +5,8 @@ use std::sync::{Arc, Weak};
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::storage::bolt::{self, Bolt, BoltError, BoltOptions, ReadTx};
+use crate::planted::Planted;
+use crate::storage::bolt::{self, Body, Bolt, BoltError, BoltOptions, ReadTx};
 use crate::storage::database::{BucketChange, DatabaseSize};
 use crate::storage::disk::{Disk, Path};
 use crate::storage::schema::{self, DatabaseImage, HashScope, bucket};
@@ -41,6 +42,11 @@ impl BoltEngine {
         BoltEngine { chunk_bytes, ..self }
     }
 
+    /// Switches on planted defects.
+    pub(super) fn with_defect(self, planted: Planted) -> BoltEngine {
+        BoltEngine { options: BoltOptions { planted, ..self.options }, ..self }
+    }
+
     /// Creates a new member's database in a new file, durably.
     ///
     /// # Errors
@@ -66,7 +72,7 @@ impl BoltEngine {
             // Recreating the bucket would hide the loss of its rows.
             return Err(DatabaseError::NoBucket { path: path.to_owned(), bucket });
         }
-        let places = bolt.reader().map(Places::new);
+        let places = bolt.reader().map(|(file, checksums)| Places::new(file, checksums));
         let disk = Arc::clone(disk);
         Ok(Database {
             bolt,
@@ -130,6 +136,18 @@ impl Database {
         Ok(self.bolt.commit_and_tell(changes, record_places)?.size)
     }
 
+    /// Writes the checksum of the pages into a file that has none, because etcd wrote it.
+    ///
+    /// # Errors
+    ///
+    /// As `commit`.
+    pub fn protect(&mut self) -> Result<(), DatabaseError> {
+        if !self.bolt.has_checksum() {
+            self.commit(Vec::new())?;
+        }
+        Ok(())
+    }
+
     /// The current size.
     pub fn size(&self) -> DatabaseSize {
         self.bolt.size()
@@ -151,9 +169,19 @@ impl Database {
         Ok(image)
     }
 
+    /// The log position and cluster metadata: buckets `meta`, `cluster` and the membership buckets.
+    ///
+    /// # Errors
+    ///
+    /// If the file cannot be read, or a page is damaged.
+    pub fn meta(&self) -> Result<DatabaseImage, DatabaseError> {
+        let names = [bucket::CLUSTER, bucket::MEMBERS, bucket::MEMBERS_REMOVED, bucket::META];
+        Ok(DatabaseImage::read_buckets(&self.bolt.read(), &names)?)
+    }
+
     /// Pins the current state.
     pub fn pin(&self) -> Pinned {
-        Pinned { state: self.bolt.read(), chunk_bytes: self.engine.chunk_bytes }
+        Pinned { body: self.bolt.body(), chunk_bytes: self.engine.chunk_bytes }
     }
 
     /// Writes a compact copy to a new file, durably.
@@ -182,11 +210,12 @@ impl Database {
     ///
     /// If the file cannot be read, or a page is damaged.
     pub fn inherit(&mut self, original: &Database) -> Result<(), DatabaseError> {
-        if let Some((places, file)) = original.places.clone().zip(self.bolt.reader()) {
+        if let Some((places, (file, checksums))) = original.places.clone().zip(self.bolt.reader()) {
             let leaves = self.bolt.read().leaves(bucket::KEY.as_bytes())?;
-            places.move_to(file, schema::placed_rows(&leaves));
+            places.move_to(file, checksums, schema::placed_rows(&leaves));
             self.places = Some(places);
         }
+        self.bolt.forget_opened_leaves();
         Ok(())
     }
 
@@ -199,43 +228,29 @@ impl Database {
 /// A point-in-time view of a database, unaffected by later commits.
 #[derive(Debug)]
 pub struct Pinned {
-    state: ReadTx,
+    body: Body,
     chunk_bytes: usize,
 }
 
 impl Pinned {
-    /// The log position and cluster metadata: buckets `meta`, `cluster` and the membership buckets.
+    /// The size of its transfer over the network.
+    pub fn size_bytes(&self) -> u64 {
+        self.body.state().size_bytes()
+    }
+
+    /// The next chunk of the transfer.
     ///
     /// # Errors
     ///
     /// If the file cannot be read, or a page is damaged.
-    pub fn meta(&self) -> Result<DatabaseImage, DatabaseError> {
-        let names = [bucket::CLUSTER, bucket::MEMBERS, bucket::MEMBERS_REMOVED, bucket::META];
-        Ok(DatabaseImage::read_buckets(&self.state, &names)?)
+    pub fn next_chunk(&mut self) -> Result<Chunk, DatabaseError> {
+        let bytes = self.body.next_chunk(self.chunk_bytes)?;
+        Ok(Chunk { bytes, is_last: self.body.remaining_bytes() == 0 })
     }
 
-    /// The size of its transfer over the network.
-    pub fn size_bytes(&self) -> u64 {
-        self.state.size_bytes()
-    }
-
-    /// The chunk to send at byte `offset` of the transfer.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be read.
-    pub fn chunk(&self, offset: u64) -> Result<Chunk, DatabaseError> {
-        let left = self.state.size_bytes().saturating_sub(offset);
-        let mut bytes = vec![0; left.min(self.chunk_bytes as u64) as usize];
-        let read = self.state.read_body(offset, &mut bytes)?;
-        assert_eq!(read, bytes.len(), "a chunk is read whole");
-        assert!(read > 0 || left == 0, "every chunk advances the transfer");
-        Ok(Chunk { is_last: bytes.len() as u64 == left, bytes: bytes.into() })
-    }
-
-    /// The underlying read transaction.
-    pub fn pages(&self) -> ReadTx {
-        self.state.clone()
+    /// The part of the transfer that `next_chunk` has not returned.
+    pub fn body(&self) -> Body {
+        self.body.clone()
     }
 }
 
@@ -256,6 +271,14 @@ pub enum DatabaseError {
 }
 
 impl DatabaseError {
+    /// Whether the file's content is damaged.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            DatabaseError::NoBucket { .. } => true,
+            DatabaseError::Bolt(error) => error.is_damage(),
+        }
+    }
+
     /// The affected file, for errors whose message does not name it.
     pub fn path(&self) -> Option<&Path> {
         match self {

@@ -7,6 +7,7 @@ use thiserror::Error;
 use super::engine::DatabaseError;
 use crate::config::CompatVersion;
 use crate::report::LogLine;
+use crate::storage::damage;
 use crate::storage::disk::go_error_text;
 use crate::storage::schema::SchemaError;
 use crate::storage::snap::{V2DataError, V2StoreError};
@@ -90,6 +91,21 @@ pub enum Cause {
 }
 
 impl Cause {
+    /// Whether the member's files are damaged or incomplete.
+    fn is_damage(&self) -> bool {
+        match self {
+            Cause::Log(error) => error.is_damage(),
+            Cause::Database(error) => error.is_damage(),
+            Cause::Schema(_)
+            | Cause::V2Store(_)
+            | Cause::NoSnapshotDatabase { .. }
+            | Cause::Mismatch { .. }
+            | Cause::Ahead { .. }
+            | Cause::Missing { .. } => true,
+            Cause::V2Data(_) | Cause::Io { .. } => false,
+        }
+    }
+
     pub(super) fn io(
         operation: &'static str,
         path: impl Into<String>,
@@ -147,7 +163,8 @@ impl Failure {
         if let Some(path) = path {
             line = line.with("path", path);
         }
-        line.with("error", self.text(compat))
+        let line = line.with("error", self.text(compat));
+        if self.cause.is_damage() { damage::with_remedy(line) } else { line }
     }
 
     /// Records which of the two paths failed to open.

@@ -26,7 +26,8 @@ pub use error::{Cause, Failure, Location};
 pub use log::LogStore;
 pub use start::{Opened, open};
 
-use super::bolt::ReadTx;
+use super::bolt::Body;
+use super::damage;
 use super::database::{
     BucketChange, DatabaseAnswer, DatabaseNumber, DatabaseReceipt, DatabaseSize, DatabaseTask,
     DatabaseWrite, PinId, concat_changes,
@@ -174,10 +175,9 @@ impl Backend {
     ///
     /// If the database cannot be read, or its log position is malformed.
     pub fn pin(&mut self, pin: PinId) -> Result<SnapshotMark, Failure> {
-        let pinned = self.database.pin();
-        let meta = pinned.meta().map_err(Failure::fatal(READ_FAILED))?;
+        let meta = self.database.meta().map_err(Failure::fatal(READ_FAILED))?;
         let mark = meta.mark().map_err(Failure::fatal(READ_FAILED))?;
-        let replaced = self.pins.insert(pin, pinned);
+        let replaced = self.pins.insert(pin, self.database.pin());
         assert!(replaced.is_none(), "a pin is taken once");
         Ok(mark)
     }
@@ -187,19 +187,19 @@ impl Backend {
         self.pins.get(&pin).map(|pinned| pinned.size_bytes())
     }
 
-    /// The chunk at byte `offset` of a pinned state, or `None` if it is no longer pinned.
+    /// The next chunk of a pinned state, or `None` if it is no longer pinned.
     ///
     /// # Errors
     ///
-    /// If the database's file cannot be read.
-    pub fn chunk(&self, pin: PinId, offset: u64) -> Result<Option<Chunk>, Failure> {
-        let chunk = self.pins.get(&pin).map(|pinned| pinned.chunk(offset)).transpose();
+    /// If the database's file cannot be read, or a page is damaged.
+    pub fn next_chunk(&mut self, pin: PinId) -> Result<Option<Chunk>, Failure> {
+        let chunk = self.pins.get_mut(&pin).map(Pinned::next_chunk).transpose();
         chunk.map_err(Failure::fatal("failed to read a snapshot's database"))
     }
 
-    /// The read transaction of a state, if it is still pinned.
-    pub fn pages(&self, pin: PinId) -> Option<ReadTx> {
-        self.pins.get(&pin).map(Pinned::pages)
+    /// The body of a snapshot of a state, if it is still pinned.
+    pub fn body(&self, pin: PinId) -> Option<Body> {
+        self.pins.get(&pin).map(Pinned::body)
     }
 
     /// Releases a pinned state.
@@ -313,11 +313,12 @@ impl Backend {
 
     /// Reads the rows of the database received for `index`, and keeps it open for `install`.
     fn read_received(&mut self, index: u64, path: &Path) -> Result<DatabaseImage, Cause> {
-        let database = match self.received.remove(&index) {
+        let mut database = match self.received.remove(&index) {
             Some(database) => database,
             None => self.engine.open(&self.disk, path)?,
         };
         let image = database.image()?;
+        database.protect()?;
         self.received.insert(index, database);
         self.awaiting_install.insert(index);
         Ok(image)
@@ -362,6 +363,7 @@ impl Backend {
         let copy = self.temporary_path(files::DEFRAGMENTING);
         self.lines.push(defragment::begun_line(&self.layout.logged_database_path(), before));
         if let Err(error) = self.database.copy_into(&copy) {
+            self.lines.extend(error.is_damage().then(|| damage::found_line(&error)));
             return Ok(DatabaseAnswer::Failed(error.to_string()));
         }
         let Backend { disk, engine, layout, lines, .. } = self;

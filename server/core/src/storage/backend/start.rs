@@ -66,6 +66,7 @@ fn recover_storage(
     let dir = &*layout.snap_dir;
     let wal_dir = &*layout.wal_dir;
     let defect = settings.planted;
+    let engine = &engine.with_defect(defect);
     // Planted defect: a partly written temporary file becomes the database.
     if defect.is(Defect::SnapTmpUsed) {
         let taken =
@@ -160,7 +161,7 @@ fn survey(
         return Ok(Survey { database, has_log, chosen: Chosen::default(), v2_members: None });
     }
     let meta = match &database {
-        Some(database) => database.pin().meta().map_err(Failure::panic(OPEN_FAILED))?,
+        Some(database) => database.meta().map_err(Failure::panic(OPEN_FAILED))?,
         None => DatabaseImage::new(),
     };
     let chosen = choose(&**disk, layout, &meta, defect)?;

@@ -404,14 +404,14 @@ fn a_pinned_state_does_not_see_later_commits() {
     backend.commit(vec![write(3, 11)]).unwrap();
     let mut body = Vec::new();
     while body.len() < backend.pinned_bytes(PinId(1)).unwrap() as usize {
-        let chunk = backend.chunk(PinId(1), body.len() as u64).unwrap().unwrap();
+        let chunk = backend.next_chunk(PinId(1)).unwrap().unwrap();
         body.extend_from_slice(&chunk.bytes);
         assert_eq!(chunk.is_last, body.len() as u64 == backend.pinned_bytes(PinId(1)).unwrap());
     }
     let pinned = image_of(body);
     assert_eq!(row(&pinned), Some(&b"10"[..]));
     backend.unpin(PinId(1));
-    assert_eq!(backend.chunk(PinId(1), 0).unwrap(), None);
+    assert_eq!(backend.next_chunk(PinId(1)).unwrap(), None);
 }
 
 #[test]

@@ -49,7 +49,11 @@ pub(super) fn check_state(
         findings.push(Finding { page, fault });
         Ok(())
     };
-    let (reached, _) = Walk::all(pager, meta, &mut report, None)?;
+    let (reached, checksums) = Walk::all(pager, meta, &mut report, None)?;
+    // Any fault of a page explains a wrong sum, and says more.
+    if findings.is_empty() && meta.contradicts(checksums.sum()) {
+        findings.push(Finding { page: meta.txid % 2, fault: PageFault::Sum });
+    }
     for id in [0, 1] {
         match pager.check_meta(id) {
             Err(BoltError::Page { page, fault, .. }) => findings.push(Finding { page, fault }),

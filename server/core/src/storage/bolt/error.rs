@@ -49,6 +49,12 @@ pub enum BoltError {
         /// The file.
         path: String,
     },
+    /// The pages do not have the checksum that their meta page records.
+    #[error("{path}: {}", PageFault::Sum)]
+    Changed {
+        /// The file.
+        path: String,
+    },
     /// The file ends before its meta page's high water mark.
     #[error("file size too small {size}")]
     TooSmall {
@@ -106,6 +112,12 @@ pub enum BoltError {
 /// The ways in which a page can be corrupt.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PageFault {
+    /// The page does not have its checksum.
+    #[error("its content differs from what was written")]
+    Changed,
+    /// The pages that this meta page reaches do not have the checksum that it records.
+    #[error("the database is damaged: its pages differ from what was written")]
+    Sum,
     /// The page ID is out of range.
     #[error("out of bounds: {high_water}")]
     OutOfBounds {
@@ -231,6 +243,28 @@ pub enum BucketFault {
 }
 
 impl BoltError {
+    /// Whether the file's content is damaged, so that trying again cannot help.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            BoltError::Invalid { .. }
+            | BoltError::Version { .. }
+            | BoltError::Checksum { .. }
+            | BoltError::Unverified { .. }
+            | BoltError::Changed { .. }
+            | BoltError::TooSmall { .. }
+            | BoltError::Page { .. }
+            | BoltError::BucketNotFound { .. }
+            | BoltError::IncompatibleValue { .. } => true,
+            BoltError::Io { .. }
+            | BoltError::Locked { .. }
+            | BoltError::BucketNameRequired
+            | BoltError::KeyRequired
+            | BoltError::KeyTooLarge { .. }
+            | BoltError::ValueTooLarge { .. }
+            | BoltError::Failed => false,
+        }
+    }
+
     pub(super) fn incompatible(bucket: &[u8]) -> BoltError {
         BoltError::IncompatibleValue { bucket: String::from_utf8_lossy(bucket).into() }
     }

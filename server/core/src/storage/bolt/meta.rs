@@ -25,8 +25,8 @@ pub(super) struct Meta {
     /// The first page that was never allocated.
     pub high_water: u64,
     pub txid: u64,
-    /// The sum of the checksums of this state's pages (see `checksums`). This field is detcd's own:
-    /// bbolt does not read it and writes 0, and the meta page's checksum does not cover it.
+    /// The sum of the checksums of this state's pages (see `Checksums`). This field is detcd's own:
+    /// bbolt does not read it, and the meta page's checksum does not cover it.
     pub pages_sum: u64,
 }
 
@@ -50,6 +50,14 @@ impl MetaFault {
 }
 
 impl Meta {
+    /// The `pages_sum` of a state that bbolt wrote, or detcd 0.2.0.
+    pub const NO_SUM: u64 = 0;
+
+    /// Whether the pages of this state, whose checksums have this sum, are known to be damaged.
+    pub fn contradicts(&self, pages_sum: u64) -> bool {
+        self.pages_sum != Meta::NO_SUM && self.pages_sum != pages_sum
+    }
+
     /// Reads a page that begins at the start of `bytes`. The offsets after the header are those of
     /// bbolt's `Meta`: 0 magic, 4 version, 8 page size, 12 flags, 16 root bucket, 32 freelist, 40
     /// high water mark, 48 transaction ID, and 56 the checksum of all earlier fields.

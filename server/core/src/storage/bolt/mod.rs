@@ -6,8 +6,8 @@
 //! persisted; opening a file walks every reachable page and fails on corruption. The meaning of
 //! rows, commit timing and write buffering are handled elsewhere.
 
+mod body;
 mod check;
-mod checksums;
 mod compact;
 mod edit;
 mod error;
@@ -26,14 +26,15 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+pub use body::Body;
 pub use check::{Finding, check};
 pub use error::{BoltError, BucketFault, PageFault};
 pub use read::{Leaves, ReadTx, Rows};
 
 use super::database::{BucketChange, DatabaseSize};
 use super::disk::{Disk, Path, parent, sync_ancestors};
-use crate::stored::Reader;
-use checksums::Checksums;
+use crate::planted::{Defect, Planted};
+use crate::stored::{Reader, SharedChecksums};
 use free::{Extent, FreedTwice, Freelist};
 use meta::Meta;
 use pager::{NewestMeta, Pager};
@@ -54,6 +55,8 @@ pub struct BoltOptions {
     pub cache_bytes: usize,
     /// The bucket whose keys are inserted in ascending order. Its pages get a higher fill factor.
     pub sequential: &'static str,
+    /// The planted defects, if any.
+    pub planted: Planted,
 }
 
 impl BoltOptions {
@@ -65,6 +68,7 @@ impl BoltOptions {
         // New revisions are appended to the largest tree, whose older pages are rarely read.
         cache_bytes: 256 << 10,
         sequential: "key",
+        planted: Planted::NONE,
     };
 }
 
@@ -94,7 +98,6 @@ struct Shared {
     opened: LeavesByRoot,
     pager: Pager,
     meta: Meta,
-    checksums: Checksums,
     free: Freelist,
     /// Reader counts by the transaction ID that they see.
     readers: BTreeMap<u64, usize>,
@@ -102,6 +105,7 @@ struct Shared {
     map_bytes: u64,
     /// The state of the file is unknown after an error, so all writes are refused.
     has_failed: bool,
+    planted: Planted,
 }
 
 /// A database, open for writing; it holds the file's lock.
@@ -136,7 +140,7 @@ impl Bolt {
     }
 
     /// Reads a database without writing or syncing its file, which may be on a read-only volume.
-    /// Unlike `open`, it does not verify `Meta::pages_sum` if one of the meta pages is damaged.
+    /// Unlike `open`, it accepts a state without a checksum if the other meta page is damaged.
     ///
     /// # Errors
     ///
@@ -216,13 +220,18 @@ impl Bolt {
             pager.map(&meta);
         }
         let path = pager.path().to_owned();
-        let bolt = Bolt::open_state(pager, meta, options)?;
+        let bolt = Bolt::open_state(pager, meta, options);
         // If the other meta page is damaged, it may have been the newer one, and a later commit may
-        // have overwritten pages of this state (see `checksums`). A power loss alone damages
-        // neither meta page, because the fields of each are in one sector. bbolt writes no sum, so
-        // a state that it has written cannot be verified, and is refused too.
-        let is_intact = is_other_valid || bolt.shared.borrow().checksums.sum() == meta.pages_sum;
-        if is_intact { Ok(bolt) } else { Err(BoltError::Unverified { path }) }
+        // have overwritten pages of this state. Only their checksum can rule that out. A power loss
+        // alone damages neither meta page, because the fields of each are in one sector.
+        match bolt {
+            Ok(bolt) if is_other_valid || bolt.has_checksum() => Ok(bolt),
+            Ok(_) => Err(BoltError::Unverified { path }),
+            Err(BoltError::Changed { .. }) if !is_other_valid => {
+                Err(BoltError::Unverified { path })
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Validates the pages that a meta page reaches, and takes all others as free.
@@ -231,19 +240,22 @@ impl Bolt {
         let mut opened = LeavesByRoot::new();
         let leaves = pager.is_mapped().then_some(&mut opened);
         let (reached, checksums) = Walk::all(&pager, &meta, &mut refuse, leaves)?;
-        pager.mark_checked();
+        if meta.contradicts(checksums.sum()) && !options.planted.is(Defect::BootDamageAccepted) {
+            return Err(BoltError::Changed { path: pager.path().to_owned() });
+        }
+        pager.mark_checked(checksums);
         let free = unreached(&reached, meta.high_water);
         let file_bytes = pager.file_bytes()?;
         let map_bytes = map_size(options.map_bytes.max(file_bytes));
         let shared = Shared {
             pager,
             meta,
-            checksums,
             free,
             readers: BTreeMap::new(),
             file_bytes,
             map_bytes,
             has_failed: false,
+            planted: options.planted,
             opened,
         };
         Ok(Bolt { shared: Rc::new(RefCell::new(shared)), options })
@@ -306,6 +318,21 @@ impl Bolt {
         ReadTx::pin(&self.shared, meta)
     }
 
+    /// The body of a snapshot of the last committed state.
+    pub fn body(&self) -> Body {
+        Body::of(self.read())
+    }
+
+    /// Whether the file records the checksum of its pages. Every commit writes it.
+    pub fn has_checksum(&self) -> bool {
+        self.shared.borrow().meta.pages_sum != Meta::NO_SUM
+    }
+
+    /// Drops the mapped leaves that no reader has taken, so that later readers verify them again.
+    pub fn forget_opened_leaves(&mut self) {
+        self.shared.borrow_mut().opened.clear();
+    }
+
     /// Like the `check` function, but also verifies that the in-memory freelist holds exactly the
     /// unreachable pages.
     ///
@@ -318,9 +345,11 @@ impl Bolt {
         check::check_state(&shared.pager, &shared.meta, Some(&free))
     }
 
-    /// A handle for reading the file on other threads, if the disk supports that.
-    pub fn reader(&self) -> Option<Box<dyn Reader>> {
-        self.shared.borrow().pager.reader()
+    /// A handle for reading the file on other threads, if the disk supports that, and the checksums
+    /// of its pages.
+    pub fn reader(&self) -> Option<(Box<dyn Reader>, SharedChecksums)> {
+        let pager = &self.shared.borrow().pager;
+        Some((pager.reader()?, pager.checksums().clone()))
     }
 
     /// Notes that the file has been renamed.
@@ -387,17 +416,16 @@ impl Shared {
                 return Err(error);
             }
         };
-        for extent in &pending.freed {
-            self.checksums.remove(extent.id);
-        }
-        for (id, bytes) in &pending.pages {
-            self.checksums.add(*id, bytes);
-        }
-        pending.meta.pages_sum = self.checksums.sum();
+        let checksums = self.pager.checksums().read().update(
+            pending.freed.iter().map(|extent| extent.id),
+            pending.pages.iter().map(|(id, bytes)| (*id, &bytes[..])),
+        );
+        pending.meta.pages_sum = checksums.sum;
         // The flag stays set if the write fails, because the state of the file is then unknown.
         self.has_failed = true;
         self.write(options, &pending)?;
         self.has_failed = false;
+        self.pager.checksums().apply(checksums);
         let PendingCommit { meta, pages, freed, leaves } = pending;
         on_durable(&Leaves::new(leaves, meta.page_bytes));
         self.meta = meta;

@@ -1,7 +1,8 @@
 //! Page I/O and the page cache.
 //!
 //! The cache holds encoded pages up to a byte limit. Eviction depends only on access order. Writing
-//! a page replaces its cached version.
+//! a page replaces its cached version. Once a file is open, each branch and leaf that is read from
+//! it is compared with its checksum, so no commit or copy can pass damage off as data.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +14,7 @@ use super::error::{BoltError, PageFault};
 use super::meta::{META_END, Meta, MetaFault};
 use super::page::{BRANCH, FREELIST, HEADER, Header, LEAF, META, Page, u64_at};
 use crate::storage::disk::{Disk, File, Mapped};
-use crate::stored::Reader;
+use crate::stored::{Checksums, Reader, SharedChecksums};
 
 /// Valid page sizes are powers of two within these bounds.
 const PAGE_BYTES_MIN: u32 = 512;
@@ -31,7 +32,9 @@ const SPARE_MAX: usize = 8;
 #[derive(Debug)]
 pub(super) struct Pager {
     /// The mapping made when the file was opened. Dropped at the first write.
-    map: Option<Map>,
+    map: Option<Box<dyn Mapped>>,
+    /// The checksums of the pages, once all reachable ones have been validated.
+    checksums: Option<SharedChecksums>,
     file: Box<dyn File>,
     path: String,
     /// The page size. It is 0 until `read_meta` or `format` has set it.
@@ -52,14 +55,6 @@ struct ReadAhead {
     /// How many bytes of overflowing pages have just been read in sequence. The next read fetches
     /// that many extra bytes, up to `AHEAD_BYTES_MAX`.
     sequential_bytes: usize,
-}
-
-/// A memory-mapped file.
-#[derive(Debug)]
-struct Map {
-    bytes: Box<dyn Mapped>,
-    /// Whether all reachable pages have been validated.
-    is_checked: bool,
 }
 
 /// The newest valid meta page of a file.
@@ -106,6 +101,7 @@ impl Pager {
         let cache = Cache { limit: cache_bytes, ..Cache::default() };
         Ok(Pager {
             map: None,
+            checksums: None,
             file,
             path: path.to_owned(),
             page_bytes: 0,
@@ -207,8 +203,7 @@ impl Pager {
 
     /// Memory-maps the pages of a state, if the disk supports it.
     pub fn map(&mut self, meta: &Meta) {
-        let bytes = self.file.map(meta.size_bytes());
-        self.map = bytes.map(|bytes| Map { bytes, is_checked: false });
+        self.map = self.file.map(meta.size_bytes());
     }
 
     /// Whether the file is memory-mapped.
@@ -216,11 +211,14 @@ impl Pager {
         self.map.is_some()
     }
 
-    /// Records that all reachable mapped pages are valid, so later reads skip validation.
-    pub fn mark_checked(&mut self) {
-        if let Some(map) = &mut self.map {
-            map.is_checked = true;
-        }
+    /// Records that all reachable pages are valid, and have these checksums.
+    pub fn mark_checked(&mut self, checksums: Checksums) {
+        self.checksums = Some(SharedChecksums::new(checksums));
+    }
+
+    /// The checksums, after `mark_checked`.
+    pub fn checksums(&self) -> &SharedChecksums {
+        self.checksums.as_ref().expect("an open file has been checked")
     }
 
     /// Loads a branch or leaf page, through the cache unless the file is mapped.
@@ -244,8 +242,12 @@ impl Pager {
     /// Reads a branch or leaf page, bypassing the cache.
     pub fn read(&self, id: u64, high_water: u64) -> Result<Page, BoltError> {
         let bytes = self.read_raw(id, high_water, &[BRANCH, LEAF])?;
-        if self.map.as_ref().is_some_and(|map| map.is_checked) {
-            return Ok(Page::encoded(bytes));
+        if let Some(checksums) = &self.checksums {
+            checksums.read().verify(id, &bytes).map_err(|_| self.fault(id, PageFault::Changed))?;
+            // A mapping holds only pages that were parsed when the file was opened.
+            if self.is_mapped() {
+                return Ok(Page::encoded(bytes));
+            }
         }
         Page::parse(id, bytes).map_err(|fault| self.fault(id, fault))
     }
@@ -349,7 +351,7 @@ impl Pager {
     fn mapped(&self, id: u64, pages: u64) -> Option<Bytes> {
         let from = id as usize * self.page_bytes;
         let map = self.map.as_ref()?;
-        Some(map.bytes.share(from..from + pages as usize * self.page_bytes))
+        Some(map.share(from..from + pages as usize * self.page_bytes))
     }
 
     /// Reads raw bytes. The read is short only at the end of the file.

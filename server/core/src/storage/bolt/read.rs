@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::Shared;
 use super::error::{BoltError, PageFault};
@@ -16,8 +16,8 @@ use super::tree::{DEPTH_MAX, committed_leaf};
 /// or removed; the file stays locked as long as it lives.
 #[derive(Debug)]
 pub struct ReadTx {
-    shared: Rc<RefCell<Shared>>,
-    meta: Meta,
+    pub(super) shared: Rc<RefCell<Shared>>,
+    pub(super) meta: Meta,
 }
 
 /// Where a bucket's rows begin.
@@ -111,66 +111,6 @@ impl ReadTx {
         }
         let pages = Rows::begin(self, start, b"")?.into_leaves()?;
         Ok(Leaves::new(pages, self.meta.page_bytes))
-    }
-
-    /// Reads the snapshot body at an offset below `size_bytes`. The body is this state's meta page,
-    /// a copy with the previous transaction ID, then all other pages unchanged. Returns the number
-    /// of bytes read, which is short only at the end of the body.
-    ///
-    /// # Errors
-    ///
-    /// If the file cannot be read, or is shorter than its meta page claims.
-    pub fn read_body(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, BoltError> {
-        let needed = self.size_bytes().saturating_sub(offset).min(buffer.len() as u64) as usize;
-        let metas_end = 2 * u64::from(self.meta.page_bytes);
-        let from_metas = metas_end.saturating_sub(offset).min(needed as u64) as usize;
-        if from_metas > 0 {
-            let from = offset as usize;
-            buffer[..from_metas].copy_from_slice(&self.metas()[from..from + from_metas]);
-        }
-        let rest = &mut buffer[from_metas..needed];
-        let at = offset + from_metas as u64;
-        let shared = self.shared.borrow();
-        if shared.pager.read_at(at, rest)? < rest.len() {
-            let page = at / u64::from(self.meta.page_bytes);
-            return Err(shared.pager.fault(page, PageFault::PastEnd));
-        }
-        Ok(needed)
-    }
-
-    /// The snapshot body in chunks of `chunk_bytes`; the last may be shorter. The iterator ends
-    /// after an error.
-    ///
-    /// # Panics
-    ///
-    /// If `chunk_bytes` is zero.
-    pub fn body(&self, chunk_bytes: usize) -> impl Iterator<Item = Result<Bytes, BoltError>> + '_ {
-        assert!(chunk_bytes > 0, "a chunk has at least one byte");
-        let mut offset = 0;
-        std::iter::from_fn(move || {
-            let left = self.size_bytes() - offset;
-            if left == 0 {
-                return None;
-            }
-            let mut chunk = vec![0; left.min(chunk_bytes as u64) as usize];
-            let read = self.read_body(offset, &mut chunk);
-            offset += chunk.len() as u64;
-            if read.is_err() {
-                offset = self.size_bytes();
-            }
-            Some(read.map(|_| chunk.into()))
-        })
-    }
-
-    /// The two meta pages of a snapshot.
-    fn metas(&self) -> BytesMut {
-        // bbolt writes 0 where we keep `pages_sum`, and a snapshot must match bbolt's.
-        let meta = Meta { pages_sum: 0, ..self.meta };
-        let mut bytes = meta.encode(0);
-        // As in bbolt's `Tx.WriteTo`, the second page gets a lower ID, so that the first is chosen.
-        let before = Meta { txid: meta.txid.saturating_sub(1), ..meta };
-        before.encode_to(1, &mut bytes);
-        bytes
     }
 
     fn load(&self, id: u64) -> Result<Page, BoltError> {

@@ -6,13 +6,13 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
-use super::checksums::Checksums;
 use super::error::{BoltError, PageFault};
 use super::free::Extent;
 use super::meta::{Meta, NO_FREELIST};
 use super::page::{BucketValue, Page};
 use super::pager::Pager;
 use super::tree::DEPTH_MAX;
+use crate::stored::Checksums;
 
 /// A set of pages below the high water mark.
 #[derive(Debug)]
@@ -82,7 +82,7 @@ impl<'a> Walk<'a> {
             pager,
             high_water,
             reached,
-            checksums: Checksums::default(),
+            checksums: Checksums::new(pager.page_bytes()),
             report,
             leaves,
             root,

@@ -66,7 +66,9 @@ impl DatabaseImage {
     ) -> impl Iterator<Item = Result<M, SchemaError>> {
         self.rows(bucket).map(move |(key, value)| {
             let unreadable = |_| SchemaError::new(bucket, key, Problem::Message(name));
-            M::decode(value.clone()).map_err(unreadable)
+            // Decoding a slice copies the fields. They would otherwise stay in the mapped file, and
+            // change with it.
+            M::decode(&value[..]).map_err(unreadable)
         })
     }
 

@@ -173,6 +173,31 @@ impl WalError {
         }
     }
 
+    /// Whether the log's files are damaged or incomplete.
+    pub fn is_damage(&self) -> bool {
+        match self {
+            WalError::Refused { cause, .. } => cause.is_damage(),
+            WalError::NoFile { .. }
+            | WalError::NoSegment { .. }
+            | WalError::Sequence { .. }
+            | WalError::Checksum { .. }
+            | WalError::UnexpectedEof { .. }
+            | WalError::ConflictingMetadata { .. }
+            | WalError::NoMetadata { .. }
+            | WalError::SnapshotMismatch { .. }
+            | WalError::SnapshotNotFound { .. }
+            | WalError::Gap { .. }
+            | WalError::UnexpectedKind { .. }
+            | WalError::Damaged { .. } => true,
+            WalError::Io { .. }
+            | WalError::Locked { .. }
+            | WalError::MissingConfState { .. }
+            | WalError::AlreadyExists { .. }
+            | WalError::NotCreated { .. }
+            | WalError::Failed => false,
+        }
+    }
+
     /// The message of etcd's fatal log line for this error. Any error but a refusal at start counts
     /// as a failed write.
     pub fn fatal_message(&self) -> &'static str {

@@ -13,7 +13,9 @@ use super::survey::{PeerHash, Survey};
 use crate::config::quote;
 use crate::id::{CallId, MemberId};
 use crate::member::io::{Outputs, PeerResult};
+use crate::member::part::waiters::WorkWaiter;
 use crate::member::part::{Action, Calls, Facts};
+use crate::member::work::Job;
 use crate::membership::Membership;
 use crate::mvcc::{CompactionHash, Store};
 use crate::planted::Defect;
@@ -57,7 +59,8 @@ impl CompactCheck {
         CompactCheck { interval, stage, agreed_revision: 0 }
     }
 
-    /// Begins a check if one is due.
+    /// Begins a check if one is due. A stored hash does not show damage to the file, so the leader
+    /// has its own file read, as the peers do when they are asked.
     pub fn timer(
         &mut self,
         store: &Store,
@@ -65,12 +68,13 @@ impl CompactCheck {
         membership: &Membership,
         calls: &mut Calls,
         out: &mut Outputs,
-    ) {
+    ) -> Option<Action> {
         if !matches!(self.stage, CompactCheckStage::Waiting(until) if until <= facts.now) {
-            return;
+            return None;
         }
         if !facts.is_leader {
-            return self.wait(facts);
+            self.wait(facts);
+            return None;
         }
         out.log(
             LogLine::info("starting compact hash check")
@@ -79,8 +83,15 @@ impl CompactCheck {
         );
         let stored = store.compaction_hashes().iter().rev();
         let unchecked = stored.take_while(|hash| hash.revision > self.agreed_revision);
-        let rest = unchecked.copied().collect();
+        let rest: VecDeque<_> = unchecked.copied().collect();
+        let own = rest.front().map(|newest| Job::HashKv(newest.revision));
         self.ask_for_next_hash(rest, 0, facts, membership, calls, out);
+        own.map(|job| Action::Work(WorkWaiter::CompactCheck, job))
+    }
+
+    /// The alarm for a leader whose own file is damaged.
+    pub fn found_damage(facts: &Facts) -> Action {
+        raise_corrupt(facts.id(), facts)
     }
 
     fn wait(&mut self, facts: &Facts) {

@@ -154,6 +154,13 @@ impl PeriodicCheck {
         self.start_hash(Stage::SecondHash(first, peers))
     }
 
+    /// Ends the check because the leader's own file is damaged. Comparing its hash would blame an
+    /// intact follower.
+    pub fn found_damage(&mut self, facts: &Facts) -> Action {
+        self.stage = Stage::Idle;
+        raise_corrupt(facts.id(), facts)
+    }
+
     /// Aborts the check.
     pub fn failed(&mut self, error: ApiError, out: &mut Outputs) {
         self.stage = Stage::Idle;

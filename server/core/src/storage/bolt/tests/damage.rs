@@ -11,7 +11,7 @@ use crate::storage::disk::Disk;
 const PAGE: usize = SMALL.page_bytes as usize;
 
 /// A valid file to corrupt. It has two levels of pages under `key`, an inline bucket, a value with
-/// overflow pages, and free pages.
+/// overflow pages, and free pages. Like etcd's files, it has no checksum of its pages.
 struct Image {
     bytes: Vec<u8>,
     meta: Meta,
@@ -29,7 +29,8 @@ impl Image {
         bolt.commit([put("meta", b"a", b"1"), put("lease", b"large", &[9; 1500])]).unwrap();
         bolt.commit([put("meta", b"a", b"2"), delete("lease", b"none")]).unwrap();
         drop(bolt);
-        let bytes = disk.read(PATH).unwrap();
+        let mut bytes = disk.read(PATH).unwrap();
+        erase_sums(&mut bytes);
         let metas = [Meta::decode(&bytes).unwrap(), Meta::decode(&bytes[PAGE..]).unwrap()];
         let meta = metas.into_iter().max_by_key(|meta| meta.txid).unwrap();
         let mut image = Image { bytes, meta, root: meta.root as usize, branch: 0, leaf: 0 };
@@ -309,7 +310,7 @@ fn a_damaged_bucket_is_found() {
 }
 
 #[test]
-fn a_commit_names_the_bucket_that_was_damaged_while_the_file_was_open() {
+fn a_commit_names_the_page_that_was_damaged_while_the_file_was_open() {
     let image = Image::new();
     let disk = MemoryDisk::new();
     disk.put(PATH, image.bytes.clone());
@@ -319,7 +320,7 @@ fn a_commit_names_the_bucket_that_was_damaged_while_the_file_was_open() {
     disk.open(PATH).unwrap().write_at(size_at as u64, &15u32.to_le_bytes()).unwrap();
 
     let error = bolt.commit([put("meta", b"a", b"3")]).unwrap_err();
-    let expected = format!("{PATH}: page {}: bucket[3]: value too short", image.root);
+    let expected = format!("{PATH}: page {}: {}", image.root, PageFault::Changed);
     assert_eq!(error.to_string(), expected);
 }
 
@@ -402,10 +403,11 @@ fn a_corrupt_freelist_page_is_found() {
 
 #[test]
 fn the_newest_valid_meta_page_is_used() {
-    let image = Image::new();
-    let newest = image.meta.txid as usize % 2;
-    for (index, txid) in [(newest, image.meta.txid - 1), (1 - newest, image.meta.txid)] {
-        let mut bytes = image.bytes.clone();
+    let (disk, mut bolt) = created(SMALL);
+    let last = bolt.commit([put("meta", b"a", b"1")]).unwrap().txid;
+    let newest = last as usize % 2;
+    for (index, txid) in [(newest, last - 1), (1 - newest, last)] {
+        let mut bytes = disk.read(PATH).unwrap();
         bytes[index * PAGE + 40] ^= 1;
         let disk = MemoryDisk::new();
         disk.put(PATH, bytes);
@@ -497,7 +499,7 @@ fn truncating_an_open_file_causes_no_panic() {
     let error = tx.get(b"key", b"a").unwrap_err();
     assert!(error.to_string().ends_with("past the end of the file"), "{error}");
     assert!(tx.rows(b"key").is_err());
-    assert!(tx.body(100).last().unwrap().is_err());
+    assert!(read_body(bolt.body()).is_err());
     assert!(bolt.commit([put("key", b"a", b"b")]).is_err());
 }
 
@@ -510,9 +512,7 @@ fn a_page_that_gains_a_second_reference_while_the_file_is_open_fails_a_commit() 
     let at = image.element(image.branch, 0) + 8;
     disk.open(PATH).unwrap().write_at(at as u64, &(image.leaf as u64).to_le_bytes()).unwrap();
     let key = |index| &image.bytes[image.key(image.branch, index)..][..4];
-    bolt.commit([put("key", key(0), b"x"), put("key", key(1), b"y")]).unwrap();
-
-    let error = bolt.commit([put("meta", b"a", b"3")]).unwrap_err();
-    assert!(matches!(error, BoltError::Page { fault: PageFault::MultipleReferences, .. }));
-    assert!(matches!(bolt.commit([put("meta", b"a", b"4")]), Err(BoltError::Failed)));
+    let error = bolt.commit([put("key", key(0), b"x"), put("key", key(1), b"y")]).unwrap_err();
+    let expected = format!("{PATH}: page {}: {}", image.branch, PageFault::Changed);
+    assert_eq!(error.to_string(), expected);
 }

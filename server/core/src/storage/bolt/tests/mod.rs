@@ -1,5 +1,6 @@
 //! Database tests: comparison with a map, power loss at every disk operation, and corrupt files.
 
+mod checksums;
 mod compact;
 mod crash;
 mod damage;
@@ -13,7 +14,8 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{RngCore, SeedableRng};
 
-use super::{Bolt, BoltOptions, ReadTx};
+use super::meta::META_END;
+use super::{Body, Bolt, BoltError, BoltOptions, ReadTx};
 use crate::storage::database::BucketChange;
 use crate::storage::memory::MemoryDisk;
 
@@ -26,7 +28,7 @@ const SMALL: BoltOptions = BoltOptions {
     map_bytes: 0,
     growth_bytes: 8 << 10,
     cache_bytes: 16 << 10,
-    sequential: "key",
+    ..BoltOptions::ETCD
 };
 
 type Rows = BTreeMap<Bytes, Bytes>;
@@ -67,6 +69,22 @@ fn rows(tx: &ReadTx, bucket: &str) -> Rows {
         rows.insert(key, value);
     }
     rows
+}
+
+/// A whole snapshot, read in chunks that are no multiple of a page.
+fn read_body(mut body: Body) -> Result<Vec<u8>, BoltError> {
+    let mut bytes = Vec::new();
+    while body.remaining_bytes() > 0 {
+        bytes.extend_from_slice(&body.next_chunk(1000)?);
+    }
+    Ok(bytes)
+}
+
+/// Makes a file with `SMALL` pages look as if bbolt had written it: without the sum of its pages.
+fn erase_sums(bytes: &mut [u8]) {
+    for page in bytes.chunks_exact_mut(SMALL.page_bytes as usize).take(2) {
+        page[META_END - 8..META_END].fill(0);
+    }
 }
 
 fn apply(model: &mut Model, changes: &[BucketChange]) {

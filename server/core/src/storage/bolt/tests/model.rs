@@ -11,7 +11,7 @@ fn run(seed: u64, commits: usize, options: BoltOptions) {
     let (disk, mut bolt) = created(options);
     let mut model = empty_model();
     let mut draw = Draw::new(seed);
-    let mut pinned: Vec<(ReadTx, Model, Vec<u8>)> = Vec::new();
+    let mut pinned: Vec<(ReadTx, Model, Body)> = Vec::new();
     for commit in 0..commits {
         let changes = draw.changes(&model);
         let committed = bolt.commit(&changes).unwrap();
@@ -21,14 +21,13 @@ fn run(seed: u64, commits: usize, options: BoltOptions) {
         if draw.below(4) == 0 {
             let tx = bolt.read();
             assert_eq!((tx.size_bytes(), tx.txid()), (committed.size.total_bytes, committed.txid));
-            let body = tx.body(1000).flat_map(Result::unwrap).collect();
-            pinned.push((tx, model.clone(), body));
+            pinned.push((tx, model.clone(), bolt.body()));
         }
         if pinned.len() > 3 {
             let (tx, then, body) = pinned.remove(draw.below(3) as usize);
             assert_eq!(content(&tx), then, "a reader's state stays as it was");
             let copy = MemoryDisk::new();
-            copy.put(PATH, body);
+            copy.put(PATH, read_body(body).unwrap());
             assert_eq!(content(&reopened(&copy, options).read()), then);
         }
         if draw.below(6) == 0 {

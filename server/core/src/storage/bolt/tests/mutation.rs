@@ -17,7 +17,10 @@ fn sound(seed: u64) -> Vec<u8> {
         bolt.commit(&changes).unwrap();
     }
     drop(bolt);
-    disk.read(PATH).unwrap()
+    // With the sums, hardly any corrupt file would open.
+    let mut bytes = disk.read(PATH).unwrap();
+    erase_sums(&mut bytes);
+    bytes
 }
 
 /// Recomputes the checksums of both meta pages.

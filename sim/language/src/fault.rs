@@ -317,11 +317,14 @@ impl Missing {
     }
 }
 
-/// Damage to the database or a snapshot file, done while no process has it open.
+/// Damage to the database or a snapshot file. No process may have the file open, except for
+/// `RotValue` in a world with `Capability::Internals`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FileDamage {
-    /// Flips a bit in the newest value of some key, which no checksum protects.
+    /// Flips a bit in the newest value of some key. detcd has a checksum for it, and etcd has none.
     RotValue,
+    /// Like `RotValue`, but also erases detcd's checksum, as if the member had written that value.
+    WrongValue,
     /// Flips a bit in the newest meta page, which has a checksum.
     RotMeta,
     /// Flips a bit in the newest `.snap` file, which has a checksum.
@@ -332,13 +335,6 @@ pub enum FileDamage {
     LoseDatabase,
     /// Removes the newest `.snap` file.
     LoseSnapshot,
-}
-
-impl FileDamage {
-    /// Whether a member may serve wrong data without noticing the damage.
-    pub fn is_silent(self) -> bool {
-        self == FileDamage::RotValue
-    }
 }
 
 /// An event at which a process can be killed.

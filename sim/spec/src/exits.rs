@@ -44,18 +44,14 @@ const EARLIER_ERROR: &str = "an earlier write or sync failed";
 /// The exemption that allows an exit, if there is one. The exit's error must match one of its
 /// possible causes, and the first match counts.
 pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
-    // Only whole words match. Slashes and hyphens do not separate words, so neither `member/wal`
-    // nor `--wal-dir` counts as `wal`. A dot does, so the name of a `.wal` file counts.
-    let reason = exit.reason.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
-    let reason = format!(" {reason} ");
-    let says = |texts: &[&str]| texts.iter().any(|text| reason.contains(&format!(" {text} ")));
+    let says = |texts: &[&str]| has_words(&exit.reason, texts);
     let of_disk = |errors| (Exemption::DiskError, says(errors) || says(&[EARLIER_ERROR]));
     exit.causes.iter().find_map(|cause| {
         let (exemption, is_explained) = match cause {
             ExitCause::IoError => of_disk(&["input/output error"]),
             ExitCause::NoSpace => of_disk(&["no space left on device"]),
             ExitCause::ReadOnly => of_disk(&["read-only"]),
-            ExitCause::Damage => (Exemption::DamagedFiles, says(&STORAGE_ERRORS)),
+            ExitCause::Damage => (Exemption::DamagedFiles, is_storage_error(&exit.reason)),
             ExitCause::Removal => (Exemption::Removed, exit.code == 0 || says(&REMOVAL_ERRORS)),
             ExitCause::Joining => (Exemption::FailedJoin, is_join_error(&exit.reason)),
             // Only an application has this cause, and the checker of applications handles it.
@@ -63,6 +59,20 @@ pub fn exemption(exit: &ProcessExit) -> Option<Exemption> {
         };
         is_explained.then_some(exemption)
     })
+}
+
+/// Whether an error is one with which a server refuses damaged files.
+pub fn is_storage_error(error: &str) -> bool {
+    has_words(error, &STORAGE_ERRORS)
+}
+
+/// Whether an error contains one of these texts, as whole words. Slashes and hyphens do not
+/// separate words, so neither `member/wal` nor `--wal-dir` counts as `wal`. A dot does, so the name
+/// of a `.wal` file counts.
+fn has_words(error: &str, texts: &[&str]) -> bool {
+    let error = error.to_lowercase().replace([':', ',', '.', '(', ')', '"', '\n'], " ");
+    let error = format!(" {error} ");
+    texts.iter().any(|text| error.contains(&format!(" {text} ")))
 }
 
 /// Whether a process exited because it could not join its cluster. Such a process has not written

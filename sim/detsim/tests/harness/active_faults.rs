@@ -132,10 +132,10 @@ fn disk_faults_slow_processors_and_crash_points_last_until_cleared() {
 #[test]
 fn disk_damage_outlasts_restarts_and_an_io_error_ends_at_exit() {
     check(
-        "disk n1 remember\nkill n1\ndisk n1 rot-value\nstart n1\nkill n1",
+        "disk n1 remember\nkill n1\ndisk n1 wrong-value\nstart n1\nkill n1",
         &[
             (FaultKind::Operation, "disk n1 remember", "at once"),
-            (FaultKind::BitRot, "disk n1 rot-value", "lasts"),
+            (FaultKind::BitRot, "disk n1 wrong-value", "lasts"),
         ],
     );
     check(

@@ -120,6 +120,8 @@ pub enum Data {
     Intact,
     /// Some data is lost, and a starting member cannot detect that.
     Lost,
+    /// A value in the database is damaged. etcd cannot detect that, and detcd may at any time.
+    Rotten,
     /// Some data was damaged at this time, and a starting member can detect that.
     Damaged(Damage, Time),
 }
@@ -298,7 +300,8 @@ impl Member {
     /// Any other member must not have lost data undetectably.
     pub fn may_start(&self, wipe: bool) -> bool {
         let is_new = self.has_new_identity();
-        let is_safe = if wipe { is_new } else { !is_new && self.disk.data != Data::Lost };
+        let may_be_wrong = matches!(self.disk.data, Data::Lost | Data::Rotten);
+        let is_safe = if wipe { is_new } else { !is_new && !may_be_wrong };
         self.is_app() || (self.is_in_configuration() && is_safe)
     }
 
@@ -310,9 +313,12 @@ impl Member {
             // The only other faults in `errors` are failed reads, writes and syncs.
             _ => ExitCause::IoError,
         });
-        let has_started_damaged =
-            matches!(self.disk.data, Data::Damaged(_, at) if self.started >= at);
-        errors.chain(has_started_damaged.then_some(ExitCause::Damage)).collect()
+        let may_meet_damage = match self.disk.data {
+            Data::Intact | Data::Lost => false,
+            Data::Rotten => true,
+            Data::Damaged(_, at) => self.started >= at,
+        };
+        errors.chain(may_meet_damage.then_some(ExitCause::Damage)).collect()
     }
 
     /// The generation that the member will belong to if it starts now.

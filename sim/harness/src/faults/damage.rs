@@ -118,7 +118,11 @@ pub fn damage_files(
             disk.has_checkpoint = true;
             active = ActiveFault::OPERATION;
         }
-        DiskFault::FileDamage(harm) if harm.is_silent() => {
+        DiskFault::FileDamage(FileDamage::RotValue) => {
+            disk.data = Data::Rotten;
+            active.kind = FaultKind::BitRot;
+        }
+        DiskFault::FileDamage(FileDamage::WrongValue) => {
             disk.lose_data();
             active.kind = FaultKind::BitRot;
         }

@@ -355,7 +355,7 @@ fn errors_give_position_expected_tokens_and_a_suggestion() {
          `sync-error`, `write-error`, `full`, `read-only`, \
          `tear-tail`, `corrupt-middle`, `read-error`, `rot`, `lost-write`, `misdirected-write`, \
          `syncs-lie`, `names-lie`, `remember`, `roll-back`, `lose-first-segment`, `lose-last-segment`, \
-         `lose-log`, `rot-value`, `rot-meta`, `rot-snapshot`, \
+         `lose-log`, `rot-value`, `wrong-value`, `rot-meta`, `rot-snapshot`, \
          `zero-database`, `lose-database`, `lose-snapshot` or `recover`, found `hung`; did you mean `hang`?",
     );
     refused(

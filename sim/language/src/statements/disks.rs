@@ -37,6 +37,7 @@ syntax! {
     DiskFault::Lose(Missing::LastSegment) = ["lose-last-segment"];
     DiskFault::Lose(Missing::Log) = ["lose-log"];
     DiskFault::FileDamage(FileDamage::RotValue) = ["rot-value"];
+    DiskFault::FileDamage(FileDamage::WrongValue) = ["wrong-value"];
     DiskFault::FileDamage(FileDamage::RotMeta) = ["rot-meta"];
     DiskFault::FileDamage(FileDamage::RotSnapshot) = ["rot-snapshot"];
     DiskFault::FileDamage(FileDamage::ZeroDatabase) = ["zero-database"];

@@ -155,7 +155,7 @@ pub enum ExitCause {
     NoSpace,
     /// The disk was read-only while this process ran.
     ReadOnly,
-    /// The process started from damaged files, and has not served.
+    /// The process started from damaged files and has not served, or one of its values is damaged.
     Damage,
     /// The member's removal was requested, and it has logged that it learned of it.
     Removal,

@@ -239,7 +239,8 @@ exemptions! {
     /// finding.
     BitRot "bit-rot",
         "a bit of a value was flipped in a member's database",
-        "the member whose bit was flipped is allowed to differ in that bit and in its hashes",
+        "the member whose bit was flipped is allowed to differ in that bit and in its hashes, and \
+         to refuse a backup or a defragmentation",
         "when its disk is wiped or restored";
     /// `--force-new-cluster` keeps only the entries that its member's disk knows to be committed.
     /// A client's write that is lost in this way is still a finding, unless the scenario has
@@ -258,8 +259,9 @@ exemptions! {
     /// etcd refuses to start from files that fail their checks.
     DamagedFiles "damaged-files",
         "a member's log, database or snapshot was damaged",
-        "the member may fail to start, with an error about the damaged files",
-        "when the member serves, or its disk is wiped or restored";
+        "the member may fail to start, with an error about the damaged files. It may also stop \
+         later because of a damaged value",
+        "when its disk is wiped or restored, or, unless a value is damaged, when it serves";
     /// A member stops when it learns that it is not in the cluster any more.
     Removed "removed",
         "a member was removed, or left out of a forced new cluster, and has logged that",

@@ -739,7 +739,7 @@ rules! {
     /// deadline has passed.
     NotServing "recovery" / "not-serving", Liveness, Raft("section 2"),
         unless UNAVAILABLE, DELAYED, DISTURBED, [ClientTimeout, Quota, SlowReader, StreamLimit,
-            OvertakenProposal, CompactedObserver];
+            OvertakenProposal, CompactedObserver, BitRot];
     => "A request failed without a cause: {last} on {who}"
 
     /// The leader of a healthy cluster refuses to add a member, claiming that the cluster is

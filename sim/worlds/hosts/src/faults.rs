@@ -5,7 +5,7 @@
 //! [`refusal`].
 
 use detsim_kernel::HostId;
-use detsim_language::capability::Capability;
+use detsim_language::capability::{Capabilities, Capability};
 use detsim_language::fault::{
     CrashPoint, CrashTrigger, DiskFault, End, Fault, FaultEffect, FileDamage, MessageClass,
     NetworkFault,
@@ -47,7 +47,7 @@ struct Requirements {
     state: HostState,
 }
 
-fn requirements(fault: &Fault) -> Requirements {
+fn requirements(fault: &Fault, capabilities: &Capabilities) -> Requirements {
     use HostState::{Any, Idle, Running};
     let (capability, members, state) = match *fault {
         Fault::Kill(member)
@@ -67,6 +67,12 @@ fn requirements(fault: &Fault) -> Requirements {
         }
         Fault::Network(ref fault) => (Some(Capability::LinkFaults), members_of(fault), Any),
         Fault::Resolve(..) => (Some(Capability::HostNames), Vec::new(), Any),
+        // A real binary maps its database, and a simulated mapping would not show the damage.
+        Fault::Disk(member, DiskFault::FileDamage(FileDamage::RotValue))
+            if capabilities.has(Capability::Internals) =>
+        {
+            (None, vec![member], Any)
+        }
         Fault::Disk(
             member,
             DiskFault::RollBack | DiskFault::Lose(_) | DiskFault::FileDamage(_),
@@ -90,7 +96,7 @@ fn requirements(fault: &Fault) -> Requirements {
 /// If the world lacks the capability, or the fault does not fit the state of its hosts.
 pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError> {
     let testbed = world.testbed();
-    let Requirements { capability, members, state } = requirements(&fault);
+    let Requirements { capability, members, state } = requirements(&fault, &testbed.capabilities);
     if capability.is_some_and(|needed| !testbed.capabilities.has(needed)) {
         return Err(refusal(world, &fault));
     }
@@ -147,7 +153,7 @@ pub fn inject(world: &mut impl OnKernel, fault: Fault) -> Result<(), WorldError>
 
 /// The error of a world that cannot inject a fault. It names the capability that the fault needs.
 pub fn refusal(world: &impl World, fault: &Fault) -> WorldError {
-    match requirements(fault).capability {
+    match requirements(fault, world.capabilities()).capability {
         Some(capability) => world.unsupported(capability),
         None => WorldError::Unsupported { world: world.name(), what: format!("inject {fault:?}") },
     }
@@ -206,6 +212,7 @@ fn inject_network(kernel: &mut Kernel, member_count: usize, fault: &NetworkFault
 
 /// Injects a disk fault, and counts it as an effect if it has damaged a file.
 fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
+    let is_running = testbed.has_process(member);
     let kernel = &mut testbed.kernel;
     let Host { wal_dir, snap_dir, .. } = &testbed.hosts[member];
     let host = host_of(member);
@@ -231,6 +238,9 @@ fn inject_disk(testbed: &mut Testbed, member: MemberIndex, fault: &DiskFault) {
         DiskFault::FileDamage(FileDamage::RotMeta)
             if !testbed.capabilities.has(Capability::Internals)
                 && !disk.has_finished_its_commit(snap_dir) => {}
+        DiskFault::FileDamage(harm) if is_running => {
+            is_damaged = disk.damage_open_file(snap_dir, *harm).is_some();
+        }
         DiskFault::FileDamage(harm) => is_damaged = disk.damage_file(snap_dir, *harm).is_some(),
         DiskFault::TearLogTail => is_damaged = disk.tear_log_tail(wal_dir).is_some(),
         DiskFault::CorruptLogMiddle => is_damaged = disk.corrupt_log_middle(wal_dir).is_some(),

@@ -7,7 +7,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-use detsim_hosts::disk::{Change, damaged_file, damaging_change};
+use detsim_hosts::disk::{Change, NO_PAGES_SUM, damaged_file, damaging_change};
 use detsim_hosts::wal::{FRAME, RecordFrame};
 use detsim_kernel::disk::SECTOR;
 use detsim_language::fault::{FileDamage, Missing};
@@ -60,8 +60,9 @@ pub(crate) fn damage_file(dir: &Path, damage: FileDamage) -> io::Result<bool> {
     let Some(change) = damaging_change(damage, &bytes, |bound| bound / 2) else { return Ok(false) };
     let file = OpenOptions::new().write(true).open(&path)?;
     match change {
-        Change::Flip { offset, mask } => {
+        Change::Flip { offset, mask, erased } => {
             file.write_all_at(&[bytes[offset as usize] ^ mask], offset)?;
+            erased.into_iter().try_for_each(|sum| file.write_all_at(&NO_PAGES_SUM, sum))?;
         }
         Change::Zero => {
             file.set_len(0)?;

@@ -9,6 +9,7 @@ use detsim_record::{
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
+use detsim_spec::exits::is_storage_error;
 use detsim_spec::outcomes::{NO_SPACE, TIMED_OUT, is_timeout};
 use detsim_spec::watches::stream_of;
 
@@ -26,7 +27,7 @@ use Exemption::{
 type Row = fn(&Health<'_>, &Obligation<'_>) -> Option<Waiver>;
 
 /// The report counts the exemption of the first row that applies.
-const EXCUSES: [Row; 21] = [
+const EXCUSES: [Row; 22] = [
     impairment,
     impaired_leader,
     impaired_answer,
@@ -48,6 +49,7 @@ const EXCUSES: [Row; 21] = [
     stream_limit,
     watcher_limit,
     compacted_observer,
+    refused_copy,
 ];
 
 /// Why an obligation need not have been met, if there is a reason.
@@ -125,6 +127,17 @@ fn impaired_answer(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<W
         return None;
     }
     health.excuse(member, obligation.needs, invoked, completed)
+}
+
+/// Excuses a member that refuses to copy its database, for a backup or a defragmentation, because a
+/// value in it is damaged.
+fn refused_copy(health: &Health<'_>, obligation: &Obligation<'_>) -> Option<Waiver> {
+    let operation = obligation.operation;
+    let is_copy = matches!(operation.call, Call::Snapshot { .. } | Call::Defragment);
+    if !is_copy || !error_of(operation).is_some_and(is_storage_error) {
+        return None;
+    }
+    health.bit_rot(operation.member, operation.invoked, operation.completed)
 }
 
 /// Excuses a watch from a past revision after a pause or a hung disk. After etcd has synced the

@@ -16,9 +16,11 @@ pub(super) const DATABASE: &str = "db";
 const SNAPSHOT: &str = ".snap";
 /// The byte range of a meta page's fields, after the page header.
 const META: Range<u64> = 16..80;
+/// What follows those fields in a file that etcd wrote. detcd has the checksum of its pages there.
+pub const NO_PAGES_SUM: [u8; 8] = [0; 8];
 
 /// The change to a file that implements a `FileDamage`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
     /// Flips bits of one byte.
     Flip {
@@ -26,6 +28,8 @@ pub enum Change {
         offset: u64,
         /// Which bits.
         mask: u8,
+        /// The offsets to which `NO_PAGES_SUM` is written.
+        erased: Vec<u64>,
     },
     /// Fills the file with zeros.
     Zero,
@@ -39,6 +43,7 @@ pub fn damaged_file(damage: FileDamage, names: &[String]) -> Option<String> {
     let is_target = |name: &&String| match damage {
         FileDamage::RotSnapshot | FileDamage::LoseSnapshot => name.ends_with(SNAPSHOT),
         FileDamage::RotValue
+        | FileDamage::WrongValue
         | FileDamage::RotMeta
         | FileDamage::ZeroDatabase
         | FileDamage::LoseDatabase => *name == DATABASE,
@@ -57,15 +62,17 @@ pub fn damaging_change(
     let mut flip_within = |range: Range<u64>| {
         let offset = range.start + below((range.end - range.start).max(1));
         let mask = 1 << below(8);
-        range.contains(&offset).then_some(Change::Flip { offset, mask })
+        range.contains(&offset).then_some(Change::Flip { offset, mask, erased: Vec::new() })
     };
     match damage {
-        FileDamage::RotValue => {
+        FileDamage::RotValue | FileDamage::WrongValue => {
             let values = Database::find(bytes)?.values();
             let value = values.get(below(values.len().max(1) as u64) as usize)?;
             // `values` has no empty value, so this bound is positive.
             let offset = value.start as u64 + below(value.len() as u64);
-            Some(Change::Flip { offset, mask: 1 << below(8) })
+            let metas = Database::metas(bytes).filter(|_| damage == FileDamage::WrongValue);
+            let erased = metas.map(|state| state.meta_at + META.end).collect();
+            Some(Change::Flip { offset, mask: 1 << below(8), erased })
         }
         FileDamage::RotMeta => {
             let at = Database::find(bytes)?.meta_at;
@@ -152,7 +159,9 @@ mod tests {
             let disk = database(keys);
             let before = image(&disk);
             for seed in 0..20 {
-                let after = image(&damaged(&disk, seed, FileDamage::RotValue));
+                let rotten = open(&damaged(&disk, seed, FileDamage::RotValue));
+                assert!(matches!(rotten, Err(BoltError::Changed { .. })), "{rotten:?}");
+                let after = image(&damaged(&disk, seed, FileDamage::WrongValue));
                 let rows = |image: &DatabaseImage| -> Vec<_> {
                     let all = image.buckets().flat_map(|(name, rows)| {
                         rows.iter()
@@ -188,7 +197,7 @@ mod tests {
         let rotten = |rows: Vec<BucketChange>, seed: u64| {
             let disk = committed([rows]);
             let before = image(&disk);
-            let after = image(&damaged(&disk, seed, FileDamage::RotValue));
+            let after = image(&damaged(&disk, seed, FileDamage::WrongValue));
             let rows = |image: &DatabaseImage| {
                 let key = image.buckets().find(|(name, _)| *name == bucket::KEY);
                 key.expect("there are keys")

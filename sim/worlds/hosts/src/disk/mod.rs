@@ -10,7 +10,7 @@ use std::ops::{Deref, Range};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-pub use damage::{Change, damaged_file, damaging_change};
+pub use damage::{Change, NO_PAGES_SUM, damaged_file, damaging_change};
 use detcd::storage::disk::{Disk, File, Mapped, Path, join};
 use detcd::stored::Reader;
 pub use detsim_kernel::Time;
@@ -105,24 +105,44 @@ impl VirtualDisk {
     /// Invalidates all handles. Does nothing if there is nothing to damage. The reported offset is
     /// 0 if the whole file is zeroed or removed.
     pub fn damage_file(&self, dir: &Path, damage: FileDamage) -> Option<Damage> {
+        let (damage, lost) = self.change_file(dir, damage)?;
+        self.remove_and_persist(dir, lost.as_slice());
+        Some(damage)
+    }
+
+    /// Damages a file in `dir` under the process that has it open.
+    ///
+    /// # Panics
+    ///
+    /// If the damage would remove the file.
+    pub fn damage_open_file(&self, dir: &Path, damage: FileDamage) -> Option<Damage> {
+        let (damage, lost) = self.change_file(dir, damage)?;
+        assert_eq!(lost, None, "only a stopped member loses files");
+        Some(damage)
+    }
+
+    /// Changes the bytes of the file to damage. Also returns its name if it must be removed.
+    fn change_file(&self, dir: &Path, damage: FileDamage) -> Option<(Damage, Option<String>)> {
         let name = damaged_file(damage, &self.names(dir))?;
         let path = join(dir, &name);
         let bytes = self.read_file(&path).ok()?;
         let mut offset = 0;
-        let mut lost = Vec::new();
+        let mut lost = None;
         match damaging_change(damage, &bytes, |bound| self.draw(bound))? {
-            Change::Flip { offset: at, mask } => {
+            Change::Flip { offset: at, mask, erased } => {
                 self.overwrite(&path, at, &[bytes[at as usize] ^ mask]);
+                for sum in erased {
+                    self.overwrite(&path, sum, &NO_PAGES_SUM);
+                }
                 offset = at;
             }
             Change::Zero => {
                 let used = self.extent(&path)?.used;
                 self.overwrite(&path, 0, &vec![0; used as usize]);
             }
-            Change::Remove => lost.push(name),
+            Change::Remove => lost = Some(name),
         }
-        self.remove_and_persist(dir, &lost);
-        Some(Damage { path, offset })
+        Some((Damage { path, offset }, lost))
     }
 }
 

@@ -92,7 +92,7 @@ impl<'a> Database<'a> {
     }
 
     /// The states of the valid meta pages.
-    fn metas(bytes: &'a [u8]) -> impl Iterator<Item = Database<'a>> {
+    pub fn metas(bytes: &'a [u8]) -> impl Iterator<Item = Database<'a>> {
         // The second meta page is one page into the file. The page size is not known yet, so try
         // each from 512 bytes to 64 KiB.
         let offsets = std::iter::once(0).chain((9..17).map(|shift| 1 << shift));

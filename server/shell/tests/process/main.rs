@@ -19,6 +19,7 @@ mod recovery;
 mod security;
 mod settings;
 mod startup;
+mod stored;
 mod support;
 mod traces;
 mod utility;

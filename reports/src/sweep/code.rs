@@ -137,7 +137,7 @@ pub fn section(code: &CodeCoverage) -> Markup {
     html! {
         section {
             h2 { "Line coverage" }
-            pre { (summary(code)) }
+            pre.scrolls { (summary(code)) }
             details {
                 summary { "By package and function" }
                 @for (package, share) in packages(&code.lines()) {

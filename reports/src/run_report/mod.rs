@@ -60,8 +60,8 @@ pub fn html(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
         (sections::header(run, command))
         main {
             div.first {
-                @if run.has_cluster() { (sections::story(&story)) }
                 (sections::findings(run, &story))
+                @if run.has_cluster() { (sections::story(&story)) }
             }
             (order::section(run, &story.names))
             (certainty::section(run, &story))

@@ -6,6 +6,7 @@ use maud::{Markup, html};
 
 use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Table};
+use crate::render::tally::LIMITS;
 use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
 use crate::{cells, obligations};
 use detsim_record::diagnosis::Diagnosis;
@@ -24,20 +25,21 @@ const DIGITS: usize = 6;
 const LISTED_MAX: usize = 50;
 /// The maximum number of a finding's operations that get a table row. The others are only links.
 const PROOF_ROWS: usize = 30;
+/// The number of notes of one kind, such as remarks, that are shown before the rest is collapsed.
+const NOTES_SHOWN: usize = 2;
 
 /// Renders the scenario, seed, verdict and statistics of the run, and the command that replays it.
+/// The known bugs that the run accepted or avoided are collapsed.
 pub fn header(run: &RunRecord, command: &str) -> Markup {
     let verdict = run.verdict.name();
+    let precautions = precautions(&run.policy.accepted, &run.avoided);
     html! {
         header {
             p class={ "verdict " (verdict) } { (verdict) }
             h1 { (run.scenario) }
             (html::measurements(&measurements(run)))
             (html::command(command))
-            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
-            @for remark in &run.remarks { p.reason { (remark_prefix(run)) " " (remark) } }
-            @for line in precautions(&run.policy.accepted, &run.avoided) { p.rest { (line) } }
-            @if !run.reason.is_empty() { p.reason { (run.reason) } }
+            (html::folded_list(&format!("{LIMITS} ({})", precautions.len()), &precautions))
         }
     }
 }
@@ -136,13 +138,11 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
                 p.sentence { (diagnosis.sentence) }
             }
-            @for line in defect_lines(run) { p.sentence { (line) } }
-            @for label in run.labels.iter().filter(|label| label.is_accepted).take(LISTED_MAX) {
-                p.rest {
-                    "Accepted as " (label.defect) " at " (words::moment(run, label.finding.at)) ": "
-                    (story.names.replace_ids(&label.finding.explanation))
-                }
-            }
+            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
+            @if !run.reason.is_empty() { p.reason { (run.reason) } }
+            (notes("sentence", "more known bugs", &defect_lines(run)))
+            // Caveats qualify a pass, and must not displace a failure.
+            @if run.findings.is_empty() { (caveats(run, story)) }
             @for (number, rule) in rules.iter().enumerate() {
                 @if Some(number) == first_consequence { p.rest { "Its consequences:" } }
                 @let (index, _) = rule.found[0];
@@ -151,7 +151,32 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
                     (rule_box(run, rule, story))
                 }
             }
+            @if !run.findings.is_empty() { (caveats(run, story)) }
         }
+    }
+}
+
+/// Renders the run's remarks, and the findings that were accepted as known bugs.
+fn caveats(run: &RunRecord, story: &Story) -> Markup {
+    let remarks = run.remarks.iter().map(|remark| format!("{} {remark}", remark_prefix(run)));
+    let labels = run.labels.iter().filter(|label| label.is_accepted).take(LISTED_MAX);
+    let accepted = labels.map(|label| {
+        let at = words::moment(run, label.finding.at);
+        let explanation = story.names.replace_ids(&label.finding.explanation);
+        format!("Accepted as {} at {at}: {explanation}", label.defect)
+    });
+    html! {
+        (notes("reason", "more remarks", &Vec::from_iter(remarks)))
+        (notes("rest", "more accepted findings", &Vec::from_iter(accepted)))
+    }
+}
+
+/// Renders a paragraph for each of the first lines, and collapses the others under their count.
+fn notes(class: &str, plural: &str, lines: &[String]) -> Markup {
+    let (shown, rest) = lines.split_at(lines.len().min(NOTES_SHOWN));
+    html! {
+        @for line in shown { p class=(class) { (line) } }
+        (html::folded_list(&counted(rest.len(), plural), rest))
     }
 }
 

@@ -102,13 +102,13 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
 }
 
 #[test]
-fn the_report_begins_with_the_story() {
+fn the_report_begins_with_the_findings_and_the_story() {
     let text = html(&stale_read());
     let position = |what: &str| text.find(what).unwrap_or_else(|| panic!("no {what}"));
+    assert!(position("<details class=\"finding") < position("What happened"));
     assert!(position("What happened") < position("<li class=\"fault\">"));
     assert!(position("<li class=\"fault\">") < position("<li class=\"found\">"));
-    assert!(position("<li class=\"found\">") < position("<details class=\"finding"));
-    assert!(position("<details class=\"finding") < position("id=\"timeline\""));
+    assert!(position("<li class=\"found\">") < position("id=\"timeline\""));
 }
 
 #[test]

@@ -1,10 +1,10 @@
-// Loads each of `reports` in a frame of each of `widths`, in turn, and lists what the probe posts.
+// Loads each of `reports` in a frame of each of the `screens`, in turn, and lists what the probe posts.
 (async () => {
   const lines = [];
   for (const html_report of reports) {
-    for (const width of widths) {
+    for (const [width, height] of screens) {
       const frame = document.createElement("iframe");
-      Object.assign(frame, { width, height: 900, src: `${html_report}.html` });
+      Object.assign(frame, { width, height, src: `${html_report}.html` });
       const posted = new Promise((resolve) => addEventListener("message", resolve, { once: true }));
       document.body.append(frame);
       const { data: defects } = await posted;

@@ -1,8 +1,11 @@
-//! Tests every kind of HTML report in headless Chromium, at desktop and phone widths.
+//! Tests every kind of HTML report in headless Chromium, on a desktop, a tablet and a phone.
 //!
-//! A copy of each report gets `probe.js`, which reports script errors, text that overlaps or breaks
-//! inside a word, and findings that do not select their operations when clicked. `frames.js` loads
-//! the copies in one browser. It is `chromium`, unless `DETSIM_CHROMIUM` names another.
+//! A copy of each report gets `probe.js`, which reports script errors, a title or finding that the
+//! first screen does not show, text that overlaps or breaks inside a word, and findings that do not
+//! select their operations when clicked. `frames.js` loads the copies in one browser. It is
+//! `chromium`, unless `DETSIM_CHROMIUM` names another.
+
+mod first_screen;
 
 use std::ffi::OsString;
 use std::process::Command;
@@ -13,7 +16,8 @@ use detsim_reports::measured::servers::{Load, Report, Round};
 use super::histories::unpack;
 use super::{Workdir, text};
 
-const WIDTHS: [u32; 2] = [1_400, 400];
+/// The width and height of a window, for each of the three layouts of a run's report.
+const SCREENS: [[u32; 2]; 3] = [[1_400, 800], [820, 700], [360, 640]];
 
 /// A restore loses writes, under a workload with long keys and values.
 const RESTORE: &str = "cluster n1 n2 n3\nstart all\nworkload kubernetes\n\
@@ -79,11 +83,12 @@ impl Browser {
         self.reports.push(name.to_owned());
     }
 
-    /// The defects of all reports: `run at 400 px: overlap: "a" and "b"`.
+    /// The defects of all reports: `run at 360 px: overlap: "a" and "b"`.
     fn defects(&self) -> Vec<String> {
         let frames = self.workdir.0.join("frames.html");
         let script = include_str!("frames.js");
-        let script = format!("const reports = {:?}, widths = {WIDTHS:?};\n{script}", self.reports);
+        let script =
+            format!("const reports = {:?}, screens = {SCREENS:?};\n{script}", self.reports);
         std::fs::write(&frames, format!("<body><script>{script}</script>")).unwrap();
         let output = Command::new(&self.program)
             .args(["--headless", "--no-sandbox", "--disable-gpu", "--no-first-run"])
@@ -99,6 +104,12 @@ impl Browser {
         let (listed, _) = listed
             .unwrap_or_else(|| panic!("a report did not load: {dom}{}", text(&output.stderr)));
         listed.lines().map(str::to_owned).collect()
+    }
+
+    #[track_caller]
+    fn assert_no_defects(&self) {
+        let defects = self.defects();
+        assert!(defects.is_empty(), "{}", defects.join("\n"));
     }
 }
 
@@ -177,8 +188,7 @@ fn every_kind_of_report_is_legible_and_works() {
         }
     }
     browser.add("bench-process", &servers());
-    let defects = browser.defects();
-    assert!(defects.is_empty(), "{}", defects.join("\n"));
+    browser.assert_no_defects();
 }
 
 #[test]
@@ -192,7 +202,12 @@ fn the_probe_finds_each_planted_defect() {
         ("script error", script("function drawOverview() {", "function drawOverview() { none();")),
         ("overlap", style(".story li > span { margin-left: -40px; }")),
         ("overlap", script("paint.fillText(shown, left,", "paint.fillText(shown, 0,")),
-        ("broken word", style("h1 { width: 4ch; overflow-wrap: anywhere; }")),
+        ("broken word", style(".sentence { width: 4ch; overflow-wrap: anywhere; }")),
+        ("title", style("header > h1 { flex: 0 0 4ch; }")),
+        ("title", style("header { margin-top: 100vh; }")),
+        ("finding", style("header > .command { height: 100vh; }")),
+        ("finding", style(".findings > .sentence { margin-bottom: 100vh; }")),
+        ("finding", style(".findings { max-height: 12px; overflow: auto; }")),
         ("selection", script("    showFinding(place);\n", "")),
     ];
     browser.add("sound", &html_report);
@@ -204,7 +219,7 @@ fn the_probe_finds_each_planted_defect() {
     let has = |prefix: &str| defects.iter().any(|defect| defect.starts_with(prefix));
     assert!(!has("sound"), "{defects:#?}");
     for (number, (kind, _)) in planted.iter().enumerate() {
-        for width in WIDTHS {
+        for [width, _] in SCREENS {
             let expected = format!("planted-{number} at {width} px: {kind}");
             assert!(has(&expected), "no {expected} in {defects:#?}");
         }

@@ -1,5 +1,6 @@
 // Runs before the scripts of a report that is loaded in a frame, and posts its defects to the parent:
-// script errors, text that overlaps or breaks inside a word, and findings that select nothing.
+// script errors, a title or finding that the first screen does not show, text that overlaps or breaks
+// inside a word, and findings that select nothing.
 (() => {
   const defects = new Set();
   const report = (kind, what) => defects.add(`${kind}: ${what}`);
@@ -98,6 +99,33 @@
     if (scrollWidth > clientWidth) report("too wide", `${scrollWidth} px`);
   }
 
+  // Whether the first screen shows the first `count` lines of an element's text, or all if it has fewer.
+  function showsLines(element, count) {
+    const nodes = [...textNodes()].filter((node) => element.contains(node));
+    const boxes = nodes.flatMap((node) => rectangles(node).map((whole) => ({ whole, seen: clipped(whole, node.parentElement) })));
+    const end = element.getBoundingClientRect().top + count * parseFloat(getComputedStyle(element).lineHeight);
+    const needed = boxes.filter(({ whole }) => (whole.top + whole.bottom) / 2 < end);
+    return needed.length > 0 && needed.every(({ whole, seen }) =>
+      seen.top >= 0 && whole.bottom <= Math.min(seen.bottom + 1, innerHeight) && whole.right <= innerWidth);
+  }
+
+  function inspectFirstScreen() {
+    const title = document.querySelector("h1");
+    // A title may wrap only after it has used half of the window.
+    const lines = [...textNodes()].filter((node) => title.contains(node)).flatMap((node) => rectangles(node));
+    if (wraps(lines) && title.clientWidth < innerWidth / 2) report("title", `it is ${title.clientWidth} px wide`);
+    if (!showsLines(title, 2)) report("title", "it is not on the first screen");
+
+    // The result in a sentence, the reason of an undecided run, and the name of the violated rule.
+    const sentence = document.querySelector("main :is(.sentence, .nothing, .reason)");
+    if (document.querySelector(".findings") && !sentence) report("finding", "no sentence states it");
+    const reason = document.querySelector(".verdict.undecided") && document.querySelector(".reason");
+    const rule = document.querySelector(".finding:not(.expected) h2");
+    for (const part of [sentence, reason, rule].filter(Boolean)) {
+      if (!showsLines(part, 4)) report("finding", `"${part.textContent.slice(0, 50)}" is not on the first screen`);
+    }
+  }
+
   const linked = (links) => [...links].map((it) => it.getAttribute("href")).filter((it, at, all) => all.indexOf(it) === at).sort().join(" ");
 
   async function clickFindings() {
@@ -119,6 +147,7 @@
   addEventListener("load", async () => {
     try {
       await settled();
+      inspectFirstScreen();
       inspect();
       await clickFindings();
       for (const details of document.querySelectorAll("details")) details.open = true;

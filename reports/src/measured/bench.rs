@@ -125,7 +125,7 @@ fn alerts(subject: &Subject) -> Vec<String> {
     // For each alert, the second at which it would fire in each run.
     let mut fired: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for alert in scraped.iter().copied().flatten() {
-        fired.entry(alert.name).or_default().push(alert.at_seconds);
+        fired.entry(&alert.name).or_default().push(alert.at_seconds);
     }
     let mut sentences = Vec::new();
     for (name, times) in fired {

@@ -100,10 +100,9 @@ pub struct Run {
     /// The error that clients got most often, or `None` if errors were rare.
     pub usual_error: Option<String>,
     /// The alerts that the run would have raised, or `None` if no metrics could be scraped.
-    #[serde(skip_deserializing)]
     pub alerts: Option<Vec<Fired>>,
     /// Whether Prometheus' `promtool` evaluated the alerts. Otherwise detsim evaluated them itself.
-    #[serde(skip_deserializing)]
+    #[serde(default)]
     pub is_by_promtool: bool,
     /// The run's longest outage, if it lasted at least [`Outage::NOTABLE`] and the run was
     /// disturbed, as [`Measurement::is_disturbed`] defines that.

@@ -7,16 +7,16 @@ mod series;
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub use self::series::{STEP_SECONDS, Series};
 
 /// An alert that fires.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fired {
     /// The alert's name in the mixin.
-    pub name: &'static str,
+    pub name: String,
     /// The time at which the alert first fires, in seconds since the run began.
     pub at_seconds: u64,
 }
@@ -197,8 +197,8 @@ fn failed_calls(series: &Series, step: usize) -> f64 {
 
 /// Keeps only the earliest firing of each alert, and sorts the result by time.
 fn earliest(mut fired: Vec<Fired>) -> Vec<Fired> {
-    fired.sort_by_key(|alert| (alert.name, alert.at_seconds));
-    fired.dedup_by_key(|alert| alert.name);
+    fired.sort_by_key(|alert| (alert.name.clone(), alert.at_seconds));
+    fired.dedup_by(|one, other| one.name == other.name);
     fired.sort_by_key(|alert| alert.at_seconds);
     fired
 }
@@ -212,7 +212,7 @@ impl Alert {
             // A waiting time of n steps spans n + 1 samples.
             if held_samples > self.minutes * 60 / STEP_SECONDS {
                 let at_seconds = series.begins_seconds + (step * STEP_SECONDS) as u64;
-                return Some(Fired { name: self.name, at_seconds });
+                return Some(Fired { name: self.name.to_owned(), at_seconds });
             }
         }
         None
@@ -271,7 +271,7 @@ pub fn read_promtool(series: &Series, printed: &str) -> Option<Vec<Fired>> {
     for sample in got.split("alertname=\"").skip(1) {
         // A sample ends with its other labels and its value: `etcdNoLeader", waits="1m"} 75`.
         let (printed_name, _) = sample.split_once('"')?;
-        let name = ALERTS.iter().find(|alert| alert.name == printed_name)?.name;
+        let name = ALERTS.iter().find(|alert| alert.name == printed_name)?.name.to_owned();
         let (_, value) = sample.split_once('}')?;
         let seconds: f64 = value.split([',', '\n']).next()?.trim().parse().ok()?;
         fired.push(Fired { name, at_seconds: series.begins_seconds + seconds as u64 });

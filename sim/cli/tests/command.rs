@@ -35,6 +35,8 @@ mod rehearsals;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod runbooks;
 #[cfg(test)]
+mod stored;
+#[cfg(test)]
 mod verdicts;
 #[cfg(test)]
 mod wording;

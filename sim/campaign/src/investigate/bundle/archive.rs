@@ -28,7 +28,7 @@ const BYTES_MAX: u64 = 4 << 30;
 /// its content, in hexadecimal.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Manifest {
-    /// The [`FORMAT`] of the build that wrote the bundle.
+    /// The version of the bundle's format.
     pub format: u64,
     /// Whether the bundle also contains those programs and files.
     pub carries_files: bool,
@@ -65,6 +65,7 @@ impl Manifest {
 pub struct Entry {
     /// The name under which the program looked for it.
     pub name: String,
+    /// What the program found there.
     #[serde(flatten)]
     pub input: Input,
 }

@@ -16,7 +16,8 @@ use detsim::run::Registry;
 use detsim_record::{RunRecord, ServerBinary};
 use detsim_sandbox::Inputs;
 
-use self::archive::{Archive, Entry, FILES, FORMAT, Manifest, PLAN, RECORD, damaged, sha256};
+use self::archive::{Archive, FILES, FORMAT, PLAN, RECORD, damaged, sha256};
+pub use self::archive::{Entry, Manifest};
 use crate::files::write;
 use crate::job::run_in;
 use crate::library::{Loaded, load};
@@ -147,6 +148,11 @@ impl Bundle {
         }
         let servers = header::read(&plan.story).in_file(file)?.unwrap_or_default().servers;
         Ok(Bundle { record, archive, plan, servers })
+    }
+
+    /// The programs and files that the bundled run has read.
+    pub fn manifest(&self) -> &Manifest {
+        &self.archive.manifest
     }
 
     /// Describes each program that [`Bundle::unpack`] or a replay would execute.

@@ -257,6 +257,9 @@ impl Server {
             is_answered,
         };
         let before = self.state.store.revision();
+        let is_owed = |revision| self.retained.wants_view(&self.hub, revision);
+        let uncompacted = matches!(&command, Command::Compact(it) if is_owed(it.revision))
+            .then(|| self.state.store.view());
         let Applied { answer, lines, consequence } = match self.large_entry.take() {
             None => self.state.apply(command, &by),
             Some(LargeEntry::Done(forked)) => {
@@ -271,6 +274,11 @@ impl Server {
         let added = self.state.store.revision() - before;
         assert!(matches!(added, 0 | 1), "a command makes at most one revision");
         assert!(added == 0 || answer.is_ok(), "a command that fails changes no key");
+        if let Some(view) = uncompacted
+            && view.compact_revision() < self.state.store.compact_revision()
+        {
+            self.retained.keep(view, &self.state.store, now.monotonic);
+        }
         self.leases.count_applied(&answer, out);
         out.spend(self.state.store.take_units());
         out.extend_lines(lines);

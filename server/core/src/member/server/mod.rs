@@ -44,7 +44,7 @@ use super::raft::linger::Linger;
 use super::raft::proposals::{Held, Proposals};
 use super::raft::reads::{ReadAction, Reads};
 use super::shutdown::Shutdown;
-use super::watch::WatchHub;
+use super::watch::{Retained, WatchHub};
 use super::work::{PendingWork, WorkId};
 use crate::api::ApiError;
 use crate::config::{CompatVersion, Config};
@@ -88,6 +88,8 @@ pub(super) struct Server {
     pub expiry: LeaseScan,
     /// The watch streams and their watchers.
     pub hub: WatchHub,
+    /// The compacted history that watchers are still owed.
+    retained: Retained,
     logins: Logins,
     pub cluster: Cluster,
     pub maintenance: Maintenance,

@@ -465,6 +465,9 @@ impl Server {
         if recovered.mark.index > 0 {
             self.note_loaded(&recovered.mark, out);
         }
+        for view in self.retained.take_all() {
+            out.push(Output::Work(self.waiting.work.discard(view, ())));
+        }
         self.hub.resync_all(&self.state.store, now.monotonic);
         // Apply changed passwords and permissions before anything is sent from the new state.
         for user in self.state.auth.passwords_changed_since(&before.auth) {

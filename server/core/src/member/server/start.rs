@@ -134,6 +134,7 @@ impl Server {
             persistence: DatabaseQueue::new(&config, &recovered.mark, start.database.size),
             snapshots: Snapshots::new(start.snapshot.index),
             hub,
+            retained: Default::default(),
             waiting: Waiting::new(&config),
             calls: start.calls,
             streams: Default::default(),

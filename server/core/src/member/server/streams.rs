@@ -13,7 +13,7 @@ use crate::member::auth::callers::{Callers, watch_refusal};
 use crate::member::clients::streams::OpenStream;
 use crate::member::io::{CallOptions, Output, Outputs, StreamKind, StreamMessage};
 use crate::member::part::waiters::WorkWaiter;
-use crate::member::work::SLICE_BUDGET;
+use crate::member::work::{Job, SLICE_BUDGET};
 use crate::planted::Defect;
 use crate::proto::etcdserverpb::watch_request::RequestUnion;
 use crate::time::Now;
@@ -219,15 +219,29 @@ impl Server {
         }
     }
 
+    /// Lets watchers catch up for one slice, and starts the job that they need.
+    fn tick_watchers(&mut self, now: Now, out: &mut Outputs) {
+        let store = &self.state.store;
+        let spent = self.hub.tick(&self.retained.before(store), now.monotonic, SLICE_BUDGET, out);
+        out.spend(spent);
+        let Some(job) = self.hub.take_job() else { return };
+        let mut work = self.waiting.work.register(WorkWaiter::Watchers, None, job, store);
+        if let Job::Events(large) = &work.job
+            && let Some(view) = self.retained.view_for(large.revision)
+        {
+            work.view = view.clone();
+        }
+        out.push(Output::Work(Box::new(work)));
+    }
+
     /// Lets watchers catch up, and ends streams that require a leader when there has been none for
     /// too long.
     pub(super) fn stream_timers(&mut self, now: Now, out: &mut Outputs) {
+        while let Some(view) = self.retained.take_unneeded(&self.hub, now.monotonic) {
+            out.push(Output::Work(self.waiting.work.discard(view, ())));
+        }
         if self.hub.next_deadline().is_some_and(|at| at <= now.monotonic) && out.has_budget() {
-            let spent = self.hub.tick(&self.state.store, now.monotonic, SLICE_BUDGET, out);
-            out.spend(spent);
-            if let Some(job) = self.hub.take_job() {
-                self.start_work(WorkWaiter::Watchers, job, out);
-            }
+            self.tick_watchers(now, out);
         }
         let timeout =
             Duration::from_millis(LEADERLESS_TIMEOUTS_MAX * self.config.election_timeout_ms);

@@ -56,7 +56,7 @@ impl WatchHub {
                 && watcher.range.overlaps(least, greatest)
         };
         for slot in self.watchers.slots().filter(is_concerned).collect::<Vec<_>>() {
-            self.fall_behind(slot, revision, now);
+            self.defer_watcher(slot, revision, now);
         }
     }
 

@@ -106,7 +106,7 @@ impl WatchHub {
                 || try_pin_all(run.positions().flat_map(sources), &mut pins);
             if !is_in_memory {
                 for slot in slots {
-                    self.fall_behind(slot, revision, now);
+                    self.defer_watcher(slot, revision, now);
                 }
                 continue;
             }
@@ -184,8 +184,14 @@ impl WatchHub {
         out.broadcast(response, &recipients);
     }
 
+    /// Unsyncs a watcher whose events of `revision` need a worker.
+    pub(super) fn defer_watcher(&mut self, slot: Slot, revision: i64, now: Monotonic) {
+        self.deferred.insert(slot);
+        self.fall_behind(slot, revision, now);
+    }
+
     /// Unsyncs a watcher that cannot be sent `revision` now.
-    pub(super) fn fall_behind(&mut self, slot: Slot, revision: i64, now: Monotonic) {
+    fn fall_behind(&mut self, slot: Slot, revision: i64, now: Monotonic) {
         self.detach(slot);
         // Planted defect: the watcher skips the revision.
         let is_lost = self.settings.defect.is(Defect::WatchVictimLost);

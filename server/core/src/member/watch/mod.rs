@@ -4,7 +4,8 @@
 //! reads history from the store in bounded slices (`sync`), because it starts in the past, its
 //! stream's window was exhausted, a value is on the disk (`load`), a revision is large (`large`),
 //! or a snapshot replaced the store. No events are buffered for it: its position is a single
-//! revision, `Watcher::next`.
+//! revision, `Watcher::next`. If it fell behind only because of the disk or a large revision, it is
+//! *deferred*, and a compaction does not take its events (`retained`).
 //!
 //! Invariants: each watcher gets its events in order, once, without gaps, and each revision in one
 //! response (or one run of fragments); nothing follows a cancellation; a progress revision is sent
@@ -34,6 +35,7 @@ mod live;
 mod load;
 mod matcher;
 mod progress;
+mod retained;
 mod stream;
 mod sync;
 
@@ -46,6 +48,7 @@ pub use crate::member::events::watcher::Changes;
 use crate::member::events::watcher::{Slot, SyncState, Watcher, Watchers};
 use load::JobState;
 use matcher::Matcher;
+pub use retained::Retained;
 use stream::{NO_WATCHER, Overflow, Sender, Stream, Ticker};
 use sync::Waiting;
 
@@ -69,6 +72,11 @@ pub trait History: Changes {
 
     /// The oldest revision with complete history; below 1 before any compaction.
     fn compact_revision(&self) -> i64;
+
+    /// Like `compact_revision`, but including the history that is kept for deferred watchers.
+    fn retained_revision(&self) -> i64 {
+        self.compact_revision()
+    }
 
     /// The changes of the newest request that made any, in order.
     fn last_changes(&self) -> &[Change];
@@ -175,6 +183,8 @@ pub struct WatchHub {
     /// The queue of the unsynced watchers that can read history. An unsynced watcher whose stream's
     /// window is exhausted is instead *parked*, in `Stream::parked`.
     waiting: Waiting,
+    /// The watchers that have been unsynced ever since the hub deferred their events to a worker.
+    deferred: BTreeSet<Slot>,
     /// The streams whose window has reopened, and whose parked watchers have yet to move to
     /// `waiting`. A stream may have been closed since it was added.
     thawing: VecDeque<StreamId>,
@@ -210,6 +220,7 @@ impl WatchHub {
             synced: Matcher::new(matcher_seed),
             matcher_seed,
             waiting: Waiting::default(),
+            deferred: BTreeSet::new(),
             thawing: VecDeque::new(),
             last_place: 0,
             sync_at: None,
@@ -243,6 +254,11 @@ impl WatchHub {
     pub fn next_deadline(&self) -> Option<Monotonic> {
         let tick = self.tickers.first().map(|&(at, _)| at);
         [self.sync_at, tick].into_iter().flatten().min()
+    }
+
+    /// Whether a deferred watcher has yet to be sent this revision, or an earlier one.
+    fn has_deferred_up_to(&self, revision: i64) -> bool {
+        self.deferred.iter().any(|&slot| self.watchers.get(slot).next <= revision)
     }
 
     /// Opens a stream with its initial flow-control window. The ID must not be in use.
@@ -503,6 +519,7 @@ impl WatchHub {
             }
             watcher.sync_state = SyncState::Synced;
             self.synced.insert(&watcher.range, slot);
+            self.deferred.remove(&slot);
             return;
         }
         self.last_place += 1;
@@ -536,6 +553,7 @@ impl WatchHub {
     /// Removes a watcher.
     fn remove(&mut self, slot: Slot) -> Watcher {
         self.detach(slot);
+        self.deferred.remove(&slot);
         let watcher = self.watchers.remove(slot);
         let stream = self.streams.get_mut(&watcher.stream).expect("a watcher's stream is open");
         let listed = stream.watchers.remove(&watcher.id);

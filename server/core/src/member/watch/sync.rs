@@ -71,9 +71,9 @@ impl Waiting {
         self.by_place.first().copied()
     }
 
-    /// A watcher whose next revision is below `revision`.
-    fn below(&self, revision: i64) -> Option<Slot> {
-        self.by_next.first().filter(|(next, _)| *next < revision).map(|&(_, slot)| slot)
+    /// The watchers whose next revision is below `revision`, in revision order from `first` on.
+    fn below(&self, revision: i64, first: (i64, Slot)) -> impl Iterator<Item = (i64, Slot)> {
+        self.by_next.range(first..).copied().take_while(move |&(next, _)| next < revision)
     }
 
     /// Up to `count` watchers whose next revision is at least `revision`, in revision order.
@@ -166,11 +166,13 @@ impl WatchHub {
         let mut spent = self.thaw(now, budget / 2);
         // No watcher is canceled while a job is pending. The job reads a view from before any newer
         // compaction, so it may still advance its watchers to an uncompacted revision.
+        let mut last = (i64::MIN, Slot::MIN);
         while spent < budget
             && !self.job.is_pending()
-            && let Some(slot) = self.waiting.below(history.compact_revision())
+            && let Some((next, slot)) = self.next_compacted(history, last)
         {
             self.cancel_compacted(slot, history.compact_revision(), out);
+            last = (next, slot);
             spent += 1;
         }
         // A watcher with a later place has been requeued after a turn in this slice.
@@ -249,6 +251,15 @@ impl WatchHub {
         }
     }
 
+    /// A waiting watcher that can no longer be sent its next revision, with that revision. The
+    /// search begins at `first`.
+    fn next_compacted(&self, history: &impl History, first: (i64, Slot)) -> Option<(i64, Slot)> {
+        let mut behind = self.waiting.below(history.compact_revision(), first);
+        behind.find(|(next, slot)| {
+            *next < history.retained_revision() || !self.deferred.contains(slot)
+        })
+    }
+
     /// Cancels a watcher whose next revision is compacted.
     fn cancel_compacted(&mut self, slot: Slot, compact_revision: i64, out: &mut Outputs) {
         let watcher = self.remove(slot);
@@ -272,7 +283,7 @@ impl WatchHub {
     ) -> TurnCost {
         let from = self.watchers.get(head).next;
         assert!(from <= self.notified, "only a watcher that is behind waits for a turn");
-        assert!(from >= history.compact_revision(), "a turn reads no compacted history");
+        assert!(from >= history.retained_revision(), "a turn reads no history that is gone");
         let mut turn = Turn::new(self.matcher_seed);
         let mut joining = self.candidates(head).peekable();
         let mut changes = history.events(from).peekable();

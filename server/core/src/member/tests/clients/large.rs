@@ -4,6 +4,7 @@ use pb::request_op::Request as Op;
 
 use crate::api::{ApiError, Request, Response};
 use crate::config::CompatVersion;
+use crate::id::StreamId;
 use crate::member::io::{Input, STEP_BUDGET, StreamItem, StreamKind, StreamMessage};
 use crate::member::tests::cluster::Cluster;
 use crate::member::tests::{SECOND, get, put, serializable, value};
@@ -104,6 +105,68 @@ fn a_leader_keeps_leading_and_serving_while_a_large_deletion_runs() {
     assert_eq!(leased(&mut cluster), [""; 0]);
     cluster.restart(leader);
     assert_eq!(count(&mut cluster, leader), 1, "the deletion reached the database");
+}
+
+/// Opens a stream with a watcher of all keys that wants their previous values.
+fn watch_all(cluster: &mut Cluster, window_bytes: u64, start_revision: i64) -> StreamId {
+    let id = cluster.open_with(0, StreamKind::Watch, window_bytes);
+    let pb::RangeRequest { key, range_end, .. } = all();
+    let create = pb::WatchCreateRequest {
+        key,
+        range_end,
+        start_revision,
+        prev_kv: true,
+        ..Default::default()
+    };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let message = Box::new(StreamMessage::Watch(pb::WatchRequest { request_union }));
+    cluster.input(0, Input::StreamMessage { id, message });
+    id
+}
+
+/// How many events a stream has got, how many of them have a previous value, and whether a
+/// compaction has canceled its watcher.
+fn heard(cluster: &Cluster, id: StreamId) -> (i64, i64, bool) {
+    let responses = cluster.items[&id].iter().map(|item| match item {
+        StreamItem::Watch(response) => response,
+        other => panic!("{other:?}"),
+    });
+    let events = responses.clone().flat_map(|response| &response.events);
+    let with_previous = events.clone().filter(|event| event.prev_kv.is_some());
+    let is_compacted = responses.clone().any(|response| response.compact_revision > 0);
+    (events.count() as i64, with_previous.count() as i64, is_compacted)
+}
+
+#[test]
+fn compactions_take_no_events_from_watchers_that_wait_for_a_large_revision() {
+    let mut cluster = filled(1);
+    let deleted_at = cluster.host(0).member().revision().unwrap() + 1;
+    let compact = |revision| Request::Compact(pb::CompactionRequest { revision, physical: false });
+    let prompt = watch_all(&mut cluster, u64::MAX >> 2, 0);
+    let [slow, stuck] = [(); 2].map(|()| watch_all(&mut cluster, 1, 0));
+    // These are applied at once behind the deletion.
+    cluster.host_mut(0).held_work = Some(Vec::new());
+    let later = [compact(deleted_at), put("k", "1"), put("k", "2"), put("k", "3")];
+    for request in [Request::DeleteRange(delete_all())].into_iter().chain(later) {
+        cluster.request(0, request);
+    }
+    cluster.request(0, compact(deleted_at + 2));
+    cluster.run(SECOND);
+    cluster.host_mut(0).release_work();
+    cluster.run(SECOND);
+    let everything = (KEYS + 3, KEYS + 2, false);
+    assert_eq!(heard(&cluster, prompt), everything);
+
+    let late = watch_all(&mut cluster, u64::MAX >> 2, deleted_at);
+    cluster.input(0, Input::StreamWindow { id: slow, bytes: u64::MAX >> 2 });
+    cluster.run(SECOND);
+    assert_eq!(heard(&cluster, slow), everything);
+    assert_eq!(heard(&cluster, late), (0, 0, true), "a new watcher gets no compacted history");
+
+    cluster.run(30 * SECOND);
+    cluster.input(0, Input::StreamWindow { id: stuck, bytes: u64::MAX >> 2 });
+    cluster.run(SECOND);
+    assert_eq!(heard(&cluster, stuck), (0, 0, true), "the history is not kept forever");
 }
 
 #[test]

@@ -38,7 +38,8 @@ pub fn range(request: &pb::RangeRequest) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Checks a streamed range, which must be in key order and have no revision filters.
+/// Checks a streamed range, which must have no revision filters, and no explicit sort order other
+/// than ascending keys.
 ///
 /// # Errors
 ///

@@ -1,5 +1,8 @@
 //! `KV.RangeStream`: a range sent in chunks, under flow control (contract-api.md, section 2.5). All
 //! chunks are read at the revision of the first.
+//!
+//! A chunk continues after the last key of the previous one, which works only in key order. So a
+//! range with another sort target is read and sent as one chunk.
 
 use std::collections::BTreeMap;
 
@@ -52,7 +55,9 @@ impl RangeStream {
     /// the response's `count` includes the keys beyond the limit.
     fn next_chunk(&self) -> (pb::RangeRequest, Counting) {
         // A positive limit that fits into one chunk ends the stream. So does a mere count.
-        let is_last = (1..=self.chunk_keys).contains(&self.rest.limit) || self.rest.count_only;
+        let is_last = (1..=self.chunk_keys).contains(&self.rest.limit)
+            || self.rest.count_only
+            || self.rest.sort_target() != pb::range_request::SortTarget::Key;
         if is_last {
             (self.rest.clone(), Counting::Range)
         } else {
@@ -102,9 +107,7 @@ impl Server {
             return;
         }
         let is_serializable = request.serializable;
-        // Even without a sort order, a sort target would sort each chunk separately.
-        stream.rest =
-            pb::RangeRequest { sort_target: pb::range_request::SortTarget::Key as i32, ..request };
+        stream.rest = request;
         if is_serializable {
             self.range_begin(id, out);
         } else {
@@ -224,6 +227,8 @@ impl Server {
         }
         stream.window.charge(bytes as u64);
         out.spend(units_of(bytes));
+        // A chunk cannot be split across steps, and a sorted one may have any size.
+        out.exempt(units_of(bytes));
         let item = Box::new(StreamItem::Range(response));
         out.push(Output::StreamItem { id, item, bytes: bytes as u64 });
         if is_last {

@@ -1,6 +1,6 @@
 //! Ranges streamed in chunks (contract-api.md, section 2.5).
 
-use crate::api::ApiError;
+use crate::api::{ApiError, Request, Response};
 use crate::config::CompatVersion;
 use crate::id::StreamId;
 use crate::member::io::{Input, StreamItem, StreamKind, StreamMessage};
@@ -65,11 +65,28 @@ fn a_range_is_streamed_at_one_revision_under_flow_control() {
     assert_eq!((chunks(&cluster, counted), last(&cluster, counted).count), (vec![0], 101));
     let future = ask(&mut cluster, 1 << 20, pb::RangeRequest { revision: 1_000, ..all() });
     assert_eq!(cluster.ends[&future], Err(ApiError::FutureRevision));
-    // A sort target without an order is ignored, although it would sort a unary range.
-    let by_value = pb::RangeRequest { sort_target: 4, ..all() };
-    let by_value = ask(&mut cluster, 1 << 20, by_value);
-    assert_eq!(chunks(&cluster, by_value).iter().sum::<usize>(), 101);
     let sorted = pb::RangeRequest { sort_order: 2, ..all() };
     let sorted = ask(&mut cluster, 1 << 20, sorted);
     assert_eq!(cluster.ends[&sorted], Err(ApiError::RangeStreamSort));
+}
+
+#[test]
+fn a_sort_target_without_an_order_sorts_a_stream_as_it_sorts_a_range() {
+    let mut cluster = Cluster::new(1);
+    cluster.configs[0].compat = CompatVersion::V3_7;
+    cluster.start_all();
+    // The keys are written out of order, and twenty of them twice.
+    for number in 0..120 {
+        let key = format!("k{:03}", number * 37 % 100).leak();
+        cluster.ask(0, put(key, format!("{:03}", number * 11 % 120).leak())).expect("put");
+    }
+    for (sort_target, limit) in (1..=4).flat_map(|it| [0, 3, 50, 100].map(|limit| (it, limit))) {
+        let request = pb::RangeRequest { sort_target, limit, ..all() };
+        let Ok(Response::Range(range)) = cluster.ask(0, Request::Range(request.clone())) else {
+            panic!("the range is served")
+        };
+        assert!(!range.kvs.is_sorted_by_key(|kv| &kv.key) || limit == 3);
+        let id = ask(&mut cluster, 1 << 20, request);
+        assert_eq!((last(&cluster, id), &cluster.ends[&id]), (range, &Ok(())));
+    }
 }

@@ -23,6 +23,9 @@ pub enum MemberChange {
         id: MemberId,
         /// The member's new peer URLs.
         peer_urls: Vec<String>,
+        /// Whether the proposer knew the member as a learner. Applying the change ignores it, but
+        /// older releases of etcd 3.5 list the member as a voter afterwards unless it is set.
+        is_learner: bool,
     },
 }
 
@@ -68,9 +71,9 @@ impl MemberChange {
                 (ConfChangeType::ConfChangeAddNode, Some(json::encode_promotion(*id)))
             }
             MemberChange::Remove(_) => (ConfChangeType::ConfChangeRemoveNode, None),
-            MemberChange::Update { id, peer_urls } => {
-                let member =
-                    MemberInfo { id: *id, peer_urls: peer_urls.clone(), ..MemberInfo::default() };
+            &MemberChange::Update { id, ref peer_urls, is_learner } => {
+                let peer_urls = peer_urls.clone();
+                let member = MemberInfo { id, peer_urls, is_learner, ..MemberInfo::default() };
                 (ConfChangeType::ConfChangeUpdateNode, Some(json::encode_member(&member)))
             }
         };
@@ -103,9 +106,11 @@ impl MemberChange {
             return Err(ChangeError::DifferentMember { entry, context: member.id });
         }
         Ok(match kind {
-            ConfChangeType::ConfChangeUpdateNode => {
-                MemberChange::Update { id: entry, peer_urls: member.peer_urls }
-            }
+            ConfChangeType::ConfChangeUpdateNode => MemberChange::Update {
+                id: entry,
+                peer_urls: member.peer_urls,
+                is_learner: member.is_learner,
+            },
             // The two types that add a node remain. As in etcd, the context and not the type says
             // whether a learner is promoted, or whether the new member is a learner.
             _ if is_promote => MemberChange::Promote(entry),

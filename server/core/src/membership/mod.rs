@@ -269,7 +269,7 @@ impl Membership {
                 self.removed.insert(id);
                 removed_line(identity, id, self.members.remove(&id).as_ref())
             }
-            MemberChange::Update { id, peer_urls } => {
+            MemberChange::Update { id, peer_urls, .. } => {
                 let member = self.members.get_mut(&id).expect("only a member is updated");
                 member.peer_urls = peer_urls;
                 identity

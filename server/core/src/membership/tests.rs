@@ -42,8 +42,11 @@ fn changes_are_validated_against_the_present_members() {
         Downgrade::default(),
     );
     let with_urls = |id, url: &str| MemberInfo { peer_urls: vec![url.to_owned()], ..member(id) };
-    let update =
-        |id, url: &str| MemberChange::Update { id: MemberId(id), peer_urls: vec![url.to_owned()] };
+    let update = |id, url: &str| MemberChange::Update {
+        id: MemberId(id),
+        peer_urls: vec![url.to_owned()],
+        is_learner: false,
+    };
     for (change, max_learners, expected) in [
         (MemberChange::Add(member(0xb1)), 1, Ok(())),
         (MemberChange::Add(member(0xa2)), 1, Err(IdExists)),
@@ -92,7 +95,7 @@ fn changes_take_effect_and_removed_ids_stay_removed() {
     set.apply(MemberChange::Promote(MemberId(0xa2)), IDENTITY);
     assert_eq!(set.voters().count(), 2);
     let peer_urls = vec!["http://moved:1".to_owned()];
-    set.apply(MemberChange::Update { id: MemberId(0xa2), peer_urls }, IDENTITY);
+    set.apply(MemberChange::Update { id: MemberId(0xa2), peer_urls, is_learner: false }, IDENTITY);
     assert_eq!(set.get(MemberId(0xa2)).unwrap().peer_urls, ["http://moved:1"]);
     assert_eq!(set.get(MemberId(0xa2)).unwrap().name, "na2");
     let line = set.apply(MemberChange::Remove(MemberId(0xa2)), IDENTITY);
@@ -192,7 +195,19 @@ fn changes_have_the_context_of_etcd_and_survive_a_round_trip() {
             Some(r#"{"id":10276657743932975437,"peerURLs":null,"isPromote":true}"#),
         ),
         (
-            MemberChange::Update { id: MemberId(big), peer_urls },
+            MemberChange::Update {
+                id: MemberId(big),
+                peer_urls: peer_urls.clone(),
+                is_learner: true,
+            },
+            2,
+            Some(concat!(
+                r#"{"id":10276657743932975437,"peerURLs":["http://localhost:2380"],"#,
+                r#""isLearner":true}"#
+            )),
+        ),
+        (
+            MemberChange::Update { id: MemberId(big), peer_urls, is_learner: false },
             2,
             Some(r#"{"id":10276657743932975437,"peerURLs":["http://localhost:2380"]}"#),
         ),

@@ -335,7 +335,11 @@ mod tests {
 
     #[test]
     fn the_stored_configuration_decides_whether_an_updated_learner_was_promoted() {
-        let update = MemberChange::Update { id: MemberId(2), peer_urls: voter(2).peer_urls };
+        let update = MemberChange::Update {
+            id: MemberId(2),
+            peer_urls: voter(2).peer_urls,
+            is_learner: false,
+        };
         let changes = [MemberChange::Add(learner(2)), update, promote(2)];
         for (learners, expected) in [(vec![2], learner(2)), (vec![], voter(2))] {
             let conf_state = schema::conf_state(&ConfState { learners, ..ConfState::default() });

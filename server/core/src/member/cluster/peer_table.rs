@@ -107,7 +107,7 @@ impl PeerTable {
                 PeerChange::Add { id: member.id, urls: member.peer_urls.clone() }
             }
             MemberChange::Remove(id) if *id != own => PeerChange::Remove(*id),
-            MemberChange::Update { id, peer_urls } if *id != own => {
+            MemberChange::Update { id, peer_urls, .. } if *id != own => {
                 PeerChange::Update { id: *id, urls: peer_urls.clone() }
             }
             // A member is not its own peer, and a promotion changes no connection.

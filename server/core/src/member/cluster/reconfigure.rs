@@ -78,10 +78,11 @@ impl Reconfigure<'_> {
         request: pb::MemberUpdateRequest,
     ) -> Result<Action, ApiError> {
         // If both the URLs and the ID are wrong, the error is about the ID.
-        let is_known = self.membership.get(MemberId(request.id)).is_some();
+        let member = self.membership.get(MemberId(request.id));
         let peer_urls = parse_urls(&request.peer_ur_ls)
-            .map_err(|error| if is_known { error } else { ApiError::MemberNotFound })?;
-        let change = MemberChange::Update { id: MemberId(request.id), peer_urls };
+            .map_err(|error| if member.is_some() { error } else { ApiError::MemberNotFound })?;
+        let is_learner = member.is_some_and(|member| member.is_learner);
+        let change = MemberChange::Update { id: MemberId(request.id), peer_urls, is_learner };
         Ok(Action::Configure(change, ProposalWaiter::Client(id)))
     }
 

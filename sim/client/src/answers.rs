@@ -93,7 +93,9 @@ pub fn unanswered(has_no_effect: bool, why: &str) -> Outcome {
 
 /// The outcome of an operation for which the member returns `error`.
 pub fn refused(has_no_effect: bool, error: &CallError) -> Outcome {
-    unanswered(has_no_effect || error.api().is_some_and(is_definite), error.text())
+    // etcd 3.5 words a refused caller differently in some calls. The history has the usual words.
+    let text = error.api().map_or(error.text(), |error| error.translated().text());
+    unanswered(has_no_effect || error.api().is_some_and(is_definite), text)
 }
 
 /// Adds a chunk to a streamed range. Only the last chunk has the header, `more` and `count`.

@@ -37,6 +37,21 @@ pub enum Request {
     Resign(v3electionpb::ResignRequest),
 }
 
+impl Request {
+    /// Whether it belongs to the Lock or the Election service.
+    pub fn is_lock_or_election(&self) -> bool {
+        matches!(
+            self,
+            Request::Lock(_)
+                | Request::Unlock(_)
+                | Request::Campaign(_)
+                | Request::Proclaim(_)
+                | Request::Leader(_)
+                | Request::Resign(_)
+        )
+    }
+}
+
 /// An Auth service request other than `Authenticate`. All go through the log, even reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum AuthRequest {

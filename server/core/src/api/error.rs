@@ -1,9 +1,8 @@
 //! etcd's errors. The exact text is the contract, since clients match on it. Source:
 //! contract-api.md, section 7.
 //!
-//! etcd sends `TooManyRequests` and `NotEnoughStarted` with the code `Unknown`, although its
-//! package `rpctypes` gives them other codes. detcd follows `rpctypes` (contract-api.md, section
-//! 13).
+//! The codes are those that etcd sends. For `TooManyRequests` and `NotEnoughStarted` that is
+//! `Unknown`, although etcd's package `rpctypes` gives them other codes.
 
 use std::fmt;
 
@@ -70,7 +69,7 @@ macro_rules! errors {
                 self.text().trim_start_matches("etcdserver: ")
             }
 
-            /// The gRPC code since etcd 3.6, with the two exceptions in the module's header.
+            /// The gRPC code since etcd 3.6.
             pub const fn code(self) -> Code {
                 match self { $(ApiError::$name => Code::$code,)* }
             }
@@ -96,7 +95,7 @@ errors! {
     WatchCanceled Cancelled "etcdserver: watch canceled";
     MemberExists FailedPrecondition "etcdserver: member ID already exist";
     PeerUrlExists FailedPrecondition "etcdserver: Peer URLs already exists";
-    NotEnoughStarted FailedPrecondition "etcdserver: re-configuration failed due to not enough started members";
+    NotEnoughStarted Unknown "etcdserver: re-configuration failed due to not enough started members";
     BadMemberUrls InvalidArgument "etcdserver: given member URLs are invalid";
     MemberNotFound NotFound "etcdserver: member not found";
     NotLearner FailedPrecondition "etcdserver: can only promote a learner member";
@@ -104,7 +103,7 @@ errors! {
     TooManyLearners FailedPrecondition "etcdserver: too many learner members in cluster";
     ClusterIdMismatch FailedPrecondition "etcdserver: cluster ID mismatch";
     RequestTooLarge InvalidArgument "etcdserver: request is too large";
-    TooManyRequests ResourceExhausted "etcdserver: too many requests";
+    TooManyRequests Unknown "etcdserver: too many requests";
     RootUserMissing FailedPrecondition "etcdserver: root user does not exist";
     RootRoleMissing FailedPrecondition "etcdserver: root user does not have root role";
     UserExists FailedPrecondition "etcdserver: user name already exists";
@@ -152,6 +151,10 @@ errors! {
     MutexSessionExpired Unknown "mutex: session is expired";
     NoPasswordUser Unknown "auth: authentication failed, password was given for no password user";
     VerifyOnly Unknown "auth: token signing attempted with verify-only key";
+    RawUserEmpty Unknown "auth: user name is empty";
+    RawUserNotFound Unknown "auth: user not found";
+    RawPermissionDenied Unknown "auth: permission denied";
+    RawInvalidAuthToken Unknown "auth: invalid auth token";
     PasswordTooLong Unknown "bcrypt: password length exceeds 72 bytes";
     ProposalDropped Unknown "raft proposal dropped";
     DeadlineExceeded DeadlineExceeded "context deadline exceeded";
@@ -166,7 +169,32 @@ impl fmt::Display for ApiError {
 
 impl std::error::Error for ApiError {}
 
+/// The refusals of a caller, each with the *raw* error of etcd's auth store from which etcd
+/// translates it.
+const RAW_REFUSALS: [(ApiError, ApiError); 4] = [
+    (ApiError::UserEmpty, ApiError::RawUserEmpty),
+    (ApiError::UserNotFound, ApiError::RawUserNotFound),
+    (ApiError::PermissionDenied, ApiError::RawPermissionDenied),
+    (ApiError::InvalidAuthToken, ApiError::RawInvalidAuthToken),
+];
+
 impl ApiError {
+    /// The error with which `Defragment`, `Hash`, `HashKV` and `Snapshot` refuse a caller. etcd 3.5
+    /// does not translate it for these four.
+    #[must_use]
+    pub fn for_database_call(self, compat: CompatVersion) -> ApiError {
+        match RAW_REFUSALS.iter().find(|(translated, _)| *translated == self) {
+            Some(&(_, raw)) if compat == CompatVersion::V3_5 => raw,
+            _ => self,
+        }
+    }
+
+    /// The usual form of an error: the inverse of `for_database_call`.
+    #[must_use]
+    pub fn translated(self) -> ApiError {
+        RAW_REFUSALS.iter().find(|(_, raw)| *raw == self).map_or(self, |(usual, _)| *usual)
+    }
+
     /// Looks up an error by its text.
     pub fn from_text(text: &str) -> Option<ApiError> {
         ApiError::ALL.iter().copied().find(|error| error.text() == text)

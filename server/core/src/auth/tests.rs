@@ -175,6 +175,7 @@ fn a_user_has_the_union_of_its_roles_permissions() {
     assert_eq!(store.may_read(&caller(&store, "ben"), b"a", b""), Err(ApiError::PermissionDenied));
     assert_eq!(store.may_read(&Caller::default(), b"a", b""), Err(ApiError::UserEmpty));
     assert_eq!(store.require_root(&anna), Err(ApiError::PermissionDenied));
+    assert_eq!(store.require_root(&caller(&store, "stranger")), Err(ApiError::UserNotFound));
 
     store.apply(revoke("writer", "m", "z"), CompatVersion::V3_6).unwrap();
     assert_eq!(store.may_write(&anna, b"x", b""), Err(ApiError::AuthRevisionOld));

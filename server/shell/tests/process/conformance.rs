@@ -5,6 +5,7 @@
 //! ```text
 //! /v3/kv/put {"key":"b:a"}        a call through the JSON gateway; `b:` marks bytes
 //! as anna /v3/kv/range {...}      the same, after `anna` has logged in with the password `word`
+//! token a.1 /v3/kv/range {...}    the same, with this token
 //! within 5S /v3/kv/range {...}    the same, with a client timeout
 //! GET /health                     any other request
 //! http peer GET / HTTP/1.0 | A: b a request as written, to the client, peer or metrics port
@@ -236,9 +237,10 @@ impl Requester<'_> {
         }
         let limit = line.strip_prefix("within ").and_then(|rest| rest.split_once(' '));
         let (limit, line) = limit.map_or((None, line), |(limit, rest)| (Some(limit), rest));
-        let (token, line) = match line.strip_prefix("as ").and_then(|rest| rest.split_once(' ')) {
-            Some((user, rest)) => (self.log_in(user), rest),
-            None => (None, line),
+        let (token, line) = match line.splitn(3, ' ').collect::<Vec<_>>()[..] {
+            ["as", user, rest] => (self.log_in(user), rest),
+            ["token", token, rest] => (Some(token.to_owned()), rest),
+            _ => (None, line),
         };
         if self.way == Way::Grpc {
             let (path, messages) = line.split_once(' ').unwrap_or((line, "{}"));
@@ -375,7 +377,7 @@ fn compare(name: &str, way: Way, text: &str) {
         Some(rest) => (minor != "3.5").then_some(rest),
         None => Some(line),
     });
-    let calls = ["/v3/", "as ", "within "];
+    let calls = ["/v3/", "as ", "token ", "within "];
     let is_requested =
         |line: &String| way == Way::Json || calls.iter().any(|start| line.starts_with(start));
     let lines: Vec<String> = lines.flat_map(expand).filter(is_requested).collect();
@@ -421,14 +423,16 @@ macro_rules! files {
 }
 
 files! { Way::Json, "conformance-":
-    cluster contests etcdctl grpc http keys kubernetes leases mirror probes progress ranges
-    snapshots streams transactions users
+    cluster contests etcdctl grpc http keys kubernetes leases mirror probes progress quota ranges
+    refusals snapshots streams transactions users
 }
 
 mod over_grpc {
     use super::{Way, compare};
 
-    files! { Way::Grpc, "conformance-grpc-": cluster contests keys leases snapshots transactions users }
+    files! { Way::Grpc, "conformance-grpc-":
+        cluster contests keys leases quota refusals snapshots transactions users
+    }
 }
 
 /// Replaces each `$name` in a text with a random alternative from `tests/conformance/grammar`.

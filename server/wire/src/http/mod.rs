@@ -587,7 +587,12 @@ impl HttpConnection {
 
     fn fail_with(&mut self, code: u16, status: &Status) {
         self.counts.end(status.code);
-        self.answer(code, &[JSON], &error_json(status, self.settings.grpc.compat));
+        let compat = self.settings.grpc.compat;
+        let mut fields = vec![JSON];
+        if status.code == Code::Unauthenticated && compat > CompatVersion::V3_5 {
+            fields.push(("Www-Authenticate", &status.message));
+        }
+        self.answer(code, &fields, &error_json(status, compat));
     }
 
     fn answer<T>(&mut self, status: u16, fields: &[(&str, &str)], body: &T)

@@ -26,15 +26,14 @@ impl AuthStore {
     ///
     /// # Errors
     ///
-    /// If auth is enabled, and the caller is anonymous or lacks the role.
+    /// If auth is enabled, and the caller is anonymous, is no user or lacks the role.
     pub fn require_root(&self, caller: &Caller) -> Result<(), ApiError> {
-        self.require_user(caller)?;
-        let account = self.users.get(caller.user.as_bytes());
-        if !self.is_enabled || account.is_some_and(Account::is_root) {
-            Ok(())
-        } else {
-            Err(ApiError::PermissionDenied)
+        if !self.is_enabled {
+            return Ok(());
         }
+        self.require_user(caller)?;
+        let account = self.users.get(caller.user.as_bytes()).ok_or(ApiError::UserNotFound)?;
+        if account.is_root() { Ok(()) } else { Err(ApiError::PermissionDenied) }
     }
 
     /// Whether the caller may read all of a range.

@@ -7,6 +7,7 @@
 use super::logins::Logins;
 use crate::api::{ApiError, Request};
 use crate::auth::{Caller, ROOT};
+use crate::config::CompatVersion;
 use crate::lease::LeaseId;
 use crate::member::clients::lock_keys::keys_of;
 use crate::member::clients::streams::Owner;
@@ -14,6 +15,8 @@ use crate::member::cluster::reconfigure::parse_urls;
 use crate::member::io::Credentials;
 use crate::member::part::waiters::ReadWaiter;
 use crate::proto::etcdserverpb as pb;
+use crate::proto::v3electionpb::{ProclaimRequest, ResignRequest};
+use crate::proto::v3lockpb::UnlockRequest;
 use crate::state::State;
 use pb::alarm_request::AlarmAction;
 
@@ -52,7 +55,12 @@ impl Callers<'_> {
     }
 
     /// Checks a request's permissions on arrival.
-    pub fn authorize(&self, request: &Request, credentials: &Credentials) -> Result<(), ApiError> {
+    pub fn authorize(
+        &self,
+        request: &Request,
+        credentials: &Credentials,
+        compat: CompatVersion,
+    ) -> Result<(), ApiError> {
         let auth = &self.state.auth;
         if !auth.is_enabled() {
             return Ok(());
@@ -67,6 +75,14 @@ impl Callers<'_> {
             | Request::Authenticate(_) => Ok(()),
             Request::Alarm(alarm) if alarm.action == AlarmAction::Get as i32 => {
                 auth.require_user(&self.caller_of(credentials)?)
+            }
+            // etcd finds these malformed before it looks at the caller, and so does their service.
+            Request::Unlock(UnlockRequest { key }) if key.is_empty() => Ok(()),
+            Request::Proclaim(ProclaimRequest { leader, .. })
+            | Request::Resign(ResignRequest { leader })
+                if leader.as_ref().is_none_or(|it| it.key.is_empty() && it.lease != 0) =>
+            {
+                Ok(())
             }
             Request::LeaseGrant(_)
             | Request::LeaseRevoke(_)
@@ -85,17 +101,27 @@ impl Callers<'_> {
                 parse_urls(&add.peer_ur_ls)?;
                 auth.require_root(&self.caller_of(credentials)?)
             }
+            Request::Defragment(_) | Request::Hash(_) | Request::HashKv(_) => {
+                self.may_access_database(credentials, compat)
+            }
             Request::Compact(_)
             | Request::MemberRemove(_)
             | Request::MemberUpdate(_)
             | Request::MemberPromote(_)
             | Request::Alarm(_)
-            | Request::Defragment(_)
-            | Request::Hash(_)
-            | Request::HashKv(_)
             | Request::MoveLeader(_)
             | Request::Downgrade(_) => auth.require_root(&self.caller_of(credentials)?),
         }
+    }
+
+    /// Checks that the caller may defragment, hash or save the database.
+    pub fn may_access_database(
+        &self,
+        credentials: &Credentials,
+        compat: CompatVersion,
+    ) -> Result<(), ApiError> {
+        let allowed = self.caller_of(credentials).and_then(|it| self.state.auth.require_root(&it));
+        allowed.map_err(|error| error.for_database_call(compat))
     }
 
     /// Listing leases requires read permission on all their keys.
@@ -170,7 +196,10 @@ impl Callers<'_> {
     ) -> Result<(), ApiError> {
         // An empty key means the smallest key.
         let key = if request.key.is_empty() { b"\0" } else { &request.key[..] };
+        // etcd refuses a negative revision before it looks at the caller.
+        let is_negative = request.start_revision < 0;
         self.may_read_keys(credentials, key, &request.range_end)
+            .map_err(|error| if is_negative { ApiError::Compacted } else { error })
     }
 
     /// Checks that the caller may renew a lease.
@@ -188,9 +217,11 @@ impl Callers<'_> {
     }
 }
 
-/// Formats a watch's authorization error as Go prints a gRPC status (contract-api.md, section 3.9).
+/// The reason that a watcher is given for an error of `may_watch`. An authorization error is
+/// formatted as Go prints a gRPC status (contract-api.md, section 3.9).
 pub fn watch_refusal(error: ApiError) -> String {
     let (code, error) = match error {
+        ApiError::Compacted => return error.to_string(),
         ApiError::UserEmpty | ApiError::AuthRevisionOld => ("InvalidArgument", error),
         ApiError::InvalidAuthToken => ("Unauthenticated", error),
         _ => ("PermissionDenied", ApiError::PermissionDenied),

@@ -8,7 +8,7 @@
 use crate::api::{Request, check};
 use crate::config::Config;
 use crate::config::quote::size;
-use crate::id::{MemberId, RequestId};
+use crate::id::MemberId;
 use crate::member::part::Action;
 use crate::member::part::waiters::ProposalWaiter;
 use crate::member::persistence::DatabaseQueue;
@@ -62,7 +62,9 @@ pub fn request_cost(request: &Request, state: &State, defect: Planted) -> u64 {
         // end of a contender's key, and the whole key of a proclamation.
         Request::Lock(lock) => check::version_cost(&lock.name, b""),
         Request::Campaign(campaign) => check::version_cost(&campaign.name, &campaign.value),
-        Request::Proclaim(proclaim) => check::version_cost(b"", &proclaim.value),
+        Request::Proclaim(proclaim) if proclaim.leader.is_some() => {
+            check::version_cost(b"", &proclaim.value)
+        }
         // The quota refuses no other request. In particular, a client can still delete, compact,
         // defragment and disarm the alarm, which is how it recovers space.
         _ => 0,
@@ -84,9 +86,9 @@ pub fn exceeded_line(config: &Config) -> LogLine {
         .with("error", "etcdserver: no space")
 }
 
-/// Raises a member's NOSPACE alarm. The client is refused once that has succeeded or failed.
-pub fn raise_alarm(member: MemberId, client: Option<RequestId>) -> Action {
-    let waiter = client.map_or(ProposalWaiter::Unawaited, ProposalWaiter::NoSpace);
+/// Raises a member's NOSPACE alarm. The waiter's client is refused once that has succeeded or
+/// failed.
+pub fn raise_alarm(member: MemberId, waiter: ProposalWaiter) -> Action {
     Action::alarm(member, pb::AlarmType::Nospace, waiter)
 }
 

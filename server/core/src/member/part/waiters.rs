@@ -212,6 +212,8 @@ pub enum ContenderStep {
     GrantToProclaim(Box<(Command, Credentials)>),
     Proclaim,
     Resign,
+    /// Raises the alarm for a request that exceeds the quota, which is then refused.
+    NoSpace,
 }
 
 /// A search for a key of a lock or an election, with the request or stream that needs it.

@@ -472,15 +472,15 @@ impl Server {
     /// Raises the alarm after an entry was applied. The entry's client waits for the alarm.
     fn quota_exceeded(&mut self, waiter: Option<ProposalWaiter>, now: Now, out: &mut Outputs) {
         out.log(quota::exceeded_line(&self.config));
-        let client = match waiter {
-            Some(ProposalWaiter::Client(id)) => Some(id),
+        let waiter = match waiter {
+            Some(ProposalWaiter::Client(id)) => ProposalWaiter::NoSpace(id),
             Some(other) => {
                 self.fail_proposal(other, ApiError::NoSpace, now, out);
-                None
+                ProposalWaiter::Unawaited
             }
-            None => None,
+            None => ProposalWaiter::Unawaited,
         };
-        self.perform(quota::raise_alarm(self.id(), client), now, out);
+        self.perform(quota::raise_alarm(self.id(), waiter), now, out);
     }
 }
 

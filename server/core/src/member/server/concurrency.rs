@@ -157,6 +157,9 @@ impl Server {
         now: Now,
         out: &mut Outputs,
     ) {
+        if matches!(step, ContenderStep::NoSpace) {
+            return self.fail_relayed(client, ApiError::NoSpace, out);
+        }
         let response = match completed(answer, self.header(0)) {
             Ok(response) => response,
             Err(error) => return self.fail_relayed(client, error, out),

@@ -80,6 +80,12 @@ impl Server {
         }
     }
 
+    /// Ends the stream of a client that may not read the election's leader. As in etcd, the stream
+    /// ends without an error.
+    pub(super) fn observe_refuse(&mut self, id: StreamId, out: &mut Outputs) {
+        self.stream_end(id, Ok(()), out);
+    }
+
     /// Grows the flow-control window. An observer that was blocked gets the current leader.
     pub(super) fn observe_window(&mut self, id: StreamId, bytes: u64, now: Now, out: &mut Outputs) {
         if let Some(observer) = self.concurrency.observers.get_mut(&id) {
@@ -170,8 +176,8 @@ impl Server {
         // The token must be valid for each new leader.
         if !is_same_leader && let Some(credentials) = self.streams.credentials(id) {
             self.logins.touch(credentials, &self.state.auth, now, out);
-            if let Err(error) = self.callers().may_observe(credentials, name) {
-                return self.observe_fail(id, error, out);
+            if self.callers().may_observe(credentials, name).is_err() {
+                return self.observe_refuse(id, out);
             }
         }
         let header = Some(self.header(revision));

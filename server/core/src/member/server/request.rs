@@ -1,4 +1,4 @@
-//! Unary requests of clients. Each is admitted, authorized and checked against the quota. It then
+//! Unary requests of clients. Each is admitted, checked against the quota and authorized. It then
 //! becomes a proposal, a read, or an input of a part.
 //!
 //! `route`, `route_concurrency` and `route_cluster` are one `match`, divided by service: each
@@ -17,7 +17,9 @@ use crate::member::io::{CallOptions, Credentials, Note, Output, Outputs};
 use crate::member::leases::tasks::{LeaseRequest, Requester};
 use crate::member::maintenance::transfer;
 use crate::member::part::Action;
-use crate::member::part::waiters::{Login, Promoter, ProposalWaiter, ReadWaiter, WorkWaiter};
+use crate::member::part::waiters::{
+    ContenderStep, Login, Promoter, ProposalWaiter, ReadWaiter, WorkWaiter,
+};
 use crate::member::work::Job;
 use crate::planted::Defect;
 use crate::proto::etcdserverpb as pb;
@@ -54,18 +56,27 @@ impl Server {
         };
         out.spend(units);
         out.exempt(units);
-        let admitted = self.admit(&request, options);
-        if let Err(error) =
-            admitted.and_then(|()| self.callers().authorize(&request, &options.credentials))
-        {
+        if let Err(error) = self.admit(&request, options) {
             return self.reply(id, Err(error), out);
         }
+        // In etcd, a lock or an election is refused by the requests that it makes internally.
+        let is_relayed = request.is_lock_or_election();
         let cost = quota::request_cost(&request, &self.state, self.config.planted);
         if !quota::has_space(cost, &self.config, &self.persistence) {
             // The client gets `NoSpace` once the alarm's proposal is applied or has failed.
-            self.perform(quota::raise_alarm(self.id(), Some(id)), now, out);
-        } else if let Err(error) = self.route(id, request, &options.credentials, now, out) {
-            self.reply(id, Err(error), out);
+            let waiter = if is_relayed {
+                ProposalWaiter::ContenderStep(id, ContenderStep::NoSpace)
+            } else {
+                ProposalWaiter::NoSpace(id)
+            };
+            return self.perform(quota::raise_alarm(self.id(), waiter), now, out);
+        }
+        let credentials = &options.credentials;
+        let allowed = self.callers().authorize(&request, credentials, self.config.compat);
+        match allowed.and_then(|()| self.route(id, request, credentials, now, out)) {
+            Ok(()) => {}
+            Err(error) if is_relayed => self.fail_relayed(id, error, out),
+            Err(error) => self.reply(id, Err(error), out),
         }
     }
 

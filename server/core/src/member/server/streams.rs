@@ -121,7 +121,7 @@ impl Server {
         }
         self.logins.touch(&options.credentials, &self.state.auth, now, out);
         if kind == StreamKind::Snapshot {
-            self.state.auth.require_root(&self.callers().caller_of(&options.credentials)?)?;
+            self.callers().may_access_database(&options.credentials, self.config.compat)?;
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl Server {
             (StreamKind::Observe, StreamMessage::Observe(request)) => {
                 match callers.may_observe(&stream.credentials, &request.name) {
                     Ok(()) => self.observe(id, request.name, now, out),
-                    Err(error) => self.observe_fail(id, error, out),
+                    Err(_) => self.observe_refuse(id, out),
                 }
             }
             (StreamKind::Range, StreamMessage::Range(request)) => {

@@ -358,7 +358,7 @@ fn an_observer_with_an_expired_token_is_not_sent_the_next_leader() {
     let root = login(&mut cluster, 0, "root").expect("its password");
     cluster.ask_as(0, delete("a/1"), &root).expect("root may");
     assert_eq!(cluster.items[&id].len(), 1);
-    assert_eq!(cluster.ends.get(&id), Some(&Err(ApiError::InvalidAuthToken)));
+    assert_eq!(cluster.ends.get(&id), Some(&Ok(())));
 }
 
 #[test]

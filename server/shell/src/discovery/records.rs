@@ -18,12 +18,12 @@ unsafe extern "C" {
     fn __h_errno_location() -> *mut c_int;
 }
 
-/// The hosts and ports in a name's SRV records, in order of priority. Weights are ignored. May
-/// block for a long time.
+/// The hosts and ports in a name's SRV records, in order of priority; none if the name does not
+/// exist. Weights are ignored. May block for a long time.
 ///
 /// # Errors
 ///
-/// If the name has no such record, or the name server fails or sends a malformed answer.
+/// If the name server fails or sends a malformed answer, so that the records are unknown.
 pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     let name = CString::new(name)?;
     // No DNS message is longer, because TCP frames it with a 16-bit length.
@@ -35,10 +35,10 @@ pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     };
     let Ok(len) = usize::try_from(len) else {
         // SAFETY: the C library has this variable for each thread.
-        return Err(io::Error::other(match unsafe { *__h_errno_location() } {
-            HOST_NOT_FOUND | NO_DATA => "no such host",
-            _ => "the name server has failed or does not answer",
-        }));
+        return match unsafe { *__h_errno_location() } {
+            HOST_NOT_FOUND | NO_DATA => Ok(Vec::new()),
+            _ => Err(io::Error::other("the name server has failed or does not answer")),
+        };
     };
     answer.truncate(len);
     let mut records = Vec::new();
@@ -47,6 +47,8 @@ pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
             records.push((record.priority, record.target.to_string(), record.port));
         }
     }
+    // The target `.` says that the domain does not offer the service.
+    records.retain(|(_, host, _)| !host.is_empty());
     records.sort_unstable();
     Ok(records.into_iter().map(|(_, host, port)| (host, port)).collect())
 }

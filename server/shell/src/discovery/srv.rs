@@ -1,11 +1,15 @@
 //! Discovers cluster members from a domain's SRV records: `--discovery-srv` (contract-cluster.md,
 //! section 2.6).
+//!
+//! Members that see different parts of the records would found separate clusters. So a new cluster
+//! needs all of them, whereas etcd skips those that it cannot resolve. A member that joins may skip
+//! them too, because its list is then compared with the cluster's.
 
 use std::io;
 use std::net::SocketAddr;
 
-use detcd::config::Config;
 use detcd::config::url::Url;
+use detcd::config::{ClusterState, Config};
 use detcd::report::LogLine;
 
 use super::{DiscoveryError, records};
@@ -23,7 +27,8 @@ pub fn is_needed(config: &Config, has_log: bool) -> bool {
 ///
 /// # Errors
 ///
-/// If the peer URLs do not resolve, no record is found, or none names this member.
+/// If the peer URLs do not resolve, no record is found, or none names this member. For a new
+/// cluster, also if the lookup of a service fails or one of the records cannot be used.
 pub fn members(config: &Config, log: &dyn Fn(LogLine)) -> Result<String, DiscoveryError> {
     members_by(config, records::look_up, log).map_err(DiscoveryError)
 }
@@ -38,27 +43,40 @@ fn members_by(
     let suffix = config.flags.text("discovery-srv-name");
     let mut members = Vec::new();
     let mut errors = Vec::new();
+    let mut is_complete = true;
     for (scheme, service) in SERVICES {
         let service = match suffix {
             "" => service.to_owned(),
             suffix => format!("{service}-{suffix}"),
         };
         let name = format!("_{service}._tcp.{}", config.discovery_srv);
-        let hosts = look_up(&name).map_err(|error| format!("lookup {name}: {error}"));
-        let found = hosts.and_then(|hosts| name_hosts(config, &own, scheme, &service, hosts));
-        match found {
-            Ok(found) => members.extend(found),
-            Err(error) => {
-                errors.push(format!("error querying DNS SRV records for _{service} {error}"));
+        let mut failures = Vec::new();
+        let mut absence = None;
+        match look_up(&name) {
+            // Most domains offer only one of the two services.
+            Ok(hosts) if hosts.is_empty() => absence = Some(format!("lookup {name}: no such host")),
+            Ok(hosts) => {
+                members.extend(name_hosts(config, &own, scheme, &service, hosts, &mut failures));
             }
+            Err(error) => failures.push(format!("lookup {name}: {error}")),
+        }
+        is_complete &= failures.is_empty();
+        for error in failures.into_iter().chain(absence) {
+            errors.push(format!("error querying DNS SRV records for _{service} {error}"));
         }
     }
+    let error = errors.join("\n");
     if !errors.is_empty() {
-        let line = LogLine::warn("failed to resolve during SRV discovery");
-        log(line.with("error", errors.join("\n")));
+        log(LogLine::warn("failed to resolve during SRV discovery").with("error", &error));
     }
     if members.is_empty() {
-        return Err(errors.join("\n"));
+        return Err(error);
+    }
+    if !is_complete && config.initial_cluster_state == ClusterState::New {
+        return Err(format!(
+            "{error}\nthe members could form separate clusters; make every SRV record resolve, or \
+             remove it, and start again"
+        ));
     }
     for member in &members {
         log(LogLine::info("got bootstrap from DNS for etcd-server").with("node", member));
@@ -84,29 +102,30 @@ fn own_addresses(config: &Config) -> Result<Vec<(String, SocketAddr)>, String> {
 }
 
 /// Names the hosts of a service: this member keeps its name, and the others are numbered from 0.
-/// As in etcd, each service counts for itself, so a name may occur once for each scheme.
+/// As in etcd, each service counts for itself, so a name may occur once for each scheme. A record
+/// that cannot be used is left out, and the reason is added to `failures`.
 fn name_hosts(
     config: &Config,
     own: &[(String, SocketAddr)],
     scheme: &str,
     service: &str,
     hosts: Vec<(String, u16)>,
-) -> Result<Vec<String>, String> {
+    failures: &mut Vec<String>,
+) -> Vec<String> {
     let mut members = Vec::new();
     let mut others = 0;
-    let mut last_error = None;
     for (host, port) in hosts {
-        // As in etcd, a host that does not resolve is skipped, and is an error only if none does.
         let resolved = resolve(&host, &port.to_string())
-            .inspect_err(|error| last_error = Some(format!("lookup {host}: {error}")));
+            .inspect_err(|error| failures.push(format!("lookup {host}: {error}")));
         let Ok(address) = resolved else { continue };
         let url = format!("{scheme}://{host}:{port}");
         let name = match own.iter().find(|(_, own)| *own == address) {
             Some((expected, _)) if expected != scheme => {
-                return Err(format!(
+                failures.push(format!(
                     "bootstrap at {url} from DNS for {service} has scheme mismatch with expected \
                      peer {expected}://{address}"
                 ));
+                continue;
             }
             Some(_) => config.name.clone(),
             None => {
@@ -117,10 +136,7 @@ fn name_hosts(
         };
         members.push(format!("{name}={url}"));
     }
-    match last_error {
-        Some(error) if members.is_empty() => Err(error),
-        _ => Ok(members),
-    }
+    members
 }
 
 #[cfg(test)]
@@ -142,7 +158,7 @@ mod tests {
         let ports: &[u16] = match name {
             "_etcd-server._tcp.example.com" => &[2380, 2480, 2580],
             "_etcd-server-ssl-blue._tcp.example.com" => &[2680],
-            _ => return Err(io::Error::other("no such host")),
+            _ => &[],
         };
         Ok(ports.iter().map(|port| ("localhost".to_owned(), *port)).collect())
     }
@@ -169,6 +185,31 @@ mod tests {
         // A name with a NUL byte fails without a query to a name server.
         let error = members_by(&config, |_| Ok(vec![("a\0".to_owned(), 2380)]), &|_| {});
         assert!(error.unwrap_err().contains("_etcd-server lookup a\0: "));
+    }
+
+    #[test]
+    fn a_part_of_the_records_is_enough_to_join_a_cluster_but_not_to_found_one() {
+        let own = || ("localhost".to_owned(), 2380);
+        let unresolved = || ("a\0".to_owned(), 2480);
+        let other = || ("localhost".to_owned(), 2580);
+        let failure = || Err(io::Error::other("timeout"));
+        type Records<'a> = &'a dyn Fn() -> io::Result<Vec<(String, u16)>>;
+        let cases: [(Records<'_>, Records<'_>, &str); 4] = [
+            (&|| Ok(vec![]), &|| Ok(vec![own(), unresolved()]), "_etcd-server lookup a\0"),
+            (&|| Ok(vec![unresolved()]), &|| Ok(vec![own()]), "_etcd-server-ssl lookup a\0"),
+            (&failure, &|| Ok(vec![own()]), "_etcd-server-ssl._tcp.example.com: timeout"),
+            (&|| Ok(vec![own(), other()]), &|| Ok(vec![own()]), "scheme mismatch"),
+        ];
+        for (secure, plain, cause) in cases {
+            let find = |state| {
+                let config = config("http://127.0.0.1:2380", &[("initial-cluster-state", state)]);
+                let look_up = |name: &str| if name.contains("-ssl") { secure() } else { plain() };
+                members_by(&config, look_up, &|_| {})
+            };
+            let error = find("new").unwrap_err();
+            assert!(error.contains(cause) && error.contains("separate clusters"), "{error}");
+            assert!(find("existing").unwrap().ends_with("own=http://localhost:2380"));
+        }
     }
 
     #[test]

@@ -1,12 +1,13 @@
 """The cases. Each takes a server's path, and returns its answers to some questions."""
 import os
+import shutil
 import signal
 import socket
 import struct
 import subprocess
 import time
 
-from host import A, KB, MB, PTR, SRV, Disk, Member, dns_name, peer_certificate
+from host import A, FAILURE, KB, MB, PTR, SRV, Disk, Member, dns_name, peer_certificate
 from host import start_name_server, within
 
 CASES = {}
@@ -137,9 +138,74 @@ def wrong_address(server):
         return {"peers are refused": not serves and "does not match any of DNSNames" in log.read()}
 
 
+def srv_record(host, number):
+    """The data of an SRV record for the peer port of member nN."""
+    return struct.pack(">3H", 0, 0, 2380 + number) + dns_name(host)
+
+
+@case
+def partial_srv_records(server):
+    plain, secure = (("_etcd-server" + name + "._tcp.db.test", SRV) for name in ("", "-ssl"))
+    own, second, stale = (srv_record(f"n{number}.test", number) for number in (1, 2, 3))
+    records = {("n1.test", A): HERE, ("n2.test", A): HERE}
+    start_name_server(records)
+
+    def start(number, *flags):
+        flags = ["--discovery-srv=db.test", *flags]
+        return Member(server, number, *flags, peer=f"http://n{number}.test")
+
+    def is_refused(more):
+        records.update(more)
+        member = start(1, "--data-dir=attempt")
+        has_ended = within(15, lambda: member.process.poll() is not None)
+        member.stop()
+        shutil.rmtree("attempt", ignore_errors=True)
+        return has_ended and member.process.returncode == 1
+
+    answers = {
+        "no cluster without one host": is_refused({plain: [own, stale]}),
+        "no cluster without one service": is_refused({plain: own, secure: FAILURE}),
+    }
+    # The target "." says that the service is not offered.
+    records[secure] = bytes(7)
+    first = start(1)
+    answers["a cluster with all records"] = first.serves()
+    first.stop()
+    records[plain] = [own, second, stale]
+    first = start(1)
+    answers["a member restarts"] = first.serves()
+    assert within(30, lambda: first.call("cluster/member/add", peerURLs=["http://n2.test:2382"]))
+    answers["a member joins"] = start(2, "--initial-cluster-state=existing").serves()
+    return answers
+
+
+@case
+def srv_records_without_a_ca(server):
+    records = [srv_record("peer.test", number) for number in (1, 2)]
+    start_name_server({("_etcd-server-ssl._tcp.db.test", SRV): records, ("peer.test", A): HERE})
+    # This makes the case's CA one of the system's.
+    os.environ["SSL_CERT_FILE"] = "ca.crt"
+
+    def connect(names, seconds):
+        members = []
+        for number in (1, 2):
+            own = peer_certificate(number, names)[-2:]
+            flags = ["--discovery-srv=db.test", f"--data-dir={seconds}-{number}", *own]
+            members.append(Member(server, number, *flags, peer="https://peer.test"))
+        serves = members[0].serves(seconds)
+        for member in members:
+            member.stop()
+        return serves
+
+    return {
+        "a host's name is not enough": not connect("DNS:peer.test", 15),
+        "the domain's name is": connect("DNS:db.test", 60),
+    }
+
+
 @case
 def search_list(server):
-    record = struct.pack(">3H", 0, 0, 2381) + dns_name("peer.test")
+    record = srv_record("peer.test", 1)
     records = {("_etcd-server._tcp.db.svc.test", SRV): record, ("peer.test", A): HERE}
     start_name_server(records, settings="search other.test svc.test\noptions ndots:5")
     member = Member(server, 1, "--discovery-srv=db", peer="http://peer.test")

@@ -109,6 +109,7 @@ class Disk:
 
 
 A, PTR, SRV = 1, 12, 33
+FAILURE = "the name server answers SERVFAIL"
 
 
 def dns_name(text):
@@ -116,8 +117,9 @@ def dns_name(text):
 
 
 def start_name_server(records, delays=(), settings=""):
-    """Becomes the host's only name server. `records` has the data for each name and type. The
-    answers for a type take as long as `delays` says; None drops its queries."""
+    """Becomes the host's only name server. `records` has the data for each name and type: one
+    record, a list of them, or FAILURE. It may be changed later. The answers for a type take as long
+    as `delays` says; None drops its queries."""
     resolver = f"nameserver 127.0.0.53\n{settings}\n"
     files = {"resolv.conf": resolver, "hosts": "", "nsswitch.conf": "hosts: files dns\n"}
     for name, content in files.items():
@@ -126,7 +128,6 @@ def start_name_server(records, delays=(), settings=""):
         shell(f"mount --bind {name} /etc/{name}")
     listener = socket.socket(type=socket.SOCK_DGRAM)
     listener.bind(("127.0.0.53", 53))
-    known = {(dns_name(name), kind): data for (name, kind), data in records.items()}
 
     def serve():
         while True:
@@ -134,10 +135,14 @@ def start_name_server(records, delays=(), settings=""):
             name = query[12 : query.index(0, 12) + 1]
             question = query[12 : 12 + len(name) + 4]
             kind = int.from_bytes(question[-4:-2], "big")
-            data = known.get((name, kind))
+            known = {(dns_name(name), kind): data for (name, kind), data in [*records.items()]}
+            found = known.get((name, kind), [])
             flags = 0x8580 if any(other == name for other, _ in known) else 0x8583
-            answer = query[:2] + struct.pack(">5H", flags, 1, bool(data), 0, 0) + question
-            if data:
+            if found is FAILURE:
+                flags, found = 0x8582, []
+            found = found if isinstance(found, list) else [found]
+            answer = query[:2] + struct.pack(">5H", flags, 1, len(found), 0, 0) + question
+            for data in found:
                 answer += struct.pack(">3HIH", 0xC00C, kind, 1, 0, len(data)) + data
             delay = delays[kind] if kind in delays else 0
             if delay is not None:

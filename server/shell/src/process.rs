@@ -390,7 +390,14 @@ impl Process {
         let now = self.clock.now();
 
         match message {
-            Message::Founders(founders) => self.node.core.discovered(founders),
+            Message::Founders(founders) => {
+                if !self.config.discovery_srv.is_empty() {
+                    self.event_sources
+                        .tls_mut(Side::Peer)
+                        .expect_domain(&self.config.discovery_srv);
+                }
+                self.node.core.discovered(founders);
+            }
             Message::Opened(opened, lines) => {
                 self.log.write_all(&lines);
                 self.start_member(*opened);

@@ -133,4 +133,9 @@ impl EventSources {
     pub fn tls(&self, side: Side) -> &Tls {
         &self.tls[side as usize]
     }
+
+    /// Like `tls`, to change it.
+    pub fn tls_mut(&mut self, side: Side) -> &mut Tls {
+        &mut self.tls[side as usize]
+    }
 }

@@ -58,7 +58,7 @@ impl Side {
             || !self.ca_path(config).is_empty()
     }
 
-    /// The path of the trusted certificates; empty for the system's.
+    /// The path of the trusted certificates; empty if there is none.
     pub fn ca_path(self, config: &Config) -> &str {
         config.flags.text(&format!("{}trusted-ca-file", self.prefix()))
     }

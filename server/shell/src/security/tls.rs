@@ -16,7 +16,8 @@ use crate::files;
 use crate::security::self_signed;
 use crate::security::side::{KeyPaths, Side};
 
-/// The system's root certificates. There are many, so they are loaded only if they are needed.
+/// The system's root certificates, for servers only. There are many, so they are loaded only if
+/// they are needed.
 static SYSTEM_ROOTS: LazyLock<Arc<Roots>> =
     LazyLock::new(|| Arc::new(Roots::of_system(&rustls_native_certs::load_native_certs().certs)));
 
@@ -67,12 +68,15 @@ impl IdentityFiles {
 
 /// The TLS configuration of the client side or the peer side.
 pub struct Tls {
+    side: Side,
     /// The certificate and key for inbound connections.
     served: IdentityFiles,
     /// The certificate and key for outbound connections.
     outbound: IdentityFiles,
-    /// The path of the trusted certificates; empty for the system's.
+    /// The path of the trusted certificates; empty if servers are verified with the system's.
     ca_path: String,
+    /// The name that servers' certificates must have instead of the one that is dialed.
+    server_name: Option<String>,
     roots: OnceCell<Arc<Roots>>,
     /// Servers are not verified, typically because members generate their own certificates.
     skips_verification: bool,
@@ -98,9 +102,11 @@ impl Tls {
         // The flags that restrict remote certificates begin with the side's name.
         let restrictions_prefix = format!("{}-", side.name());
         Tls {
+            side,
             served: IdentityFiles::new(served),
             outbound: IdentityFiles::new(outbound),
             ca_path: side.ca_path(config).to_owned(),
+            server_name: None,
             roots: OnceCell::new(),
             skips_verification,
             requires_client_cert: side.requires_client_cert(config),
@@ -127,6 +133,15 @@ impl Tls {
         }
     }
 
+    /// Notes that the peers were found in this domain's SRV records. Anyone can get a certificate
+    /// for a host of their own from the system's CAs, and forge a record that names this host. So
+    /// without a CA file, the peers' certificates must be for the domain itself, as in etcd.
+    pub fn expect_domain(&mut self, domain: &str) {
+        if self.ca_path.is_empty() {
+            self.server_name = Some(domain.to_owned());
+        }
+    }
+
     /// Loads the files for outbound connections, so that a wrong path fails at startup.
     ///
     /// # Errors
@@ -144,8 +159,8 @@ impl Tls {
     ///
     /// # Errors
     ///
-    /// If no certificate or key is configured, a file is unreadable or invalid, or both kinds of
-    /// allowed names are given.
+    /// If no certificate or key is configured, a file is unreadable or invalid, both kinds of
+    /// allowed names are given, or callers need certificates and no CA is configured.
     pub fn check_listener(&self, address: &str) -> io::Result<()> {
         if self.served.paths.certificate.is_empty() || self.served.paths.key.is_empty() {
             return Err(io::Error::other(format!(
@@ -154,6 +169,9 @@ impl Tls {
         }
         self.names.validate().map_err(io::Error::other)?;
         self.served.load()?;
+        if self.requires_client_cert {
+            self.callers_roots()?;
+        }
         self.check_outbound()
     }
 
@@ -179,8 +197,11 @@ impl Tls {
     ///
     /// If the certificate, its key, the CAs or the revocation list cannot be loaded.
     pub fn accept(&self, port: Port) -> io::Result<Session> {
-        let trust =
-            if self.requires_client_cert { Some(self.trust(self.revoked()?)?) } else { None };
+        let trust = if self.requires_client_cert {
+            Some(self.trust(self.callers_roots()?, self.revoked()?))
+        } else {
+            None
+        };
         Session::accept(port, self.served.load()?, trust, &self.policy, clock::wall())
     }
 
@@ -190,13 +211,32 @@ impl Tls {
     ///
     /// If the certificate, its key or the CAs cannot be loaded, or `host` is no valid server name.
     pub fn connect(&self, host: &str) -> io::Result<Session> {
-        let trust =
-            if self.skips_verification { None } else { Some(self.trust(Revoked::default())?) };
+        let trust = if self.skips_verification {
+            None
+        } else {
+            Some(self.trust(self.roots()?, Revoked::default()))
+        };
+        let host = self.server_name.as_deref().unwrap_or(host);
         Session::connect(host, self.outbound.load_if_named()?, trust, &self.policy, clock::wall())
     }
 
-    fn trust(&self, revoked: Revoked) -> io::Result<Trust> {
-        Ok(Trust { roots: self.roots()?, names: self.names.clone(), revoked })
+    fn trust(&self, roots: Arc<Roots>, revoked: Revoked) -> Trust {
+        Trust { roots, names: self.names.clone(), revoked }
+    }
+
+    /// The CAs of callers' certificates. They are never the system's, which issue to anyone.
+    fn callers_roots(&self) -> io::Result<Arc<Roots>> {
+        if self.ca_path.is_empty() {
+            return Err(io::Error::other(format!(
+                "--{}cert-auth needs --{}trusted-ca-file (in a configuration file: trusted-ca-file \
+                 under {}-transport-security); name the CA that issues the callers' certificates, \
+                 because the system's root certificates would admit strangers",
+                self.side.client_prefix(),
+                self.side.prefix(),
+                self.side.name()
+            )));
+        }
+        self.roots()
     }
 
     fn roots(&self) -> io::Result<Arc<Roots>> {

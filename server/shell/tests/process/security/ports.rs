@@ -1,10 +1,13 @@
 //! Port roles and access control (contract-api.md, sections 8.1 and 8.4).
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
 use scripts::peers;
 
-use crate::support::member::{Cluster, Scratch, detcd, exchange, free_port};
+use crate::support::member::{
+    Certificates, Cluster, Member, Scratch, command, detcd, exchange, free_port,
+};
 
 /// Port, request, host and a real etcd's response: the status and the allowed CORS origin.
 const ANSWERS: &[(&str, &str, &str, &str)] = &[
@@ -63,6 +66,59 @@ fn each_port_serves_only_its_role() {
     assert_eq!(answers(&detcd()), expected);
     if let Some(etcd) = peers::compared() {
         assert_eq!(answers(&etcd), expected, "of a real etcd");
+    }
+}
+
+#[test]
+fn a_request_without_a_host_does_not_pass_the_whitelist() {
+    let scratch = Scratch::new("no-host");
+    let mut cluster = Cluster::new(&scratch, &["n1"]);
+    cluster.flags = vec!["--host-whitelist=a".to_owned()];
+    let mut member = cluster.start(0, &detcd());
+    member.wait_until_ready();
+    for rest in ["HTTP/1.0", "HTTP/1.1", "HTTP/1.1\r\nHost:"] {
+        let answer = member.exchange(&format!("GET /version {rest}\r\nConnection: close\r\n\r\n"));
+        assert!(answer.expect("it answers").contains(" 421 Misdirected Request"), "{rest}");
+    }
+}
+
+#[test]
+fn no_port_verifies_its_callers_with_the_roots_of_the_system() {
+    let scratch = Scratch::new("system-roots");
+    let Certificates { authority, certificate, key } = Certificates::new(&scratch);
+    let secure = format!("https://127.0.0.1:{}", free_port());
+    for (prefix, flag, url) in [
+        ("", "listen-client-urls", &*secure),
+        ("", "listen-client-urls", "unixs://socket:1"),
+        ("", "listen-client-http-urls", &secure),
+        ("", "listen-metrics-urls", &secure),
+        ("peer-", "listen-peer-urls", &secure),
+    ] {
+        let [client, peer] = [(); 2].map(|()| format!("http://127.0.0.1:{}", free_port()));
+        let mut urls = BTreeMap::from([
+            ("listen-client-urls", &*client),
+            ("advertise-client-urls", &client),
+            ("listen-peer-urls", &peer),
+        ]);
+        urls.insert(flag, url);
+        let security =
+            [("cert-file", &*certificate), ("key-file", &key), ("client-cert-auth", "true")];
+        let mut flags: Vec<_> = urls.iter().map(|(name, url)| format!("--{name}={url}")).collect();
+        flags.extend(security.map(|(name, value)| format!("--{prefix}{name}={value}")));
+        let mut file: Vec<_> = urls.iter().map(|(name, url)| format!("{name}: {url}")).collect();
+        file.push(format!(
+            "{}transport-security:",
+            if prefix.is_empty() { "client-" } else { prefix }
+        ));
+        file.extend(security.map(|(name, value)| format!("  {name}: {value}")));
+        let file = scratch.write("etcd.yml", file.join("\n"));
+        for arguments in [flags, vec![format!("--config-file={file}")]] {
+            let mut server = command(&detcd());
+            server.args(arguments).env("SSL_CERT_FILE", &authority).current_dir(scratch.path(""));
+            let log = Member::proxy(server, 0, scratch.path("log")).wait_for_its_end();
+            let refusal = format!("--{prefix}client-cert-auth needs --{prefix}trusted-ca-file");
+            assert!(log.contains(&refusal), "{flag}: {log}");
+        }
     }
 }
 

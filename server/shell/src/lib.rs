@@ -13,6 +13,7 @@ mod arguments;
 mod clock;
 mod discovery;
 mod files;
+mod memory_lock;
 mod net;
 mod notify;
 mod process;
@@ -115,7 +116,8 @@ pub fn serve(arguments: &[String], environment: &[(String, String)]) -> ExitCode
 /// Checks the rest of a parsed configuration, and runs the member until it stops.
 fn run(mut config: Config, mut log: Log) -> ExitCode {
     log.write_all(&warnings(&config));
-    if let Err(refusal) = arguments::refuse_unsupported(&config) {
+    let supported = arguments::refuse_unsupported(&config);
+    if let Err(refusal) = supported.and_then(|()| memory_lock::lock_if_asked(&config)) {
         log.write(&refusal);
         return ExitCode::FAILURE;
     }

@@ -103,7 +103,8 @@ fn set_limits(config: &mut Config, settings: &Settings) {
     if let Ok(limit @ 1..) = usize::try_from(settings.int("backend-batch-limit")) {
         config.backend_batch_limit = limit;
     }
-    // The flag asks that reads never wait for the disk, so detcd keeps all values in memory.
+    // The flag asks that reads never wait for the disk. So all values stay in memory, which the
+    // process locks.
     if settings.is_on(settings.effective_flag("memory-mlock")) {
         config.archiving = None;
     }

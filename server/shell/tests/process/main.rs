@@ -9,6 +9,7 @@ mod conformance;
 mod connections;
 mod damage;
 mod gates;
+mod locked_memory;
 mod logs;
 mod memory;
 mod metrics;

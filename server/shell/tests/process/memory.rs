@@ -6,6 +6,7 @@ use std::os::unix::fs::FileExt;
 use detcd_os::usage::anonymous_bytes;
 use regex_lite::Regex;
 
+use crate::locked_memory::may_lock;
 use crate::support::member::{Cluster, Member, Scratch, detcd};
 
 const VALUES: usize = 100;
@@ -77,7 +78,7 @@ fn writes_snapshots_and_defragmentations_leave_the_values_in_the_file() {
 
 #[test]
 fn a_value_that_changed_in_the_file_stops_the_member_unless_values_are_kept_in_memory() {
-    for is_locked in [false, true] {
+    for is_locked in [false].into_iter().chain(may_lock().then_some(true)) {
         let scratch = Scratch::new("changed-value");
         let mut cluster = Cluster::new(&scratch, &["n1"]);
         cluster.flags =

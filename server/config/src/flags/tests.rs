@@ -332,6 +332,7 @@ const UNFIT: &[(&str, &str)] = &[
                  --warning-unary-request-duration flags are set. \
                  Use only --warning-unary-request-duration",
     ),
+    ("corrupt-check-time=-1m", "--corrupt-check-time must be >=0 (set to -1m0s)"),
     ("compact-hash-check-time=0", "--compact-hash-check-time must be >0 (set to 0s)"),
     (
         "compat-version=3.5 experimental-compact-hash-check-time=-1m",

@@ -265,6 +265,13 @@ fn verify_checkpoints_and_hash_checks(settings: &Settings) -> Result<(), String>
         }
         .into());
     }
+    // Zero turns the check off, which a negative interval does not ask for. With one, etcd 3.5
+    // checks without a pause, and later versions panic.
+    let interval = settings.effective_flag("corrupt-check-time");
+    if settings.nanos(interval) < 0 {
+        let given = duration(settings.nanos(interval));
+        return Err(format!("--{interval} must be >=0 (set to {given})"));
+    }
     for name in ["experimental-compact-hash-check-time", "compact-hash-check-time"] {
         if settings.get(name).is_none() {
             continue;

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use detsim_record::words::counted;
-use detsim_record::{Call, CheckReport, External, Operation, Rule, Unknown};
-use detsim_spec::errors::{Meaning, error_of, is_auth_error, meaning, waits};
+use detsim_record::{Call, CheckReport, ConcurrencyCall, External, Operation, Rule, Unknown};
+use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_auth_error, meaning, waits};
 use detsim_spec::model::Refusal;
 
 use crate::check::Checker;
@@ -17,6 +17,7 @@ use crate::check::health::{Health, Needs};
 use crate::check::liveness::excuses::{has_given_up, is_after_recovery};
 use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::Report;
+use crate::check::support::attribution::uses_authentication;
 
 /// Checks the outcome of every request of detsim's own clients.
 pub(super) fn check(health: &Health<'_>, report: &mut Report) {
@@ -46,6 +47,11 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
 fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligation<'a>> {
     let Operation { ref call, invoked, completed, .. } = *operation;
     let text = error_of(operation)?;
+    // This is how etcd refuses an observer that may not read the leader's key.
+    let is_observer = matches!(operation.concurrency_call(), Some(ConcurrencyCall::Observe { .. }));
+    if is_observer && text == STREAM_ENDED && uses_authentication(health.history) {
+        return None;
+    }
     let has_given_up = has_given_up(health.history, operation);
     let needs = match meaning(call, text) {
         Meaning::Assertion if !is_after_recovery(health, operation) => return None,

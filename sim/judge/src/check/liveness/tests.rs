@@ -2,8 +2,8 @@
 //! necessary, and end at its bound. `scenarios/exemptions` does the same for the other excuses.
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, FaultKind, MemberIndex,
-    Outcome, RaftState, Ready, Release, ServerProcess, Watch, WatchMessage,
+    AuthCall, Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, FaultKind,
+    MemberIndex, Outcome, RaftState, Ready, Release, ServerProcess, Watch, WatchMessage,
 };
 use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
@@ -108,6 +108,26 @@ fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
         script.ok(at, at + 1, Call::Compact { revision: 6, physical: false }, 6, Body::Compact);
         script.fail(observer, 32 * S, STREAM_ENDED);
     });
+}
+
+#[test]
+fn only_an_observer_that_may_lack_permissions_is_ended_without_an_error() {
+    for (user, is_enabled, passes) in
+        [("anna", true, true), ("root", true, false), ("anna", false, false)]
+    {
+        let mut script = led();
+        if is_enabled {
+            script.ok(28 * S, 28 * S + 1, Call::Auth(Box::new(AuthCall::Enable)), 1, Body::Auth);
+        }
+        let login = Call::Authenticate { user: user.to_owned(), password: String::new() };
+        script.ok(29 * S, 29 * S + 1, login, 1, Body::Authenticated { token: "t.1".to_owned() });
+        let observe = ConcurrencyCall::Observe { name: Blob::default() };
+        let observer = script.invoke(30 * S, Call::Concurrency(Box::new(observe)));
+        script.fail(observer, 32 * S, STREAM_ENDED);
+        let selection = Selection::of(&[Checker::Recovery]);
+        let reports = check::all(&script.history, Some(&script.internals), &selection);
+        assert_eq!(reports.iter().all(|report| report.findings.is_empty()), passes, "{user}");
+    }
 }
 
 #[test]

@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use detsim_record::words::counted;
-use detsim_record::{Call, CheckReport, ConcurrencyCall, External, Operation, Rule, Unknown};
+use detsim_record::{
+    Call, CheckReport, ConcurrencyCall, External, History, Operation, Rule, Unknown,
+};
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_auth_error, meaning, waits};
 use detsim_spec::model::Refusal;
 
@@ -47,9 +49,7 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
 fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligation<'a>> {
     let Operation { ref call, invoked, completed, .. } = *operation;
     let text = error_of(operation)?;
-    // This is how etcd refuses an observer that may not read the leader's key.
-    let is_observer = matches!(operation.concurrency_call(), Some(ConcurrencyCall::Observe { .. }));
-    if is_observer && text == STREAM_ENDED && uses_authentication(health.history) {
+    if text == STREAM_ENDED && may_be_refused_observer(health.history, operation) {
         return None;
     }
     let has_given_up = has_given_up(health.history, operation);
@@ -81,6 +81,25 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligati
         grace: Duration::ZERO,
         fact,
     })
+}
+
+/// Whether an operation observes an election whose leader it may lack the permission to read. etcd
+/// refuses such an observer by ending its stream without an error. It never refuses root.
+fn may_be_refused_observer(history: &History, operation: &Operation) -> bool {
+    if !matches!(operation.concurrency_call(), Some(ConcurrencyCall::Observe { .. })) {
+        return false;
+    }
+    let is_its_login = |login: &&Operation| match operation.login {
+        Some(own) => login.id == own,
+        None => {
+            let is_shared =
+                matches!(login.call, Call::Authenticate { .. }) && login.login.is_none();
+            is_shared && login.has_succeeded() && login.precedes(operation)
+        }
+    };
+    let login = history.operations.iter().rfind(is_its_login).map(|login| &login.call);
+    let is_root = matches!(login, Some(Call::Authenticate { user, .. }) if user == "root");
+    uses_authentication(history) && !is_root
 }
 
 /// The report on an external cluster, whose faults are not recorded. Its errors become remarks

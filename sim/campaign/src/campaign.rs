@@ -61,7 +61,7 @@ struct Unfinished {
 
 impl Campaign {
     /// The file that a resumable campaign keeps in its directory until it has finished.
-    pub const UNFINISHED: &str = "unfinished.json";
+    pub const UNFINISHED: &str = crate::paths::UNFINISHED;
 
     /// A campaign that has run nothing yet.
     pub fn new(
@@ -167,9 +167,11 @@ impl Campaign {
 
     /// Ends the campaign. Call this after writing the reports, with the exit code of the results.
     /// An exit code of 0 becomes a failure if a report could not be written. Otherwise a signal can
-    /// change the code, as [`interrupt::exit_code`] says.
+    /// change the code, as [`interrupt::exit_code`] says. In both cases, a resumable campaign stays
+    /// unfinished.
     pub fn finish(&self, code: u8) -> Conclusion {
-        if self.unfinished.is_some() && !interrupt::is_requested() {
+        let is_done = !interrupt::is_requested() && self.directory.write_error().is_none();
+        if self.unfinished.is_some() && is_done {
             let marker = self.directory.path().join(Campaign::UNFINISHED);
             self.directory.defer_error(std::fs::remove_file(&marker).in_file(&marker));
         }

@@ -8,6 +8,8 @@ use std::path::{Component, Path, PathBuf, absolute};
 pub(crate) const DEFAULT_OUTPUT: &str = "detsim-out";
 /// The file of results in the output directory of a sweep or a nightly run.
 pub const SWEEP_LOG: &str = "sweep.jsonl";
+/// The first file that a resumable command writes to its output directory.
+pub(crate) const UNFINISHED: &str = "unfinished.json";
 
 /// The first bytes of a gzip file (RFC 1952).
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

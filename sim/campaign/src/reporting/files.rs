@@ -1,7 +1,8 @@
 //! Writes files atomically, and copies directories.
 
+use std::fs::{self, File};
+use std::io::{self, Write};
 use std::path::Path;
-use std::{fs, io};
 
 use crate::{About, Usage};
 
@@ -30,6 +31,20 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
     Ok(())
 }
 
+/// The names of a directory's entries. A missing directory has none.
+///
+/// # Errors
+///
+/// If the directory cannot be listed.
+pub fn names_in(directory: &Path) -> io::Result<Vec<String>> {
+    match fs::read_dir(directory) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        entries => {
+            entries?.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
+        }
+    }
+}
+
 /// Writes a file atomically, creating its parent directories. Readers see the old or the new
 /// content, but the file is not synced. A pipe or a device is written in place.
 ///
@@ -37,10 +52,43 @@ pub fn copy_tree(from: &Path, to: &Path, left_out: &[&str]) -> io::Result<()> {
 ///
 /// If a file cannot be written.
 pub fn write(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
-    write_atomically(path, contents.as_ref()).in_file(path)
+    write_atomically(path, contents.as_ref(), |_| Ok(())).in_file(path)
 }
 
-fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
+/// Like [`write`], but the new content has reached the disk on return. After a power loss at any
+/// earlier time, the file has its old or its new content.
+///
+/// # Errors
+///
+/// If a file cannot be written or synced.
+pub fn write_durably(path: &Path, contents: impl AsRef<[u8]>) -> Result<(), Usage> {
+    write_atomically(path, contents.as_ref(), File::sync_all)
+        .and_then(|()| sync_name(path))
+        .in_file(path)
+}
+
+/// Syncs the directory that holds a file or a directory, so that its name survives a power loss.
+///
+/// # Errors
+///
+/// If the path does not exist, or its directory cannot be synced.
+pub fn sync_name(path: &Path) -> io::Result<()> {
+    fs::canonicalize(path)?.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+}
+
+/// If `name` is that of a file which a killed [`write`] has left behind, returns the name of the
+/// file that it was to become.
+pub fn target_of_partial(name: &str) -> Option<&str> {
+    let (target, process) = name.strip_suffix(".part")?.rsplit_once('.')?;
+    process.parse::<u32>().is_ok().then_some(target)
+}
+
+/// `sync` gets the new file before that replaces the old one.
+fn write_atomically(
+    path: &Path,
+    contents: &[u8],
+    sync: fn(&File) -> io::Result<()>,
+) -> io::Result<()> {
     // Write through a symlink instead of replacing it. A path that leads to no file, such as a
     // dangling symlink, cannot be resolved and is used as it is.
     let path = &fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
@@ -54,10 +102,13 @@ fn write_atomically(path: &Path, contents: &[u8]) -> io::Result<()> {
     }
     let mut partial = path.as_os_str().to_owned();
     partial.push(format!(".{}.part", std::process::id()));
-    let written = fs::write(&partial, contents)
-        .and_then(|()| match &before {
-            Some(before) => fs::set_permissions(&partial, before.permissions()),
-            None => Ok(()),
+    let written = File::create(&partial)
+        .and_then(|mut file| {
+            file.write_all(contents)?;
+            if let Some(before) = &before {
+                file.set_permissions(before.permissions())?;
+            }
+            sync(&file)
         })
         .and_then(|()| fs::rename(&partial, path));
     if written.is_err() {

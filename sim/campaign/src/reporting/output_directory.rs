@@ -18,8 +18,8 @@ use detsim_record::RunRecord;
 use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
-use super::files::write;
-use crate::paths::{DEFAULT_OUTPUT, shown};
+use super::files::{names_in, target_of_partial, write};
+use crate::paths::{DEFAULT_OUTPUT, UNFINISHED, shown};
 use crate::workers::lock;
 use crate::{About, Context, Usage};
 
@@ -90,7 +90,9 @@ impl OutputDirectory {
         fs::create_dir_all(directory).map_err(fail)?;
         // The lock comes first, so that no other command fills the directory after the check.
         let output = OutputDirectory::locked(directory.to_owned(), origin)?;
-        if fs::read_dir(directory).map_err(fail)?.next().is_some() {
+        // A command that was killed while it wrote its first file has left nothing to protect.
+        let is_partial = |name: &String| target_of_partial(name) == Some(UNFINISHED);
+        if !names_in(directory).map_err(fail)?.iter().all(is_partial) {
             return Err(Usage(format!(
                 "--out: {} already contains files: remove them, or name another directory",
                 shown(directory)

@@ -31,6 +31,11 @@ impl Shard {
         all.filter(|shard| !among.contains(shard)).collect()
     }
 
+    /// The number of shards.
+    pub const fn total(self) -> u64 {
+        self.of
+    }
+
     /// Whether this is the first shard, which also does the work that must be done only once.
     pub const fn is_first(self) -> bool {
         self.index == 0

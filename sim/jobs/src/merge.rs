@@ -35,6 +35,8 @@ pub fn merge(
             shown(other)
         )));
     }
+    let shards = nightly::shards::Shards::read(directories)?;
+    let directories = shards.as_ref().map_or(directories, |shards| &shards.directories);
     let directory = context.open_directory("sweep")?;
     let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
     let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
@@ -58,8 +60,8 @@ pub fn merge(
     }
     let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
     let campaign = Campaign::new(context.workers(), recorder.directory.clone(), gate);
-    if directories.iter().any(|directory| nightly::is_shard(directory)) {
-        let nights = nightly::merge(context, directories, recorder, archive, &campaign)?;
+    if let Some(shards) = shards {
+        let nights = nightly::merge(context, shards, recorder, archive, &campaign)?;
         return Ok(Merged::Night(Box::new(nights)));
     }
     Ok(Merged::Sweep(Box::new(recorder.conclude(&campaign))))

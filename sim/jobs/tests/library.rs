@@ -101,6 +101,7 @@ fn the_shards_of_a_night_are_merged_and_the_next_night_takes_fresh_seeds() {
         let options = nightly::Options {
             sweep: sweep::Options { scenarios, shard, seeds, ..short_sweep() },
             count: 2.try_into().ok(),
+            id: None,
             archive: archive.clone(),
             with_files: false,
         };

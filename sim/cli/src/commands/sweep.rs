@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use clap::builder::PossibleValuesParser;
+use clap::builder::{NonEmptyStringValueParser, PossibleValuesParser};
 use detsim::run::VOCABULARY;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::{Context, Seeds, Usage, interrupt, shown};
@@ -76,6 +76,12 @@ pub struct Nightly {
     /// names the seeds, even if earlier nightly runs have already used them.
     #[arg(long, value_name = "N|A..B", value_parser = night_seeds)]
     seeds: Option<NightSeeds>,
+    /// Identify the nightly run, for example by the ID of your CI's pipeline.
+    ///
+    /// All shards with this ID belong to one nightly run, whenever they start. Repeating a command
+    /// with the same ID adds to that nightly run, and does not begin a new one.
+    #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
+    night_id: Option<String>,
     #[command(flatten)]
     archive_args: ArchiveArgs,
     /// Put the servers, applications, libraries and files of each failure into its bundle. A server
@@ -296,6 +302,7 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
     let options = nightly::Options {
         sweep: command.suite.options(seeds, command.budget),
         count,
+        id: command.night_id,
         archive: command.archive_args.options(),
         with_files: command.with_files,
     };

@@ -1,8 +1,14 @@
 //! Tests of `detsim nightly`, and of sweeps over the user's own scenarios.
 
 mod deployments;
+#[cfg(target_os = "linux")]
+mod faults;
+#[cfg(target_os = "linux")]
+mod identity;
 mod performance;
 mod replays;
+#[cfg(target_os = "linux")]
+mod sequences;
 
 use std::fs;
 
@@ -200,7 +206,9 @@ fn shards_are_merged_into_one_night() {
     workdir.check("merge one two --out all", 0, &["Night 1: green", "runs: 9, seeds: 1..4"]);
     assert!(workdir.0.join("all/bad-1.html").is_file());
     workdir.night(0, &["Night 2: green", "seeds: 5..8"]);
-    workdir.check("merge one two", 2, &["shards of nightly run 1, but the archive"]);
+    workdir.check("merge one two", 0, &["Night 1: green", "runs: 9, seeds: 1..4"]);
+    workdir.check("merge two", 0, &["Night 1: green", "runs: 9, seeds: 1..4"]);
+    workdir.night(0, &["Night 3: green", "seeds: 9..12"]);
 }
 
 #[test]

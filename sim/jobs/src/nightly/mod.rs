@@ -3,31 +3,37 @@
 //! It has two phases. The first runs new seeds, measures performance and retries earlier failures.
 //! The second totals the results, decides the verdict and archives them. On several machines, each
 //! shard does the first phase, and `detsim merge` does the second.
+//!
+//! A nightly run gets its identity before its first seed, and keeps it in its output directory.
+//! Every command finds its entry in the archive by that identity, and only adds to that entry.
 
 mod archive;
+mod database;
+mod entry;
 mod performance;
 mod retries;
+pub(crate) mod shards;
+mod start;
 mod tally;
 
 use std::num::{NonZeroU64, NonZeroUsize};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::Json;
 use detsim_campaign::job::simulate;
 use detsim_campaign::library::Library;
-use detsim_campaign::{
-    Campaign, Conclusion, Context, OutputDirectory, Seeds, Usage, binary, bundle, interrupt, shown,
-};
+use detsim_campaign::{Campaign, Conclusion, Context, Usage, bundle, interrupt, shown};
 use detsim_record::{Environment, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
 use detsim_results::code::CodeCoverage;
 use detsim_results::nights::{self, Night};
-use serde::{Deserialize, Serialize};
 
 use self::archive::Archive;
-use crate::sweep::{self, Suite, SweepRecorder};
+use self::entry::Entry;
+use self::shards::Shards;
+use crate::sweep::{self, ShardState, Suite, Sweep, SweepRecorder};
 
 pub(crate) use self::archive::find_run;
 
@@ -35,12 +41,11 @@ pub(crate) use self::archive::find_run;
 const PLANTED_BUG: &str = "planted/read-local";
 /// The harness counts as blind if it misses that bug with this many seeds.
 const SELF_TEST_SEEDS: u64 = 20;
-/// The file in which a shard saves its [`Shard`].
-const SHARD: &str = "night-shard.json";
 /// The HTML report that lists all runs.
 const RUNS: &str = "runs.html";
 /// The files that a nightly run writes in addition to those of its sweep.
-pub(crate) const OWN_FILES: [&str; 5] = [SHARD, RUNS, "night.json", "night.xml", "night.md"];
+pub(crate) const OWN_FILES: [&str; 5] =
+    [start::OF_SHARD, RUNS, "night.json", "night.xml", "night.md"];
 
 /// How many of 10,000 simulated runs are repeated to check their determinism.
 const REPEATED_PER_10K: u32 = 100;
@@ -53,6 +58,9 @@ pub struct Options {
     pub sweep: sweep::Options,
     /// The most new seeds to run, in all shards together.
     pub count: Option<NonZeroU64>,
+    /// Identifies the nightly run. A command with the ID, the scenarios and the options of an
+    /// archived one adds to that one. `None` begins a new one, unless the command is resumed.
+    pub id: Option<String>,
     /// Where the results of nightly runs are kept.
     pub archive: ArchiveOptions,
     /// Whether the bundle of a failure also has its servers, applications, libraries and files.
@@ -70,7 +78,7 @@ pub struct ArchiveOptions {
 
 /// The result of a nightly run, or of one of its shards.
 pub struct Nights {
-    /// All nightly runs, oldest first. The last is the current one.
+    /// The nightly runs up to the current one, in the order in which they began.
     pub nights: Vec<Night>,
     /// The shard, such as `3/8`, if the current nightly run has only the results of that shard.
     pub shard: Option<String>,
@@ -78,7 +86,7 @@ pub struct Nights {
     pub conclusion: Conclusion,
     /// The path of the file of muted failures.
     mutes_file: String,
-    /// The problems with that file.
+    /// The problems with that file, and advice on an incomplete or late merge.
     warnings: Vec<String>,
     code: Option<CodeCoverage>,
 }
@@ -96,15 +104,6 @@ impl Nights {
     }
 }
 
-/// What a shard saves for `detsim merge`, in addition to its sweep.
-#[derive(Serialize, Deserialize)]
-struct Shard {
-    /// The nightly run without the results of the sweep.
-    night: Night,
-    /// The shard's output directory, as its replay commands spell it. The merge replaces that path.
-    directory: String,
-}
-
 /// Does a nightly run, or one shard of it, and writes the reports.
 ///
 /// # Errors
@@ -119,166 +118,71 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let location = &options.archive.directory;
     let shard = options.sweep.shard;
     // Shards run at the same time, so they only read the archive, and do not lock it.
-    let archive =
-        if shard.is_none() { Some(Archive::open(location, context.monitor)?) } else { None };
-    let mut earlier = match &archive {
-        Some(archive) => archive.nights.clone(),
-        None => Archive::read(location)?,
+    let (archive, archived) = match shard {
+        None => Archive::open(location, context.monitor).map(|(open, all)| (Some(open), all))?,
+        Some(_) => (None, Archive::read(location)?),
     };
-    // An interrupted nightly run is already in the archive. Resuming it replaces that entry.
-    let resumes = context.out.as_ref().is_some_and(|out| out.join(Campaign::UNFINISHED).exists());
-    if resumes && shard.is_none() {
-        earlier.pop_if(|last| last.is_interrupted());
-    }
-    let mut night = next_night(&earlier);
-    let first = night.first_seed;
-    let last = options.count.map(|count| first.saturating_add(count.get() - 1));
-    let seeds = options.sweep.seeds.unwrap_or(Seeds { first, last });
-    if seeds.first < first {
-        night.limits.push(format!("earlier nightly runs have already reached seed {}", first - 1));
-    }
-    night.remarks.clone_from(&suite.ignored);
-    night.first_seed = seeds.first;
-    night.next_seed = seeds.first;
-    let sweep = sweep::Options {
-        seeds: Some(seeds),
-        repeated_per_10k: REPEATED_PER_10K,
-        ..options.sweep.clone()
+    let (mut start, mut recorder, campaign) = start::open(context, options, &suite, &archived)?;
+    let left_out = start.seeds_of_others(options, &archived);
+    let entry = Entry::find(archive, archived, &start.night);
+    let mut night = Night { number: entry.number, ..start.night.clone() };
+    night.muted = context.criteria.mutes.reasons();
+    let state = |gap: Option<&str>| [(shard.unwrap_or_default(), gap.map(str::to_owned))];
+
+    // The entry exists from the start, and gets each failure at once, in case of a kill.
+    let save_progress = |recorder: &SweepRecorder| {
+        entry.save_progress(&night, recorder, &state(Some(nights::UNFINISHED)))
     };
-    let (recorder, campaign) = sweep::execute(context, &sweep, &suite)?;
+    save_progress(&recorder)?;
+    let sweep = &start.sweep_options(options);
+    Sweep { context, options: sweep, suite: &suite, campaign: &campaign, left_out }.execute(
+        &mut recorder,
+        |recorder| {
+            recorder.directory.defer_error(save_progress(recorder));
+        },
+    );
     // The work that does not depend on new seeds is done only once.
     if shard.unwrap_or_default().is_first() {
         test_harness(context, &suite, &mut night)?;
         performance::measure(context, &suite, &recorder, &mut night);
-        retries::retry(context, &suite, &earlier, &recorder, &mut night);
+        retries::retry(context, &suite, &entry.earlier, &recorder, &mut night);
     }
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
+    night.add_findings(start.night.clone());
+
+    let end = FinalPhase { context, options: &options.archive, campaign: &campaign, entry };
+    let state = state(interrupt::is_requested().then_some(nights::INTERRUPTED));
+    let tonight = end.decide(night.clone(), &mut recorder, &state);
     if shard.is_some() {
-        let part = Shard { night: night.clone(), directory: shown(recorder.directory.path()) };
-        recorder
-            .directory
-            .put_or_defer(SHARD, serde_json::to_string(&part).expect("a night is plain data"));
+        start.add_results(night, &tonight);
+        recorder.directory.defer_error(start.save(options, &recorder.directory));
     }
-    let end = FinalPhase {
-        context,
-        options: &options.archive,
-        campaign: &campaign,
-        archive,
-        shard: shard.map(|shard| shard.to_string()),
-    };
-    Ok(end.conclude(earlier, night, recorder))
+    Ok(end.conclude(tonight, &recorder, shard.map(|shard| shard.to_string())))
 }
 
-/// Whether a directory holds a shard of a nightly run.
-pub(crate) fn is_shard(directory: &Path) -> bool {
-    directory.join(SHARD).is_file()
-}
-
-/// Archives and reports the nightly run whose shards are in `directories`. `recorder` already has
-/// their merged runs.
+/// Archives and reports the nightly run of these shards. `recorder` already has their merged runs.
 ///
 /// # Errors
 ///
-/// If no shard has finished, the archive cannot be opened, or the shards belong to different
-/// nightly runs, or not to the one that the archive expects next.
+/// If the archive cannot be opened, or the shards belong to different nightly runs or to another
+/// archive.
 pub(crate) fn merge(
     context: &Context,
-    directories: &[PathBuf],
-    recorder: SweepRecorder,
+    shards: Shards,
+    mut recorder: SweepRecorder,
     options: &ArchiveOptions,
     campaign: &Campaign,
 ) -> Result<Nights, Usage> {
-    let mut night = join(directories, &recorder.directory)?;
-    let archive = Archive::open(&options.directory, context.monitor)?;
-    let mut earlier = archive.nights.clone();
-    // The user may merge the same nightly run again, to add a shard that finished late. The
-    // failures of the first merge are kept, but their files are in another directory.
-    let first_merge =
-        earlier.pop_if(|last| last.number == night.number && last.first_seed == night.first_seed);
-    if let Some(before) = first_merge {
-        for (name, failure) in before.failures {
-            night.failures.entry(name).or_insert(nights::Failure {
-                html_report: None,
-                bundle: None,
-                ..failure
-            });
-        }
-        night.next_seed = night.next_seed.max(before.next_seed);
-    } else if next_night(&earlier).number != night.number {
-        return Err(Usage(format!(
-            "these are shards of nightly run {}, but the archive in {} expects nightly run {}: \
-             give the shards and `merge` the same archive",
-            night.number,
-            shown(&options.directory),
-            next_night(&earlier).number
-        )));
-    }
-    let end = FinalPhase { context, options, campaign, archive: Some(archive), shard: None };
-    Ok(end.conclude(earlier, night, recorder))
-}
-
-/// Joins the parts of a nightly run that its shards have saved. The shards' files have already been
-/// copied to the directory `into`.
-fn join(directories: &[PathBuf], into: &OutputDirectory) -> Result<Night, Usage> {
-    let mut joined: Option<Night> = None;
-    let mut gaps = Vec::new();
-    for directory in directories {
-        // A shard writes this file after its runs, so it is missing if the shard was killed.
-        let part = std::fs::read(directory.join(SHARD)).unwrap_or_default();
-        let Ok(Shard { night: mut part, directory: named }) = serde_json::from_slice(&part) else {
-            gaps.push(format!("the shard in {} did not finish", shown(directory)));
-            continue;
-        };
-        let from = format!("{named}/");
-        let to = format!("{}/", shown(into.path()));
-        for failure in part.failures.values_mut() {
-            failure.command = failure.command.replacen(&from, &to, 1);
-        }
-        let Some(night) = &mut joined else {
-            joined = Some(part);
-            continue;
-        };
-        if part.number != night.number || part.first_seed != night.first_seed {
-            return Err(Usage(format!(
-                "{} belongs to nightly run {}, but the first shard belongs to nightly run {}: \
-                 give all shards the same archive",
-                shown(directory),
-                part.number,
-                night.number
-            )));
-        }
-        night.failures.extend(part.failures);
-        night.refuted.extend(part.refuted);
-        night.measured.extend(part.measured);
-        night.remarks.extend(part.remarks);
-        night.limits.extend(part.limits);
-        night.is_blind |= part.is_blind;
-        // Only one shard tests the harness.
-        if night.found_defect.is_empty() {
-            night.found_defect = part.found_defect;
-        }
-    }
-    let night = joined.ok_or_else(|| {
-        Usage(format!(
-            "no shard has a readable {SHARD}, so none has finished; run the shards again"
-        ))
-    })?;
-    Ok(Night { gaps, ..night })
-}
-
-/// Creates the empty nightly run that follows those in `earlier`.
-fn next_night(earlier: &[Night]) -> Night {
-    let first_seed = earlier.iter().map(|night| night.next_seed).fold(1, u64::max);
-    Night {
-        recorded_by: Some(binary::build()),
-        number: earlier.last().map_or(1, |night| night.number + 1),
-        binary: binary::digest().to_owned(),
-        // Outside a Git repository, a nightly run has no commit.
-        commit: git(&["rev-parse", "--short", "HEAD"]).unwrap_or_default(),
-        first_seed,
-        next_seed: first_seed,
-        ..Night::default()
-    }
+    let (archive, archived) = Archive::open(&options.directory, context.monitor)?;
+    let mut night = shards.join(&recorder, &archived, &options.directory)?;
+    let entry = Entry::find(Some(archive), archived, &night);
+    night.number = entry.number;
+    night.muted = context.criteria.mutes.reasons();
+    let end = FinalPhase { context, options, campaign, entry };
+    let states = recorder.shards.clone();
+    let tonight = end.decide(night, &mut recorder, &states);
+    recorder.gaps.retain(|gap| tonight.gaps.contains(gap));
+    Ok(end.conclude(tonight, &recorder, None))
 }
 
 /// Runs git, and returns its output if it succeeds.
@@ -345,52 +249,42 @@ struct FinalPhase<'a> {
     context: &'a Context,
     options: &'a ArchiveOptions,
     campaign: &'a Campaign,
-    /// `None` for a shard, which must not change the archive.
-    archive: Option<Archive>,
-    shard: Option<String>,
+    entry: Entry,
 }
 
 impl FinalPhase<'_> {
-    /// Adds the results to `night`, archives it after the earlier `nights`, and writes the reports.
-    fn conclude(
-        self,
-        mut nights: Vec<Night>,
-        mut night: Night,
-        mut recorder: SweepRecorder,
-    ) -> Nights {
-        let mutes = &self.context.criteria.mutes;
+    /// Completes `night` with the runs of these `shards`, with the results of earlier attempts, and
+    /// with its performance regressions.
+    fn decide(&self, night: Night, recorder: &mut SweepRecorder, shards: &[ShardState]) -> Night {
         // An untested scenario always becomes a failure here. The user can mute it like any other
         // failure, so no advice on `--accept` is added.
         recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
-        tally::add_runs(&mut night, &recorder);
-        night.remarks.extend(tally::other_servers(&night, &nights));
-        night.muted = mutes.reasons();
-        performance::judge(&nights, &mut night, &recorder);
-        self.replay_from_bundles(&mut night, &recorder);
-        night.remarks.extend(self.archive.as_ref().and_then(|archive| archive.repair.clone()));
-        nights.push(night);
+        let mut night = self.entry.combine(night, recorder, shards);
+        night.remarks.extend(tally::other_servers(&night, &self.entry.earlier));
+        performance::judge(&self.entry.earlier, &mut night, recorder);
+        self.replay_from_bundles(&mut night, recorder);
+        night.total();
+        night
+    }
 
-        // The verdict is taken before the gap of an interruption is added, so that it shows only
-        // what the runs have found.
+    /// Archives `night`, and writes the reports.
+    fn conclude(self, night: Night, recorder: &SweepRecorder, shard: Option<String>) -> Nights {
+        recorder.directory.defer_error(self.entry.save(&night, recorder, self.options.keep_runs));
+        let mut nights = self.entry.earlier.clone();
+        // The verdict is taken without the gap of an interruption, so that it shows only what the
+        // runs have found.
+        let gaps = night.gaps.iter().filter(|gap| *gap != nights::INTERRUPTED).cloned().collect();
+        nights.push(Night { gaps, ..night.clone() });
         let exit_code = nights::verdict(&nights).exit_code();
-        if interrupt::is_requested() {
-            let tonight = nights.last_mut().expect("it was just added");
-            tonight.gaps.push(nights::INTERRUPTED.to_owned());
-        }
-        if let Some(archive) = &self.archive {
-            let oldest =
-                self.options.keep_runs.and_then(|count| nights.iter().nth_back(count.get() - 1));
-            let runs = |keep: &mut dyn FnMut(_)| recorder.logged(keep);
-            recorder.directory.defer_error(archive.keep(&nights[nights.len() - 1], runs, oldest));
-        }
+        *nights.last_mut().expect("it was just added") = night;
 
         let done = Nights {
             // A shard has seen too few runs to know which muted failures are obsolete.
-            warnings: if self.shard.is_some() { Vec::new() } else { self.warnings(&nights) },
+            warnings: if shard.is_some() { Vec::new() } else { self.warnings(&nights) },
             nights,
-            shard: self.shard,
+            shard,
             conclusion: Conclusion::default(),
-            mutes_file: shown(&mutes.file),
+            mutes_file: shown(&self.context.criteria.mutes.file),
             code: recorder.results.code.clone(),
         };
         let report = done.report();
@@ -416,10 +310,12 @@ impl FinalPhase<'_> {
         }
     }
 
-    /// The problems with the file of muted failures.
+    /// The problems with the file of muted failures, and advice on the merge.
     fn warnings(&self, nights: &[Night]) -> Vec<String> {
         let mutes = &self.context.criteria.mutes;
-        let mut warnings = mutes.warnings(nights);
+        // A line may be meant for a failure of a newer nightly run.
+        let mut warnings = mutes.warnings(&[nights, &self.entry.later].concat());
+        warnings.extend(nights.last().into_iter().flat_map(shards::advice));
         let file = shown(&mutes.file);
         if git(&["ls-files", "--", &file]).is_some_and(|listed| listed.is_empty())
             && mutes.file.exists()

@@ -127,9 +127,8 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
         let has_improved = worse.is_empty() && changes.iter().any(is_gain);
-        if !has_improved && let Some(baseline) = nights.first() {
-            now.baseline = baseline.number;
-        }
+        now.baseline =
+            nights.first().filter(|_| !has_improved).map_or(night.number, |old| old.number);
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
@@ -160,23 +159,25 @@ fn baseline_json(then: &Measured, now: &Measured) -> String {
 /// The earlier nightly runs that have measured a test, beginning with its baseline. The list is
 /// empty if the test has no baseline.
 fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<&'a Night> {
-    let mut all = Vec::from_iter(earlier.iter().filter(|other| other.measured.contains_key(test)));
+    let has_measured = |other: &&Night| other.measured.contains_key(test);
     // Another simulation version gives other figures for the same server.
     let simulation = night.measured[test].simulation;
-    let Some(last) = all.last().filter(|last| last.measured[test].simulation == simulation) else {
+    let last = earlier.iter().rfind(has_measured);
+    let Some(last) = last.filter(|last| last.measured[test].simulation == simulation) else {
         return Vec::new();
     };
+    // If the user has removed the baseline from the archive, the next nightly run takes its place.
+    let numbers = earlier.iter().map(|other| other.number).zip(0..);
+    let named = numbers.filter(|(number, _)| *number >= last.measured[test].baseline).min();
+    let mut baseline = named.map_or(0, |(_, index)| index);
     // A user who mutes a regression accepts the figures of the report that showed it, so those
     // become the baseline.
     let name = failure_name(REGRESSION, test);
-    let mut baseline = last.measured[test].baseline;
     if last.failures.contains_key(&name) {
         let nights = [earlier, std::slice::from_ref(night)].concat();
-        baseline =
-            baseline.max(muted_night(&nights, &name).map_or(0, |index| nights[index].number));
+        baseline = baseline.max(muted_night(&nights, &name).unwrap_or(0));
     }
-    all.retain(|other| other.number >= baseline);
-    all
+    earlier[baseline..].iter().filter(has_measured).collect()
 }
 
 /// Creates the failure for the figures that are `worse` than their baseline. `nights` are the

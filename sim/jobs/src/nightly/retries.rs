@@ -35,9 +35,12 @@ pub fn retry(
 ) {
     let tonight = tally::failures(recorder);
     for known in failure_histories(earlier) {
+        if known.status == FailureStatus::Resolved {
+            continue;
+        }
+        night.known.get_or_insert_default().insert(known.name.to_owned());
         // Every nightly run measures performance again, so a regression needs no retry.
-        let is_decided = tonight.contains_key(known.name) || known.name.starts_with(REGRESSION);
-        if is_decided || known.status == FailureStatus::Resolved {
+        if tonight.contains_key(known.name) || known.name.starts_with(REGRESSION) {
             continue;
         }
         let Ok(scripts) = scripts(context, suite, known.failure, recorder) else {

@@ -3,35 +3,37 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::{Context, Loaded};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};
 use detsim_reports::sweep::swarm::{limits, seeds_per_goal, weak_profiles};
-use detsim_results::nights::{Coverage, Failure, NOTHING_RAN, Night, failure_name};
+use detsim_results::nights::{Coverage, Failure, Night, Part, failure_name};
 use detsim_results::run_summary::RunSummary;
 use detsim_results::tally::Tally;
 
-use crate::sweep::{self, SweepRecorder};
+use crate::sweep::{self, ShardState, SweepRecorder};
 
 /// A nightly run fails if more than one in this many runs of a test are undecided.
 const UNDECIDED_ONE_IN: u64 = 50;
 
-/// Adds the figures, the coverage and the failures of the runs.
-pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
-    let mut seeds = BTreeSet::new();
-    for run in &recorder.results.runs {
-        night.cpu_ns += run.cpu_ns;
-        let test = recorder.head.test_name(&run.scenario);
-        *night.tests.entry(test).or_default() += u64::from(!run.was_skipped());
-        if !recorder.head.has_own_seed(&run.scenario) {
-            seeds.insert(run.seed);
+/// Adds the figures, the coverage and the failures of the runs, which belong to these `shards`.
+pub fn add_runs(night: &mut Night, recorder: &SweepRecorder, shards: &[ShardState]) {
+    for (shard, gap) in shards {
+        let new = || Part { gap: gap.clone(), ..part(*shard, recorder) };
+        let part = night.parts.entry(shard.to_string()).or_insert_with(new);
+        // A shard that was run twice is complete if one of its attempts is.
+        if gap.is_none() {
+            part.gap = None;
         }
     }
     night.environment.clone_from(&recorder.head.environment);
     night.tally = Tally::of(&recorder.results.runs);
-    night.seeds = seeds.len() as u64;
-    night.next_seed = night.next_seed.max(seeds.last().map_or(0, |last| last.saturating_add(1)));
+    let runs = recorder.results.runs.iter();
+    let seeds = runs.filter(|run| !recorder.head.has_own_seed(&run.scenario)).map(|run| run.seed);
+    night.next_seed = seeds.map(|seed| seed.saturating_add(1)).fold(night.next_seed, u64::max);
+    night.total();
     add_skips(night, recorder);
     let all = recorder.coverage();
     night.limits.extend(limits(&recorder.results, &all));
@@ -43,14 +45,6 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         let list = if is_named { &mut night.remarks } else { &mut night.limits };
         list.push(line);
     }
-    night.gaps.extend(recorder.gaps.iter().cloned());
-    if night.runs() == 0 {
-        night.gaps.push(NOTHING_RAN.to_owned());
-    }
-    for list in [&mut night.gaps, &mut night.remarks, &mut night.limits] {
-        list.sort();
-        list.dedup();
-    }
     let goals = seeds_per_goal(&recorder.results, &all.goals).into_iter();
     night.coverage = Coverage {
         goals: goals.map(|(goal, runs)| (goal.name.to_owned(), runs)).collect(),
@@ -60,6 +54,33 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder) {
         ),
     };
     add_failures(night, recorder);
+    night.total();
+}
+
+/// Totals the runs of one shard.
+fn part(shard: Shard, recorder: &SweepRecorder) -> Part {
+    let head = &recorder.head;
+    let is_own = |run: &&RunSummary| {
+        if head.has_own_seed(&run.scenario) { shard.is_first() } else { shard.has(run.seed) }
+    };
+    let runs = || recorder.results.runs.iter().filter(is_own);
+    let seeds = runs().filter(|run| !head.has_own_seed(&run.scenario)).map(|run| run.seed);
+    let mut part = Part {
+        seeds: BTreeSet::from_iter(seeds).len() as u64,
+        verdicts: Tally::of(runs()).counts().map(|(_, count)| count),
+        ..Part::default()
+    };
+    for run in runs() {
+        part.cpu_ns += run.cpu_ns;
+        let test = head.test_name(&run.scenario);
+        if run.has_failed() {
+            for failed in run.by_failure() {
+                *part.failed.entry(failure_name(failed.failure(), &test)).or_default() += 1;
+            }
+        }
+        *part.tests.entry(test).or_default() += u64::from(!run.was_skipped());
+    }
+    part
 }
 
 /// Says which tests were skipped, and why. `night.tests` must already count the runs.

@@ -14,6 +14,8 @@ mod tests;
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
 use std::time::Duration;
 
 use detsim::capability::Capability;
@@ -31,8 +33,8 @@ use detsim_campaign::progress::rough_duration;
 use detsim_campaign::seeds::shard::Shard;
 use detsim_campaign::worlds::WorldKind;
 use detsim_campaign::{
-    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, Seeds, Usage, interrupt,
-    run_in, shown,
+    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Seeds,
+    Usage, interrupt, run_in, shown,
 };
 use detsim_record::words::counted;
 use detsim_record::{Ending, Finding, Rule, RunRecord, Verdict};
@@ -42,7 +44,6 @@ use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
 use detsim_results::run_summary::{RunSummary, Unmet};
 
-use self::state::Head;
 use crate::cases::request_table;
 use crate::repeat::{repeat, show_hash};
 use crate::shrink::shrink_failures;
@@ -50,6 +51,7 @@ use crate::shrink::shrink_failures;
 pub use self::apps::Apps;
 pub use self::code::CodeOptions;
 pub(crate) use self::recorder::SweepRecorder;
+pub(crate) use self::state::{Head, ShardState};
 pub(crate) use self::suite::Suite;
 
 /// The name of all generated scenarios; the seed identifies each.
@@ -118,10 +120,17 @@ impl Options {
     }
 
     /// Describes the seeds and the budget, as in `seeds 1.., shard 3/8 for 10m`.
-    fn extent(&self) -> String {
+    pub(crate) fn extent(&self) -> String {
         let shard = self.shard.map(|shard| format!(", shard {shard}")).unwrap_or_default();
         let budget = self.budget().map(|budget| format!(" for {}", rough_duration(budget)));
         format!("seeds {}{shard}{}", self.seeds(), budget.unwrap_or_default())
+    }
+
+    /// The header of the state file.
+    pub(crate) fn head(&self, suite: &Suite) -> Head {
+        let repeated = show_percent(self.repeated_per_10k);
+        Head::new(show_duration(suite.swarm.faults), repeated, self.shard.unwrap_or_default())
+            .with_suite(suite)
     }
 }
 
@@ -135,7 +144,9 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
     if options.repeated_per_10k > 0 {
         suite.choice.require_deterministic("--check-determinism")?;
     }
-    let (mut recorder, campaign) = execute(context, options, &suite)?;
+    let (mut recorder, campaign) = open(context, options, &suite, &options.extent())?;
+    let sweep = Sweep { context, options, suite: &suite, campaign: &campaign, left_out: 0..0 };
+    sweep.execute(&mut recorder, |_| {});
     let mut warned = save_warnings(context, &suite, &mut recorder);
     shrink_failures(context, &mut warned, &campaign, &suite.choice, options.shrink);
     recorder.results.warned = warned;
@@ -199,15 +210,17 @@ pub fn scripts(
     }))
 }
 
-/// Runs the seeds and shrinks the failures.
+/// Begins a sweep, or resumes the unfinished one in `--out` if that was opened with the same `key`
+/// and the same demands.
 ///
 /// # Errors
 ///
 /// If the shard is empty, the directory cannot be used, or the sweep in it has other options.
-pub(crate) fn execute(
+pub(crate) fn open(
     context: &Context,
     options: &Options,
     suite: &Suite,
+    key: &str,
 ) -> Result<(SweepRecorder, Campaign), Usage> {
     let shard = options.shard.unwrap_or_default();
     let seeds = options.seeds();
@@ -216,41 +229,69 @@ pub(crate) fn execute(
             "shard {shard} of the seeds {seeds} is empty; use more seeds or fewer shards"
         )));
     }
-    let repeated = show_percent(options.repeated_per_10k);
-    let head = Head::new(show_duration(suite.swarm.faults), repeated, shard).with_suite(suite);
-    let gate = Gate::new(suite.demands.clone(), &context.criteria);
+    let head = options.head(suite);
     let out = context.out.as_deref();
-    let extent = options.extent();
-    let resume_key = format!("{extent}; {:?}", suite.demands);
-    // An unfinished sweep with the same key is resumed, with the time that it has already used.
-    let spent = out.and_then(|out| Campaign::find_unfinished(out, &resume_key));
-    let mut recorder = if options.resume || spent.is_some() {
-        let recorder = SweepRecorder::resume(head, out)?;
+    let key = format!("{key}; {:?}", suite.demands);
+    let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
+    let resumes = options.resume || spent.is_some();
+    let open = if resumes { OutputDirectory::resume } else { OutputDirectory::open };
+    let directory = Arc::new(open(out, "sweep")?);
+    let resumed = if options.resume || directory.path().join(state::NAME).exists() {
+        let recorder = SweepRecorder::resume(head.clone(), directory.clone())?;
         let runs = counted(recorder.results.runs.len(), "runs");
         context.monitor.note(&format!("resuming after {runs}"));
-        recorder
+        Some(recorder)
     } else {
-        SweepRecorder::begin(head, out)?
+        None
     };
-    let workers = context.workers();
-    let directory = recorder.directory.clone();
-    let location = shown(directory.path());
-    context
-        .monitor
-        .note(&format!("{extent}, {} at a time; reports in {location}", workers.threads));
     // With an explicit `--resume`, the sweep gets its whole time budget again.
     let spent = if options.resume { Duration::ZERO } else { spent.unwrap_or_default() };
-    let campaign = Campaign::new(workers, directory, gate).resumable(resume_key, spent);
-    run(context, options, suite, &mut recorder, &campaign);
-    recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
-    // A signal during shrinking leaves no seed undone, so this is decided before it.
-    let is_finished = !interrupt::is_requested();
-    shrink_failures(context, &mut recorder.results.runs, &campaign, &suite.choice, options.shrink);
-    recorder.log_shrunk_runs();
-    if is_finished {
-        recorder.finish();
+    let gate = Gate::new(suite.demands.clone(), &context.criteria);
+    // A new sweep is marked as unfinished before it has a state file, so that the same command can
+    // resume it after a kill at any time.
+    let campaign = Campaign::new(context.workers(), directory.clone(), gate).resumable(key, spent);
+    Ok((resumed.map_or_else(|| SweepRecorder::begin(head, directory), Ok)?, campaign))
+}
+
+/// A sweep that [`open`] has begun or resumed.
+pub(crate) struct Sweep<'a> {
+    pub context: &'a Context,
+    pub options: &'a Options,
+    pub suite: &'a Suite,
+    pub campaign: &'a Campaign,
+    /// Seeds that are not run. It must be empty if the options have a last seed.
+    pub left_out: Range<u64>,
+}
+
+impl Sweep<'_> {
+    /// Runs the seeds and shrinks the failures. `on_failure` is called whenever a scenario has
+    /// failed in a new way.
+    pub fn execute(&self, recorder: &mut SweepRecorder, on_failure: impl FnMut(&SweepRecorder)) {
+        let Sweep { context, options, suite, campaign, .. } = *self;
+        let extent = options.extent();
+        let threads = campaign.workers.threads;
+        let location = shown(campaign.directory.path());
+        context.monitor.note(&format!("{extent}, {threads} at a time; reports in {location}"));
+        run(self, recorder, on_failure);
+        recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
+        // A signal during shrinking leaves no seed undone, so this is decided before it.
+        let is_finished = !interrupt::is_requested();
+        let runs = &mut recorder.results.runs;
+        shrink_failures(context, runs, campaign, &suite.choice, options.shrink);
+        recorder.log_shrunk_runs();
+        if is_finished {
+            recorder.finish();
+        }
     }
-    Ok((recorder, campaign))
+
+    /// The seeds of this shard, in ascending order.
+    fn own_seeds(&self) -> impl Iterator<Item = u64> + Send + use<> {
+        let seeds = self.options.seeds();
+        let shard = self.options.shard.unwrap_or_default();
+        let Range { start, end } = self.left_out;
+        let rest = Seeds { first: seeds.first.max(end), ..seeds };
+        (seeds.first..start).chain(rest.iter()).filter(move |seed| shard.has(*seed))
+    }
 }
 
 /// One run of a sweep.
@@ -262,19 +303,18 @@ enum Task<'a> {
 
 /// Does the runs that `recorder` does not have yet.
 fn run(
-    context: &Context,
-    options: &Options,
-    suite: &Suite,
+    sweep: &Sweep<'_>,
     recorder: &mut SweepRecorder,
-    campaign: &Campaign,
+    mut on_failure: impl FnMut(&SweepRecorder),
 ) {
+    let Sweep { context, options, suite, campaign, .. } = *sweep;
     let seeds = options.seeds();
     let shard = options.shard.unwrap_or_default();
     let done = BTreeSet::from_iter(
         recorder.results.runs.iter().map(|run| (run.scenario.clone(), run.seed)),
     );
     let is_left = |scenario: &str, seed| !done.contains(&(scenario.to_owned(), seed));
-    let own_seeds = || seeds.iter().filter(|seed| shard.has(*seed));
+    let own_seeds = || sweep.own_seeds();
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
     // A scenario with a `seed` line has only one run, so only the first shard does it.
     let fixed: Vec<Job<'_>> = suite.fixed_jobs().filter(|_| shard.is_first()).collect();
@@ -303,14 +343,23 @@ fn run(
         let needs_record = swept.summary.has_failed() || context.monitor.wants_runs();
         (swept, needs_record.then(|| Box::new(record)))
     };
+    let mut failures = BTreeSet::new();
     campaign.run_each(tasks, goal, work, |(swept, record)| {
         let verdict = swept.summary.verdict;
+        let failures_before = failures.len();
+        if verdict > Verdict::Undecided {
+            let each = swept.summary.by_failure().into_iter();
+            failures.extend(each.map(|run| (run.scenario, run.signature)));
+        }
         if options.announces_scenarios {
             context.monitor.announce(&swept.script);
         }
         let replay_command = recorder.add(context, swept, record.as_deref());
         if let Some(record) = record {
             campaign.show_run(&record, &suite.choice, replay_command);
+        }
+        if failures.len() > failures_before {
+            on_failure(recorder);
         }
         verdict
     });

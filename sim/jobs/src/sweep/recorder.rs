@@ -1,6 +1,6 @@
 //! Records a sweep's results in its directory, and writes its reports.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use detsim_campaign::output_directory::SavedRuns;
@@ -15,7 +15,7 @@ use detsim_reports::sweep::swarm as report;
 use detsim_reports::sweep::swarm::CoverageGoals;
 use detsim_results::code::CodeCoverage;
 
-use super::state::{Head, Merged, StateFile};
+use super::state::{Head, Merged, ShardState, StateFile};
 use super::{HTML_FILE, JSON_FILE, NAME, Swept, code, coverage};
 use crate::cases::own_case;
 
@@ -34,24 +34,26 @@ pub struct SweepRecorder {
     pub results: Results,
     /// Missing or unfinished shards of a merge.
     pub gaps: Vec<String>,
+    /// All shards of a merge. One that was given twice is listed twice.
+    pub shards: Vec<ShardState>,
     saved: SavedRuns,
 }
 
 impl SweepRecorder {
-    /// Begins a sweep in the named directory, or in a new one.
-    pub(super) fn begin(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
-        let directory = OutputDirectory::open(out, "sweep")?;
-        Ok(SweepRecorder::new(
-            StateFile::begin(&directory, &head)?,
-            head,
-            directory,
-            Results::default(),
-        ))
+    /// Begins a sweep in a directory that has no state file.
+    pub(super) fn begin(
+        head: Head,
+        directory: Arc<OutputDirectory>,
+    ) -> Result<SweepRecorder, Usage> {
+        let state = StateFile::begin(&directory, &head)?;
+        Ok(SweepRecorder::new(state, head, directory, Results::default()))
     }
 
-    /// Continues the sweep in the named directory, or the newest.
-    pub(super) fn resume(head: Head, out: Option<&Path>) -> Result<SweepRecorder, Usage> {
-        let directory = OutputDirectory::resume(out, "sweep")?;
+    /// Continues the sweep in a directory.
+    pub(super) fn resume(
+        head: Head,
+        directory: Arc<OutputDirectory>,
+    ) -> Result<SweepRecorder, Usage> {
         let (state, mut results) = StateFile::resume(directory.path(), &head)?;
         results.code = code::saved(directory.path());
         Ok(SweepRecorder::new(state, head, directory, results))
@@ -66,9 +68,13 @@ impl SweepRecorder {
         directories: &[PathBuf],
         directory: OutputDirectory,
     ) -> Result<SweepRecorder, Usage> {
-        let Merged { state, head, results, gaps } = StateFile::merge(directories, &directory)?;
-        let mut merged =
-            SweepRecorder { gaps, ..SweepRecorder::new(state, head, directory, results) };
+        let Merged { state, head, results, gaps, shards } =
+            StateFile::merge(directories, &directory)?;
+        let mut merged = SweepRecorder {
+            gaps,
+            shards,
+            ..SweepRecorder::new(state, head, directory.into(), results)
+        };
         for directory in directories {
             merged.add_code(code::saved(directory));
         }
@@ -85,16 +91,16 @@ impl SweepRecorder {
     fn new(
         state: StateFile,
         head: Head,
-        directory: OutputDirectory,
+        directory: Arc<OutputDirectory>,
         results: Results,
     ) -> SweepRecorder {
-        let directory = Arc::new(directory);
         SweepRecorder {
             state,
             head,
             directory,
             results,
             gaps: Vec::new(),
+            shards: Vec::new(),
             saved: SavedRuns::default(),
         }
     }

@@ -150,6 +150,18 @@ impl Head {
         ]
     }
 
+    /// A text that is the same for compatible sweeps, on whichever machine they run.
+    pub fn fingerprint(&self) -> String {
+        let tests = self.scenarios.iter().map(|(name, text)| {
+            let servers = self.environment_of(name).map(|environment| {
+                let sums = environment.servers.iter().map(|server| &server.sha256);
+                (Vec::from_iter(sums), environment.has_tls)
+            });
+            (self.test_name(name), text, servers)
+        });
+        json_line(&(&self.binary, self.options(), Vec::from_iter(tests)))
+    }
+
     /// Says why a sweep with this header cannot be continued with the header `now`. `None` if they
     /// are compatible. The shards and the demands are not compared.
     fn difference(&self, now: &Head) -> Option<String> {
@@ -199,7 +211,12 @@ pub struct Merged {
     pub results: Results,
     /// A description of each shard that is missing or unfinished.
     pub gaps: Vec<String>,
+    /// The shard of each sweep, and then the missing ones.
+    pub shards: Vec<ShardState>,
 }
+
+/// A shard, with the reason why it is incomplete if it is.
+pub type ShardState = (Shard, Option<String>);
 
 impl StateFile {
     /// Creates a new state file.
@@ -243,7 +260,6 @@ impl StateFile {
     /// is incompatible with the first.
     pub(crate) fn merge(directories: &[PathBuf], into: &OutputDirectory) -> Result<Merged, Usage> {
         let mut shards = Vec::new();
-        let mut gaps = Vec::new();
         let mut head: Option<Head> = None;
         let mut runs = Distinct::default();
         let mut logs = Vec::new();
@@ -256,13 +272,11 @@ impl StateFile {
                 )));
             }
             let contents = read(&path, |run| runs.add(run))?;
-            shards.push(contents.head.shard);
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished =
                 contents.is_finished && !directory.join(Campaign::UNFINISHED).exists();
-            if !is_finished {
-                gaps.push(format!("the shard in {} did not finish", shown(directory)));
-            }
+            let gap = format!("the shard in {} did not finish", shown(directory));
+            shards.push((contents.head.shard, (!is_finished).then_some(gap)));
             let first = head.get_or_insert_with(|| contents.head.clone());
             if let Some(difference) = contents.head.difference(first) {
                 let path = shown(&path);
@@ -279,13 +293,14 @@ impl StateFile {
         for (path, run_bytes) in logs {
             state.copy_from(&path, run_bytes).in_file(&state.path)?;
         }
-        gaps.extend(
-            Shard::missing(&shards).iter().map(|shard| format!("shard {shard} is missing")),
-        );
+        for shard in Shard::missing(&Vec::from_iter(shards.iter().map(|(shard, _)| *shard))) {
+            shards.push((shard, Some(format!("shard {shard} is missing"))));
+        }
+        let gaps = Vec::from_iter(shards.iter().filter_map(|(_, gap)| gap.clone()));
         if gaps.is_empty() {
             state.finish()?;
         }
-        Ok(Merged { state, head, results: runs.sorted(), gaps })
+        Ok(Merged { state, head, results: runs.sorted(), gaps, shards })
     }
 
     /// Appends these bytes of another state file.
@@ -321,11 +336,16 @@ struct Distinct {
 
 impl Distinct {
     /// Adds a run. A second line for the same run differs only in its summary, so only that is
-    /// replaced.
+    /// replaced. A run in real time may pass when its shard is repeated, and then stays failed.
     fn add(&mut self, run: SeedResult) {
         let indexes = self.indexes.entry(run.summary.scenario.clone()).or_default();
         match indexes.entry(run.summary.seed) {
-            Entry::Occupied(index) => self.results.runs[*index.get()] = run.summary,
+            Entry::Occupied(index) => {
+                let kept = &mut self.results.runs[*index.get()];
+                if run.summary.verdict >= kept.verdict {
+                    *kept = run.summary;
+                }
+            }
             Entry::Vacant(index) => {
                 index.insert(self.results.runs.len());
                 self.results.add(run);

@@ -5,6 +5,9 @@
 //! another failed expectation, a much worse measured value, or a return of the failure after it was
 //! resolved.
 
+mod attempts;
+mod origin;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::words::counted;
@@ -13,8 +16,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::tally::{GENERATED, Tally};
 
+pub use self::attempts::{Part, Superseded};
+pub use self::origin::Origin;
+
 /// The entry in [`Night::gaps`] for a nightly run that a signal ended.
 pub const INTERRUPTED: &str = "the night was interrupted";
+/// The entry in [`Night::gaps`] for a nightly run that is under way, or was killed.
+pub const UNFINISHED: &str = "the night did not finish";
 /// The entry in [`Night::gaps`] for a nightly run in which all runs were skipped.
 pub const NOTHING_RAN: &str = "no scenario could run";
 /// The message for a nightly run whose self-test missed the planted bug.
@@ -40,6 +48,9 @@ pub struct Night {
     pub recorded_by: Option<Build>,
     /// Sequence number, starting at 1.
     pub number: u64,
+    /// The identity. Nightly runs that older versions have archived have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<Origin>,
     /// Digest of the binary.
     pub binary: String,
     /// The real servers and their world, if any.
@@ -63,6 +74,14 @@ pub struct Night {
     /// The failures that the user has muted, with the reasons given.
     #[serde(rename = "acknowledged")]
     pub muted: BTreeMap<String, String>,
+    /// Whether the record was written when a newer nightly run was already in the archive. `muted`
+    /// then does not tell when the user added a mute.
+    #[serde(default)]
+    pub is_late: bool,
+    /// The unresolved failures of earlier nightly runs that this one knew of, and so could retry.
+    /// Older versions knew of all, and have `None`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub known: Option<BTreeSet<String>>,
     /// The failures that no longer occurred when they were retried or measured again.
     #[serde(default)]
     pub refuted: BTreeSet<String>,
@@ -91,6 +110,12 @@ pub struct Night {
     /// Notes on what detsim left out. They require no action from the user.
     #[serde(default)]
     pub limits: Vec<String>,
+    /// The totals of each shard, such as `3/8`.
+    #[serde(default)]
+    pub parts: BTreeMap<String, Part>,
+    /// What was reported before the nightly run was resumed or merged, and no longer counts.
+    #[serde(default)]
+    pub superseded: Superseded,
 }
 
 /// The figures of one run of a benchmark, by keys such as `write.p99_ns`. `None` stands for
@@ -191,11 +216,6 @@ impl Night {
     /// The number of runs of all tests.
     pub fn runs(&self) -> u64 {
         self.tests.values().sum()
-    }
-
-    /// Whether a signal ended the nightly run.
-    pub fn is_interrupted(&self) -> bool {
-        self.gaps.iter().any(|gap| gap == INTERRUPTED)
     }
 
     /// Whether the failure with this name occurred.
@@ -356,10 +376,13 @@ pub fn verdict(nights: &[Night]) -> Verdict {
 /// nightly run with the mute.
 pub fn muted_night(nights: &[Night], failure: &str) -> Option<usize> {
     let reason = nights.last()?.mute_reason(failure)?;
-    let lacks_this_mute = |night: &Night| night.mute_reason(failure) != Some(reason);
-    let first_muted = nights.iter().rposition(lacks_this_mute).map_or(0, |last| last + 1);
+    let tonight = nights.len() - 1;
+    let timely = (0..tonight).rev().filter(|index| !nights[*index].is_late);
+    let with_mute = timely.take_while(|index| nights[*index].mute_reason(failure) == Some(reason));
+    let first_muted = with_mute.last().unwrap_or(tonight);
     let is_named = |night: &Night| Some(night.number as i64) == number_after(reason, SEEN_IN);
-    let named = nights[..first_muted].iter().position(is_named);
+    // A nightly run that was resumed or merged again can have the mute that it has suggested.
+    let named = nights[..=first_muted].iter().position(is_named);
     // The named nightly run is preferred, then earlier ones from the latest back, and last the
     // first one with the mute.
     let mut candidates = named.into_iter().chain((0..first_muted).rev()).chain([first_muted]);
@@ -399,7 +422,7 @@ impl<'a> FailureHistory<'a> {
         if self.runs_missing(earlier) == Some(0) {
             return FailureStatus::Back;
         }
-        let since = nights.iter().filter(|night| night.number >= self.first);
+        let since = nights.iter().skip_while(|night| night.number != self.first);
         let (with, without): (Vec<_>, Vec<_>) = since.partition(|night| night.has(self.name));
         if with.len() > without.len() { FailureStatus::Ongoing } else { FailureStatus::Rare }
     }
@@ -449,8 +472,8 @@ impl<'a> FailureHistory<'a> {
     }
 
     /// The number of passing runs that are still needed to resolve the failure. Returns `None` if
-    /// it occurred in the latest nightly run, or never. Incomplete nightly runs do not count,
-    /// because they may not have retried the failure.
+    /// it occurred in the latest nightly run, or never. Only nightly runs that have retried the
+    /// failure count. Incomplete ones may not have, nor those that ran before it was archived.
     fn runs_missing(&self, nights: &[Night]) -> Option<u64> {
         let needed = self.runs_to_resolve(nights)?;
         let last = nights.iter().rposition(|night| night.has(self.name))?;
@@ -459,8 +482,10 @@ impl<'a> FailureHistory<'a> {
             // A retry that passes resolves the failure at once.
             if night.refuted.contains(self.name) {
                 needed
-            } else {
+            } else if night.known.as_ref().is_none_or(|known| known.contains(self.name)) {
                 night.runs_of(&self.failure.test)
+            } else {
+                0
             }
         });
         (last + 1 < nights.len()).then(|| needed.saturating_sub(passed.sum()))

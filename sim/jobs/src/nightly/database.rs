@@ -1,0 +1,225 @@
+//! The archive's database, which has the result of each seed. It is a sled database, whose keys
+//! begin with the seed. Each nightly run has keys of its own, even for a seed that another has run.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+
+use detsim_campaign::files::names_in;
+use detsim_reports::sweep::results::SeedResult;
+use detsim_results::nights::Night;
+use serde::{Deserialize, Serialize};
+
+const SEEDS: &str = "seeds";
+/// The database's cache. Runs are seldom read, and sled's default would keep a gigabyte of them.
+const CACHE_BYTES: u64 = 1 << 20;
+/// sled's settings, its log, and its directory of large values.
+const SETTINGS: &str = "conf";
+const LOG: &str = "db";
+const BLOBS: &str = "blobs";
+/// A key has the seed, this bit plus the nightly run's number, and the scenario. Older versions
+/// have 0 in the middle, and version 0.2.0 also the small number of a variation of the seed's run.
+const NIGHT_BIT: u64 = 1 << 63;
+
+/// The result of one seed, as the database stores it.
+#[derive(Serialize, Deserialize)]
+pub struct StoredRun {
+    /// The number of the nightly run. Older archives lack this field, so the seed must imply it.
+    pub night: Option<u64>,
+    #[serde(flatten)]
+    pub run: SeedResult,
+}
+
+/// An open database. Whoever opens it must hold the archive's lock.
+pub struct Database {
+    directory: PathBuf,
+    seeds: sled::Tree,
+    _open: sled::Db,
+}
+
+impl Database {
+    /// Opens or creates the database in an archive. Damage is `ErrorKind::InvalidData`.
+    pub fn open(directory: &Path) -> io::Result<Database> {
+        remove_torn_files(directory)?;
+        let damaged = || io::Error::new(ErrorKind::InvalidData, "its database is damaged");
+        let open = || -> io::Result<_> {
+            let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES);
+            let database = config.open().map_err(|error| match error {
+                sled::Error::Io(error) if error.kind() != ErrorKind::UnexpectedEof => error,
+                _ => damaged(),
+            })?;
+            let seeds = database.open_tree(SEEDS).map_err(|_| damaged())?;
+            Ok(Database { directory: directory.to_owned(), seeds, _open: database })
+        };
+        // sled panics on some damaged files instead of returning an error.
+        std::panic::catch_unwind(open).unwrap_or_else(|_| Err(damaged()))
+    }
+
+    /// Like [`Database::open`], but a damaged database is moved to a new directory in the archive,
+    /// which is returned too.
+    pub fn open_or_replace(directory: &Path) -> io::Result<(Database, Option<PathBuf>)> {
+        match Database::open(directory) {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {}
+            opened => return Ok((opened?, None)),
+        }
+        let mut locations = (1..).map(|number| directory.join(format!("damaged-{number}")));
+        let aside = locations.find(|location| !location.exists()).expect("numbers do not end");
+        fs::create_dir(&aside)?;
+        for name in names_in(directory)?.iter().filter(|name| owns(name)) {
+            fs::rename(directory.join(name), aside.join(name))?;
+        }
+        Ok((Database::open(directory)?, Some(aside)))
+    }
+
+    /// Stores a run of the nightly run with this number. If that already has the run, the worse
+    /// verdict stays, because a run in real time may pass when it is repeated.
+    pub fn put(&self, night: u64, run: SeedResult) -> io::Result<()> {
+        let (seed, scenario) = run.summary.key();
+        let key = key(seed, NIGHT_BIT | night, scenario);
+        let before = self.seeds.get(&key)?.and_then(|value| parse(&value).ok());
+        if before.is_some_and(|before| before.run.summary.verdict > run.summary.verdict) {
+            return Ok(());
+        }
+        // These fields would fill most of the archive, and only tonight's report needs them.
+        let mut kept =
+            SeedResult { requests: Default::default(), obligations: Default::default(), ..run };
+        if !kept.summary.has_failed() {
+            kept.script.clear();
+        }
+        self.seeds
+            .insert(key, serde_json::to_vec(&StoredRun { night: Some(night), run: kept })?)?;
+        Ok(())
+    }
+
+    /// Removes all runs but those of the nightly runs in `kept`.
+    pub fn retain(&self, kept: &[&Night]) -> io::Result<()> {
+        for entry in &self.seeds {
+            let (key, value) = entry?;
+            let [seed, middle] = numbers_of(&key);
+            let named = middle.checked_sub(NIGHT_BIT).or_else(|| parse(&value).ok()?.night);
+            // If an entry cannot be read, or is too old to name its night, its seed decides.
+            let is_of = |night: &&Night| match named {
+                Some(number) => number == night.number,
+                None => (night.first_seed..night.next_seed).contains(&seed),
+            };
+            if !kept.iter().any(is_of) {
+                self.seeds.remove(key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The runs of all scenarios and nightly runs with a seed.
+    pub fn runs_of_seed(&self, seed: u64) -> io::Result<Vec<StoredRun>> {
+        let mut runs = Vec::new();
+        for entry in self.seeds.scan_prefix(seed.to_be_bytes()) {
+            let (key, value) = entry?;
+            // A variation is not the run that its seed gives.
+            if !(1..NIGHT_BIT).contains(&numbers_of(&key)[1]) {
+                runs.push(parse(&value)?);
+            }
+        }
+        Ok(runs)
+    }
+
+    /// Writes all changes to the disk. sled's `flush` syncs neither its settings, nor its large
+    /// values, nor any directory.
+    pub fn sync(&self) -> io::Result<()> {
+        self.seeds.flush()?;
+        let blobs = names_in(&self.directory.join(BLOBS))?;
+        let blobs = blobs.iter().map(|name| Path::new(BLOBS).join(name));
+        for name in blobs.chain([BLOBS, SETTINGS, LOG, "."].map(PathBuf::from)) {
+            match File::open(self.directory.join(name)) {
+                // sled removes obsolete values in the background.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                file => file?.sync_all()?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether sled gives this name to one of its files or directories.
+pub fn owns(name: &str) -> bool {
+    [LOG, SETTINGS, BLOBS].contains(&name) || name.starts_with("snap.0")
+}
+
+/// Whether a directory has sled's file of settings.
+pub fn has_settings(directory: &Path) -> bool {
+    fs::read(directory.join(SETTINGS)).is_ok_and(|settings| settings.starts_with(b"segment_size:"))
+}
+
+/// Removes what sled was writing when it was killed, and would take for a damaged database.
+fn remove_torn_files(directory: &Path) -> io::Result<()> {
+    // sled writes its settings in place, before it creates its log.
+    if has_settings(directory) && !directory.join(LOG).exists() {
+        fs::remove_file(directory.join(SETTINGS))?;
+    }
+    // It renames a snapshot when that is complete, but reads it under either name.
+    for name in names_in(directory)? {
+        if owns(&name) && name.ends_with(".generating") {
+            fs::remove_file(directory.join(name))?;
+        }
+    }
+    Ok(())
+}
+
+fn key(seed: u64, middle: u64, scenario: &str) -> Vec<u8> {
+    [&seed.to_be_bytes(), &middle.to_be_bytes(), scenario.as_bytes()].concat()
+}
+
+/// The two numbers with which a [`key`] begins.
+fn numbers_of(key: &[u8]) -> [u64; 2] {
+    let (numbers, _) = key.as_chunks();
+    [0, 1].map(|index| numbers.get(index).copied().map_or(0, u64::from_be_bytes))
+}
+
+fn parse(value: &[u8]) -> serde_json::Result<StoredRun> {
+    serde_json::from_slice(value)
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_process::Scratch;
+    use detsim_record::{RunRecord, Verdict};
+    use detsim_results::run_summary::RunSummary;
+
+    use super::*;
+
+    #[test]
+    fn each_night_keeps_its_own_worst_result_of_a_seed_until_it_is_pruned() {
+        let scratch = Scratch::create().unwrap();
+        let database = Database::open(scratch.as_ref()).unwrap();
+        let [failed, passed] = [Verdict::Crash, Verdict::Passed];
+        for (night, verdict) in [(2, passed), (1, failed), (1, passed), (3, passed)] {
+            let record = RunRecord { verdict, ..RunRecord::of("a", 7) };
+            database.put(night, SeedResult::of(RunSummary::of(&record))).unwrap();
+        }
+        let stored = || {
+            let runs = database.runs_of_seed(7).unwrap().into_iter();
+            Vec::from_iter(runs.map(|stored| (stored.night.unwrap(), stored.run.summary.verdict)))
+        };
+        assert_eq!(stored(), [(1, failed), (2, passed), (3, passed)]);
+        let [first, third] = [1, 3].map(|number| Night { number, ..Night::default() });
+        database.retain(&[&first, &third]).unwrap();
+        assert_eq!(stored(), [(1, failed), (3, passed)]);
+    }
+
+    #[test]
+    fn the_number_of_an_old_variation_is_not_taken_for_that_of_a_night() {
+        let scratch = Scratch::create().unwrap();
+        let database = Database::open(scratch.as_ref()).unwrap();
+        let run = || SeedResult::of(RunSummary::of(&RunRecord::of("a", 7)));
+        let old = serde_json::to_vec(&StoredRun { night: Some(3), run: run() }).unwrap();
+        for variation in [0, 3, 4, 5] {
+            database.seeds.insert(key(7, variation, "a"), old.clone()).unwrap();
+        }
+        assert_eq!(database.runs_of_seed(7).unwrap().len(), 1);
+        database.put(4, run()).unwrap();
+        let [third, fourth] = [3, 4].map(|number| Night { number, ..Night::default() });
+        database.retain(&[&third, &fourth]).unwrap();
+        assert_eq!(database.seeds.len(), 5);
+        database.retain(&[&fourth]).unwrap();
+        assert_eq!(database.seeds.len(), 1);
+    }
+}

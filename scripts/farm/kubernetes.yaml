@@ -75,10 +75,8 @@ spec:
                   finished() { [ -e "$1/night.json" ] && [ ! -e "$1/unfinished.json" ]; }
 
                   if ! finished "$out"; then
-                    # A shard that was killed before its first run has nothing to resume.
-                    [ -e "$out/unfinished.json" ] || rm -rf "$out"
                     # A shard that has found a bug has done its work. The merge reports the bug.
-                    detsim nightly --shard "auto/$SHARDS" --out "$out" "$@" ||
+                    detsim nightly --night-id "$night" --shard "auto/$SHARDS" --out "$out" "$@" ||
                       { code=$?; finished "$out" || exit "$code"; }
                   fi
                   [ "$JOB_COMPLETION_INDEX" -eq 0 ] || exit 0

@@ -20,7 +20,7 @@ jobs:
           shard: ${{ matrix.shard }}
   night:
     needs: shard
-    # A shard that is missing or was cut short makes the night red.
+    # A shard that is missing or was cut short makes the night red. "Re-run failed jobs" repairs it.
     if: ${{ !cancelled() }}
     runs-on: ubuntu-latest
     steps:

@@ -32,13 +32,11 @@ finished() { [ -e "$1/night.json" ] && [ ! -e "$1/unfinished.json" ]; }
 shard() {
     out=$1/shard-$SLURM_ARRAY_TASK_ID
     if finished "$out"; then return; fi
-    # A shard that was killed before its first run has nothing to resume.
-    [ -e "$out/unfinished.json" ] || rm -rf "$out"
     # Slurm signals detsim too. The task must last until detsim has stopped writing.
     trap : TERM
     # A shard that has found a bug has done its work. The merge reports the bug.
-    detsim nightly --shard auto --jobs "$SLURM_CPUS_PER_TASK" --out "$out" "${@:2}" ||
-        finished "$out"
+    detsim nightly --night-id "$1" --shard auto --jobs "$SLURM_CPUS_PER_TASK" --out "$out" \
+        "${@:2}" || finished "$out"
 }
 
 merge() {

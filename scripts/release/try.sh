@@ -114,9 +114,10 @@ try_action() (
     night=$actions/nightly/night.sh
     export ARGS=$'"ci" --seeds 2\n--shrink 0s' SHARD='' MERGE=false
     printf '%s\n' 'cluster n1' 'start all' 'put a 1' 'check all' >ci/a.scenario
-    OUT=first gives 0 '^Night 1: green' "$night"
+    GITHUB_RUN_ID=1 OUT=first gives 0 '^Night 1: green' "$night"
     echo 'get a; expect value=2' >>ci/a.scenario
-    OUT=second gives 7 '^Night 2: red' "$night"
+    GITHUB_RUN_ID=2 OUT=second gives 7 '^Night 2: red' "$night"
+    export GITHUB_RUN_ID=3
     for shard in 1 2; do
         OUT=third.shards/$shard SHARD=$shard/2 gives 0 "^Night 3, shard $shard/2: red" "$night"
     done

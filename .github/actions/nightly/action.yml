@@ -30,8 +30,10 @@ runs:
         etcd=$(cat - "$RUNNER_TEMP/detsim/SHA256SUMS" <<<"$ARGS" | sha256sum | cut -c 1-16)
         {
           echo "etcd=detsim-etcd/$etcd"
+          # A cache cannot be replaced. Each attempt saves a new one, and restores the newest.
           echo "nights=detsim-nights/$NAME/$GITHUB_RUN_ID-$GITHUB_RUN_ATTEMPT"
-          echo "artifact=$NAME${SHARD:+.shard-${SHARD%/*}}"
+          # Each attempt at a shard has its own artifact, so that the merge sees the failures of all.
+          echo "artifact=$NAME${SHARD:+.shard-${SHARD%/*}.attempt-$GITHUB_RUN_ATTEMPT}"
         } >>"$GITHUB_OUTPUT"
     - uses: actions/cache/restore@v4
       with:

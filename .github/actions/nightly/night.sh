@@ -8,19 +8,30 @@ words=$(xargs -r printf '%s\n' <<<"$ARGS")
 mapfile -t given < <(printf %s "$words")
 [[ $ARGS == *--keep-runs* ]] || given+=(--keep-runs 2)
 
+run_night() {
+    # All attempts of a workflow's run have one ID, so a job that is re-run adds to its own night.
+    [[ $ARGS == *--night-id* ]] || given+=(${GITHUB_RUN_ID:+--night-id "$GITHUB_RUN_ID"})
+    # A cancelled job signals only this script. The night then keeps what it has found.
+    detsim nightly "${given[@]}" "$@" --out "$OUT" &
+    night=$!
+    trap 'kill -TERM "$night"; wait "$night"' INT TERM
+    wait "$night"
+}
+
 if [ -n "$SHARD" ]; then
-    # The merge gives the verdict, so a shard fails only for a wrong command line.
-    detsim nightly "${given[@]}" --shard "$SHARD" --out "$OUT" || [ $? -ne 2 ] || exit 2
-    exit 0
+    code=0
+    run_night --shard "$SHARD" || code=$?
+    # The merge gives the verdict. A shard's job fails only if the shard has not finished, so that
+    # "Re-run failed jobs" repeats exactly those shards.
+    if [ "$code" -ne 2 ] && [ -e "$OUT/night.json" ] && [ ! -e "$OUT/unfinished.json" ]; then
+        exit 0
+    fi
+    exit "$code"
 fi
 
 trap '[ ! -e "$OUT/night.md" ] || cat "$OUT/night.md" >>"$GITHUB_STEP_SUMMARY"' EXIT
 if [ "$MERGE" = true ]; then
     detsim merge "$OUT".shards/* "${given[@]}" --out "$OUT"
 else
-    # A cancelled job signals only this script. The night then archives what it has found.
-    detsim nightly "${given[@]}" --out "$OUT" &
-    night=$!
-    trap 'kill -TERM "$night"; wait "$night"' INT TERM
-    wait "$night"
+    run_night
 fi

@@ -4,6 +4,8 @@ mod deployments;
 #[cfg(target_os = "linux")]
 mod faults;
 #[cfg(target_os = "linux")]
+mod github;
+#[cfg(target_os = "linux")]
 mod identity;
 mod performance;
 mod replays;

@@ -132,6 +132,17 @@ fn a_missing_shard_completes_its_night_with_or_without_the_id() {
 }
 
 #[test]
+fn a_night_that_was_killed_before_it_had_an_entry_takes_the_seeds_of_its_repetition() {
+    let workdir = workdir("night-no-entry");
+    let line = |out| nightly(&format!("ci/good.scenario --seeds 2 --night-id monday --out {out}"));
+    assert!(workdir.suffer(&line("one"), Kind::Kill, "detsim-archive/nights/", 1));
+    workdir.check(&nightly("ci/good.scenario --seeds 2"), 0, &["Night 1: "]);
+    for out in ["two", "one"] {
+        workdir.check(&line(out), 0, &["Night 2: green", "runs: 2, seeds: 3..4"]);
+    }
+}
+
+#[test]
 fn a_directory_is_not_resumed_under_another_id() {
     let workdir = workdir("night-other-id");
     let line = workdir.cut(Kind::Kill, "ci --seeds 4 --night-id monday", "out", 1);

@@ -66,11 +66,13 @@ pub fn open(
     let key = format!("night of {:?} {}", options.count, options.sweep.extent());
     let sweep = saved.as_ref().unwrap_or(&new).sweep_options(options);
     let (recorder, campaign) = sweep::open(context, &sweep, suite, &key)?;
-    // A nightly run that was killed before it had an entry has no claim to its seeds.
+    // A nightly run that was killed before it had an entry has no claim to its seeds. Another
+    // command with its ID may have made the entry since, with other seeds.
     let has_begun = |saved: &Start| {
         options.sweep.shard.is_some()
             || !recorder.results.runs.is_empty()
-            || archived_as(archived, &saved.night).is_some()
+            || archived_as(archived, &saved.night)
+                .is_some_and(|entry| entry.first_seed == saved.night.first_seed)
     };
     let mut start = saved.filter(has_begun).unwrap_or(new);
     // A shard may go on with any copy of the archive. Its merge checks the real one.

@@ -49,8 +49,8 @@ impl Part {
         self.gap.is_none() || (other.gap.is_some() && self.runs() >= other.runs())
     }
 
-    /// Adds another attempt at the same shard. Both began with the same seeds, so the longer one
-    /// has the runs of the other.
+    /// Adds another attempt at the same shard. Only the runs of the longer one count, because it
+    /// has repeated those of the other, unless they began with different archives.
     fn absorb(&mut self, mut other: Part) {
         if other.runs() > self.runs() {
             swap(self, &mut other);

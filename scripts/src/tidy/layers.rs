@@ -113,7 +113,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ),
     (
         "sim/cli/src/",
-        &["console", "output", "args", "help", "hosted", "overwriting", "renamed", "commands"],
+        &["console", "output", "args", "help", "hosted", "overwriting", "commands"],
     ),
     ("sim/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
     ("sim/detsim/src/", &["situations", "run", "invariance"]),

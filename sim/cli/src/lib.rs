@@ -15,7 +15,6 @@ mod help;
 mod hosted;
 mod output;
 mod overwriting;
-mod renamed;
 
 use std::process::ExitCode;
 
@@ -178,19 +177,17 @@ pub fn main_with(registry: Registry, hosted: Provider) -> ExitCode {
     if let Err(error) = interrupt::handle_signals() {
         eprintln!("cannot handle signals, so an interrupt will leave no report: {error}");
     }
-    let mut words = Vec::from_iter(std::env::args_os());
+    let words = Vec::from_iter(std::env::args_os());
     let command_line = args::own_command(&words);
     // `git bisect run` would read the usual exit code of a usage error, 2, as "bad commit". The
-    // options below belong to the mode of `detsim bisect` that git calls (`--git` is an old one).
+    // options below belong to the mode of `detsim bisect` that git calls.
     // The words are searched as text, because the code is also needed if they cannot be parsed.
     let is_for_git = words
         .iter()
         .filter_map(|word| word.to_str()?.split('=').next())
-        .any(|option| ["--failure-rate", "--find-fix", "--git"].contains(&option));
+        .any(|option| ["--failure-rate", "--find-fix"].contains(&option));
     let error_code = if is_for_git { bisect::GIT_ABORT } else { USAGE };
-    let parser = help::command(Cli::command(), &words);
-    let parsed = renamed::parse(&parser, &mut words, |notice| eprintln!("{notice}"));
-    let matches = match parsed {
+    let matches = match help::command(Cli::command(), &words).try_get_matches_from(&words) {
         Ok(matches) => matches,
         Err(error) => {
             // Nothing more can be said if the terminal is gone.

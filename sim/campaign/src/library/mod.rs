@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use detsim::run::Registry;
-use detsim::swarm::replaced::{current_name, successor};
 
 pub(crate) use self::loaded::load;
 use self::loaded::load_file;
@@ -225,17 +224,6 @@ impl Library {
         }
         if path.is_dir() {
             return Err(Usage(format!("the directory {sought} has no file named *.scenario")));
-        }
-        // Earlier versions had profiles that have since been renamed or replaced.
-        if let Some(stem) = name_of(sought).strip_prefix("profiles/") {
-            if current_name(stem) != stem {
-                return self.matching(&format!("profiles/{}", current_name(stem)));
-            }
-            if let Some(now) = successor(stem) {
-                return Err(Usage(format!(
-                    "`{sought}` no longer exists: use `{now}` in its place"
-                )));
-            }
         }
         let meant = detsim::language::did_you_mean(sought, self.names_and_groups());
         Err(Usage(format!("there is no scenario and no file `{sought}`{meant}")))

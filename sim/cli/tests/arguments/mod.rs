@@ -1,8 +1,8 @@
-//! Tests of old spellings, of wrong arguments, and of the files that options may overwrite.
+//! Tests of wrong arguments, and of the files that options may overwrite.
 
 use std::fs;
 
-use super::{Workdir, text};
+use super::Workdir;
 
 const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
 
@@ -11,20 +11,6 @@ fn workdir(name: &str) -> Workdir {
     workdir.write("good.scenario", GOOD);
     workdir.write("bad.scenario", &GOOD.replace("value=v", "value=w"));
     workdir
-}
-
-#[test]
-fn an_old_spelling_works_and_names_its_replacement() {
-    let workdir = workdir("renamed");
-    let notice = "`--strict` is now written `--fail-on caveats`";
-    workdir.write("idle", &format!("{GOOD}heal\n"));
-    workdir.check("run idle --seed 1 --strict", 6, &[notice]);
-    workdir.check("explain bad.scenario --seed 1", 0, &["`replay --explain`", "bad-1.html"]);
-    workdir.check("diff good.scenario bad.scenario --seed 1", 0, &["`replay --diff`"]);
-    let sized = "size --zones a=1 --watchers 0 --seeds 1..1";
-    workdir.check(sized, 0, &["`bench --outages`", "the leader is restarted"]);
-    let output = workdir.run(&["run", "good.scenario", "--seed=1", "--json", "--fail-on-remarks"]);
-    assert!(text(&output.stdout).starts_with('{'), "a notice is no part of the JSON");
 }
 
 #[test]
@@ -101,7 +87,8 @@ fn a_wrong_argument_gets_an_error_that_says_what_to_write() {
         ("bench --load read=10%", "reads"),
         ("planted --sweep 1s --budget 1s", "cannot be used with"),
         ("bench --outages good.scenario", "cannot be used with"),
-        ("sweep --branches 5%", "`detsim enumerate`"),
+        ("run --strict", "unexpected argument '--strict'"),
+        ("sweep profiles/rights-that-end", "there is no scenario and no file"),
     ] {
         workdir.check(line, 2, &[advice]);
     }

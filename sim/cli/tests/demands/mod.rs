@@ -122,7 +122,7 @@ fn an_unknown_defect_is_an_error_wherever_it_is_accepted() {
     workdir.check("run ci", 2, &["ci/it.scenario: `option accept=`", "did you mean `unfixed`?"]);
     workdir.check("sweep --accept 13767", 2, &["--accept: ", "did you mean `13766`?"]);
     workdir.write("known", "# ours\naccept 15247, quiet-wacth  # why\n");
-    workdir.check("run ci/good.scenario --acknowledged known", 2, &["known:2: ", "`quiet-watch`?"]);
+    workdir.check("run ci/good.scenario --muted known", 2, &["known:2: ", "`quiet-watch`?"]);
 }
 
 #[test]

@@ -67,22 +67,3 @@ fn an_app_in_a_later_alternative_needs_consent_too() {
     workdir.write("p", "# World: process\ncluster n1\neither heal\nor app a cmd=true\n");
     workdir.check("run p", 2, &["--world process"]);
 }
-
-#[test]
-fn a_profile_that_is_gone_names_what_replaces_it() {
-    let workdir = Workdir::new("replaced-profiles");
-    for (former, now) in [
-        ("profiles/faults/disk-errors", "profiles/disks"),
-        ("profiles/a-long-tail-is-overwritten", "incidents/stale-entries-overwritten"),
-    ] {
-        workdir.check(&format!("sweep {former}"), 2, &[&format!("use `{now}`")]);
-        workdir.check(&format!("sweep {now} --dry-run"), 0, &["check all"]);
-    }
-}
-
-#[test]
-fn a_renamed_profile_keeps_its_former_name() {
-    let workdir = Workdir::new("renamed-profiles");
-    let scenario = |name| workdir.check(&format!("sweep profiles/{name} --dry-run"), 0, &[]);
-    assert_eq!(scenario("rights-that-end"), scenario("revoked-permissions"));
-}

@@ -56,22 +56,6 @@ const fn goal(
     Goal { name, meaning, needs: &[], moment }
 }
 
-/// The coverage goals of 0.2.0 that are gone, each with the state that replaces it. Profiles may
-/// still name them.
-pub(super) const REPLACED_GOALS: [(&str, &str); 11] = [
-    ("compaction-in-cut", "compaction"),
-    ("conf-change", "membership-change"),
-    ("defragmented", "defragmentation"),
-    ("entries-overwritten", "uncommitted-tail"),
-    ("hung-leader-replaced", "disk-fault"),
-    ("leader-changed-in-cut", "minority-leader"),
-    ("leader-stepped-down", "minority-leader"),
-    ("log-applied-again", "restart"),
-    ("pre-vote-failed", "election"),
-    ("snapshot-installed", "snapshot-transfer"),
-    ("watched-across-snapshot", "snapshot-transfer"),
-];
-
 /// All coverage goals, by topic.
 pub const GOALS: &[Goal] = &[
     // Leaders and elections.

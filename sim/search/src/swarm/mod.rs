@@ -19,7 +19,6 @@ mod lineup;
 mod options;
 pub mod profiles;
 mod ranges;
-pub mod replaced;
 mod scale;
 pub mod states;
 #[cfg(test)]

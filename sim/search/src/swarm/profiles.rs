@@ -20,10 +20,9 @@ use detsim_language::value::{Value, value_for};
 use detsim_language::{Script, SyntaxError, Vocabulary, did_you_mean, refuse_idle};
 
 use super::apps::Baseline;
-use super::goals::{GOALS, REPLACED_GOALS};
+use super::goals::GOALS;
 use super::lineup::Turn;
 use super::names;
-use super::replaced::{current_name, successor};
 use super::states::STATES;
 
 /// The files below `scenarios/profiles`: each one's path without the extension, and its text.
@@ -260,7 +259,6 @@ impl SwarmProfile {
         };
         match setting.split_once('=') {
             Some(("goal", goal)) => {
-                let goal = value_for(&REPLACED_GOALS, goal).unwrap_or(goal);
                 let all =
                     GOALS.iter().map(|goal| goal.name).chain(STATES.iter().map(|state| state.name));
                 self.subject.goal = Some(find_name("coverage goal", goal, all)?);
@@ -276,9 +274,8 @@ impl SwarmProfile {
                     .map(|entry| entry.name)
                     .chain([MEMBER_LOSS])
                     .chain(parts);
-                // Profiles that no longer exist need not be excluded, but remain valid names.
-                for name in list.split(',').filter(|name| successor(name).is_none()) {
-                    match find_name("nemesis", current_name(name), words.clone())? {
+                for name in list.split(',') {
+                    match find_name("nemesis", name, words.clone())? {
                         MEMBER_LOSS => self.without.extend(LOSSES),
                         word => self.without.push(word),
                     }

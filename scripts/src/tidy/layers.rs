@@ -111,10 +111,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "readiness",
         ],
     ),
-    (
-        "sim/cli/src/",
-        &["console", "output", "args", "help", "hosted", "overwriting", "commands"],
-    ),
+    ("sim/cli/src/", &["console", "output", "args", "help", "hosted", "overwriting", "commands"]),
     ("sim/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
     ("sim/detsim/src/", &["situations", "run", "invariance"]),
     (

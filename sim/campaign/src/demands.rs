@@ -18,8 +18,8 @@ use crate::library::Loaded;
 use crate::paths::{shown, tidy_path};
 use crate::worlds::Choice;
 
-/// The signature of runs that fail only because of `--fail-on caveats`. Users have this signature
-/// in their files of muted failures, so it keeps the name of the option in version 0.2.0.
+/// The signature of runs that fail only because of `--fail-on caveats`. It is part of the JSON
+/// output and of the names of muted failures, so it must not change.
 const STRICT: &str = "strict";
 /// The signature of runs that fail only because of `--fail-on remarks`.
 const REMARK: &str = "remark";

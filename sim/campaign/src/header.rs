@@ -9,65 +9,21 @@
 //! # World: sandbox cpu=fixed-1
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
 //! # Files read: 12 sha256=9f86d081884c7d65
-//! # Recorded by detsim 0.3.0 format=2 simulation=3 commit=0123456789ab
+//! # Recorded by detsim 0.3.0 format=3 simulation=3 commit=0123456789ab
 //! ```
 
 use detsim::language::Script;
-use detsim_record::{Build, Environment, RunRecord, ServerBinary};
+use detsim_record::formats::{END, RECORDER, build_in};
+use detsim_record::{Environment, RunRecord, ServerBinary};
 
 const WORLD: &str = "World: ";
 const SERVER: &str = "Server: ";
 const FILES: &str = "Files read: ";
-const RECORDER: &str = "Recorded by ";
-const END: &str = "# End of file.";
-/// The first format version whose plans end with the line [`END`].
-const FORMAT_WITH_END: u32 = 2;
 
 /// Whether a comment is one of the header lines that this module writes.
 pub(crate) fn is_header_line(comment: &str) -> bool {
     [WORLD, SERVER, FILES].iter().any(|prefix| comment.starts_with(prefix))
         || build_in(comment).is_some()
-}
-
-/// The build of detsim that a comment names. A user's own comment may also begin with "Recorded
-/// by", so the rest must look like a build.
-fn build_in(comment: &str) -> Option<&str> {
-    comment.strip_prefix(RECORDER).filter(|rest| rest.starts_with("detsim ") && rest.contains('='))
-}
-
-/// The build of detsim that recorded a plan, if the plan's header names it.
-///
-/// # Errors
-///
-/// If that line is malformed, or names a newer format.
-pub(crate) fn recorded_by(plan: &str) -> Result<Option<Build>, String> {
-    let comments = plan.lines().filter_map(|line| line.strip_prefix('#'));
-    comments.map(str::trim).find_map(build_in).map(str::parse).transpose()
-}
-
-/// Fails if a plan that `recorder` wrote has been truncated. A plan's `check` lines come last, so a
-/// truncated plan would check nothing and pass.
-pub(crate) fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
-    if marks_its_end(recorder) {
-        if !plan.lines().any(|line| line.trim() == END) {
-            return Err(format!(
-                "the file is truncated: it lacks the line `{END}`, with which detsim ends every \
-                 plan. Get a complete copy. If you have shortened it on purpose, add that line"
-            ));
-        }
-    } else if !plan.ends_with('\n') {
-        return Err(
-            "the file is truncated: it ends in the middle of a line. Get a complete copy. If you \
-             have edited it, end it with a line break"
-                .to_owned(),
-        );
-    }
-    Ok(())
-}
-
-/// Whether this build of detsim ends its plans with the line [`END`].
-pub(crate) fn marks_its_end(recorder: &Build) -> bool {
-    recorder.format >= FORMAT_WITH_END
 }
 
 /// Returns a script's text with the header lines for `environment` at the end of its first comment
@@ -89,7 +45,7 @@ pub fn of_run(script: &str, run: &RunRecord) -> String {
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
     let header = run.environment.iter().flat_map(header_lines).chain(files).chain(recorder);
     let mut text = with_comments(script, header);
-    if run.recorded_by.as_ref().is_some_and(marks_its_end) {
+    if run.recorded_by.is_some() {
         text += &format!("{END}\n");
     }
     text

@@ -242,23 +242,11 @@ fn execute<T: Default>(
         guest_cpu_time = world.simulation().map_or(Duration::ZERO, Simulation::guest_cpu_time);
     }
     record.cpu_ns += (thread_cpu_time().saturating_sub(began) + guest_cpu_time).as_nanos() as u64;
-    overrule_if_possibly_truncated(&mut record, job.scenario);
+    if let Some(caveat) = job.scenario.caveat {
+        caveat.apply(&mut record);
+    }
     add_provenance(&mut record, job.scenario, choice);
     (record, seen)
-}
-
-/// Makes a passed run undecided if its plan has no `check` line and is too old to have an end
-/// marker. Those lines come last, so the run may have passed only because the file was truncated.
-fn overrule_if_possibly_truncated(record: &mut RunRecord, scenario: &Loaded) {
-    let lacks_end_marker =
-        scenario.recorded_by.as_ref().is_some_and(|build| !header::marks_its_end(build));
-    if lacks_end_marker && record.verdict == Verdict::Passed && record.policy.checkers.is_empty() {
-        record.verdict = Verdict::Undecided;
-        record.reason =
-            "this plan has no `check` line, and its format is too old to show whether the file \
-             was truncated. If the file is complete, add `check all`"
-                .to_owned();
-    }
 }
 
 /// Records which build, world and files a run came from, in the record and in its plan's header.

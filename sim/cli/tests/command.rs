@@ -150,7 +150,8 @@ fn a_plan_that_was_cut_short_is_refused() {
             workdir.check(&format!("{command} cut.plan"), 2, &["cut.plan: the file is truncated"]);
         }
     }
-    let old = plan[..plan.find("# The next line").unwrap()].replace("format=2", "format=1");
+    let format = format!("format={}", detsim_record::Build::FORMAT);
+    let old = plan[..plan.find("# The next line").unwrap()].replace(&format, "format=1");
     workdir.write("old.plan", old.trim_end());
     workdir.check("replay old.plan", 2, &["ends in the middle of a line"]);
     workdir.write("old.plan", &old.replace("value=w", "value=v"));

@@ -4,13 +4,13 @@
 //! for each kind of reader. That code is larger than all the rest of `detsim_record`. It has a
 //! crate of its own so that the development profile can leave it unoptimized.
 
-use detsim_record::{History, RunRecord};
+use detsim_record::{History, RunRecord, formats};
 
 /// The JSON form of a record.
 pub trait Json: Sized {
     /// The record as JSON.
     fn to_json(&self) -> String;
-    /// Reads what `to_json` wrote. The error names line and column.
+    /// Reads what `to_json` wrote, also in an earlier format. The error names line and column.
     fn from_json(text: &str) -> serde_json::Result<Self>;
 }
 
@@ -20,7 +20,9 @@ impl Json for RunRecord {
     }
 
     fn from_json(text: &str) -> serde_json::Result<RunRecord> {
-        serde_json::from_str(text)
+        let mut record = serde_json::from_str(text)?;
+        formats::upgrade_record(&mut record);
+        Ok(record)
     }
 }
 

@@ -233,7 +233,7 @@ fn findings_of_ending(run: &RunRecord, excuse: Option<&Excuse>) -> Vec<Finding> 
         Ending::Completed if excuse.is_some() => {}
         Ending::Completed => {
             for name in &run.policy.expected {
-                if !run.expected.iter().any(|finding| finding.fulfils(name)) {
+                if !run.expected.iter().any(|finding| finding.is_named(name)) {
                     let text = format!(
                         "the scenario expects the finding {name}, but no checker reported it"
                     );
@@ -321,7 +321,7 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
 fn vacuity(run: &RunRecord) -> Option<String> {
     let RunRecord { policy, execution, history, checks, .. } = run;
     let has_checked = |name: &str| {
-        let mut reports = checks.iter().filter(|it| policy.counts_for(&it.checker, name));
+        let mut reports = checks.iter().filter(|it| name == Policy::ALL || it.checker == name);
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
     };
     // The checker `process` never lists what it checked, because it only checks that no process

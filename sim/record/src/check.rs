@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
-use crate::{Severity, current_name, former_names};
+use crate::Severity;
 
 /// One violation of a rule, with its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -32,6 +32,9 @@ pub struct Finding {
 }
 
 impl Finding {
+    /// Separates the alternatives in a name that a script expects or allows.
+    pub const OR: &str = "|";
+
     /// A violation of a built-in rule that cites no operation and no member.
     pub fn of(rule: Rule, explanation: String, at: Time) -> Finding {
         let entry = rule.entry();
@@ -79,36 +82,13 @@ impl Finding {
         self.checker == "expect"
     }
 
-    /// Whether `name` is this finding's checker, its rule or `checker/rule`, today or formerly.
+    /// Whether `name`, or one of its alternatives, is this finding's checker, its rule or
+    /// `checker/rule`.
     pub fn is_named(&self, name: &str) -> bool {
-        let signature = self.signature();
-        let former_signatures =
-            former_names().filter(|(_, now)| *now == signature).map(|(former, _)| former);
-        // The checker in a former signature matches only if it no longer exists. One that still
-        // exists does not match the rules that have moved out of it. For example, `log/lost-write`
-        // has become `linearizability/lost-write`, and the name `log` no longer matches it.
-        let is_former_checker = current_name(name) != name;
-        let matches_name = |full: &str| match full.split_once('/') {
-            Some((checker, rule)) => {
-                full == name || rule == name || (is_former_checker && checker == name)
-            }
-            None => full == name,
-        };
-        name == self.checker || former_signatures.chain([signature.as_str()]).any(matches_name)
-    }
-
-    /// Whether this finding satisfies `expect finding NAME`. Earlier versions reported one wrong
-    /// response under several rules that have since been merged. So if `name` is a former name, any
-    /// finding of the checker that replaces it counts.
-    pub fn fulfils(&self, name: &str) -> bool {
-        if self.is_named(name) {
-            return true;
-        }
-        // A name that only the histories of other tools still use counts as a former one.
-        let is_current = Rule::all().any(|rule| rule.name() == name && !rule.is_foreign());
-        let mut renamings = former_names()
-            .filter(|(former, _)| *former == name || former.rsplit('/').next() == Some(name));
-        !is_current && renamings.any(|(_, now)| now.split('/').next() == Some(&self.checker))
+        name.split(Finding::OR).any(|name| match name.split_once('/') {
+            Some((checker, rule)) => checker == self.checker && rule == self.rule,
+            None => name == self.checker || name == self.rule,
+        })
     }
 
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.

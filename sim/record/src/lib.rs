@@ -3,16 +3,16 @@
 //!
 //! A record holds raw events. [`Facts`] derives intervals from them, such as when a member ran, and
 //! [`Rule`] lists the guarantees that a run can violate. `diagnosis` picks a run's primary finding
-//! and describes it, using `names` and `words`.
+//! and describes it, using `names` and `words`. `formats` upgrades the files of earlier versions.
 
 mod api;
 mod blob;
-mod build;
 mod certainty;
 mod check;
 pub mod diagnosis;
 mod environment;
 mod evidence;
+pub mod formats;
 mod history;
 mod internal;
 mod located;
@@ -29,7 +29,6 @@ pub mod words;
 
 pub use api::*;
 pub use blob::*;
-pub use build::Build;
 pub use certainty::*;
 pub use check::*;
 pub use environment::*;

@@ -6,15 +6,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use detsim::language::nearest;
-use detsim_record::former_names;
+use detsim_record::formats::{MUTED_FILES, failure_names};
 use detsim_results::nights::{FailureStatus, Night, failure_histories};
 
 use crate::paths::shown;
 use crate::{About, Usage};
-
-/// The files that are read unless the user names another: the current name, and the name that
-/// version 0.2.0 used. Neither file has to exist.
-const DEFAULT_FILES: [&str; 2] = ["detsim-muted.txt", "detsim-acknowledged.txt"];
 
 /// Begins a line with words for `--accept`.
 pub(super) const ACCEPT: &str = "accept";
@@ -49,7 +45,7 @@ impl Line {
 
 impl Default for Mutes {
     fn default() -> Mutes {
-        Mutes { file: DEFAULT_FILES[0].into(), lines: Vec::new() }
+        Mutes { file: MUTED_FILES[0].into(), lines: Vec::new() }
     }
 }
 
@@ -63,9 +59,7 @@ impl Mutes {
         let files = match named {
             Some(file) => vec![file],
             // New lines belong in the last file that is read, so the current name comes last.
-            None => {
-                DEFAULT_FILES.iter().rev().map(Path::new).filter(|file| file.exists()).collect()
-            }
+            None => MUTED_FILES.iter().rev().map(Path::new).filter(|file| file.exists()).collect(),
         };
         let mut mutes = Mutes::default();
         for file in files {
@@ -124,7 +118,7 @@ impl Mutes {
     pub fn reasons(&self) -> BTreeMap<String, String> {
         let mut reasons = BTreeMap::<String, String>::new();
         for Line { text, reason, .. } in self.failures() {
-            for name in names_of(text) {
+            for name in failure_names(text) {
                 let entry = reasons.entry(name).and_modify(|earlier| *earlier += "; ");
                 *entry.or_default() += reason;
             }
@@ -138,7 +132,7 @@ impl Mutes {
         let failures = failure_histories(nights);
         let mut warnings = Vec::new();
         for Line { place, text: name, .. } in self.failures() {
-            let aliases = names_of(name);
+            let aliases = failure_names(name);
             // The histories are sorted by status, so a failure that still occurs is found first.
             let found =
                 failures.iter().find(|failure| aliases.iter().any(|alias| alias == failure.name));
@@ -165,14 +159,6 @@ impl Mutes {
         }
         warnings
     }
-}
-
-/// All names that a line may mean. The failure's rule may have been renamed or split since the line
-/// was written, and older nightly runs in the archive still have the old name.
-fn names_of(failure: &str) -> Vec<String> {
-    let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
-    let successors = former_names().filter(|(former, _)| *former == rule);
-    successors.map(|(_, now)| format!("{now}{rest}")).chain([failure.to_owned()]).collect()
 }
 
 #[cfg(test)]

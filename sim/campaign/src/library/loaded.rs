@@ -12,6 +12,7 @@ use detsim::run::{Options, Registry};
 use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
 use detsim_record::Build;
+use detsim_record::formats::{Caveat, StoredScript};
 use detsim_record::words::counted;
 use detsim_reports::run_report;
 use detsim_results::tally::GENERATED;
@@ -37,6 +38,8 @@ pub struct Loaded {
     pub form: Form,
     /// The build of detsim that recorded the file, if it is a plan whose header names one.
     pub recorded_by: Option<Build>,
+    /// Why a run cannot simply pass, if the file is a plan of an earlier format.
+    pub caveat: Option<Caveat>,
     /// The workloads, nemeses and checkers with which the scenario is parsed and run.
     pub registry: Registry,
 }
@@ -66,6 +69,7 @@ impl Loaded {
             story,
             form: Form::Fixed,
             recorded_by: None,
+            caveat: None,
             registry,
         }
     }
@@ -237,21 +241,19 @@ pub fn parse(
     registry: Registry,
 ) -> Result<(Loaded, Vec<Script>), Usage> {
     // This check comes first, because a truncated line would give a misleading syntax error.
-    let recorded_by = header::recorded_by(text).about(file)?;
-    if let Some(recorder) = &recorded_by {
-        header::require_complete(text, recorder).about(file)?;
-    }
+    let StoredScript { text, recorded_by, caveat } = StoredScript::read(text).about(file)?;
     let vocabulary = registry.vocabulary();
     let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
-    let (form, samples) = match Template::read(file, text, vocabulary).map_err(refuse)? {
-        None => (Form::Fixed, vec![Loaded::read(file, text, registry)?.script]),
+    let (form, samples) = match Template::read(file, &text, vocabulary).map_err(refuse)? {
+        None => (Form::Fixed, vec![Loaded::read(file, &text, registry)?.script]),
         Some((template, samples)) if template.profile().is_some() => {
             let profile = SwarmProfile::new(file, template, &samples, vocabulary);
             (Form::Profile(Arc::new(profile.map_err(refuse)?)), samples)
         }
         Some((template, samples)) => (Form::Choices(Arc::new(template)), samples),
     };
-    Ok((Loaded { form, recorded_by, ..Loaded::new(name, samples[0].clone(), registry) }, samples))
+    let loaded = Loaded::new(name, samples[0].clone(), registry);
+    Ok((Loaded { form, recorded_by, caveat, ..loaded }, samples))
 }
 
 /// A file's text as `detsim fmt` writes it.

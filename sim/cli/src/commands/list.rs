@@ -18,11 +18,10 @@ use serde_json::json;
 const OWN_TESTS: [&str; 4] = ["exemptions/", "near-miss/", "planted/", "regressions/"];
 
 /// The options that only test detcd's internals.
-const INTERNAL: [&str; 10] = [
+const INTERNAL: [&str; 9] = [
     "wire",
     "wal-segment",
     "production",
-    "database",
     "mmap",
     "stored-values",
     "small-steps",

@@ -146,9 +146,9 @@ fn every_kind_of_report_is_legible_and_works() {
     let server = super::rehearsals::detcd();
     for (name, line) in [
         ("run", &*format!("replay {quiet} --seed 1 --explain")),
-        ("failure", "explain restore.scenario --seed 2"),
-        ("expected", "explain bootstrap/token-collision-peer-hidden --seed 1"),
-        ("certainty", "explain wipe.scenario --seed 1 --certainty=5m"),
+        ("failure", "replay --explain restore.scenario --seed 2"),
+        ("expected", "replay --explain bootstrap/token-collision-peer-hidden --seed 1"),
+        ("certainty", "replay --explain wipe.scenario --seed 1 --certainty=5m"),
         ("porcupine", "check memory/register-cached-lines/history.json"),
         ("jepsen", "check jepsen.edn"),
         ("elle", "check elle.edn"),
@@ -195,7 +195,7 @@ fn every_kind_of_report_is_legible_and_works() {
 #[ignore = "needs Chromium: .ci/full html-reports"]
 fn the_probe_finds_each_planted_defect() {
     let mut browser = Browser::new("planted-reports");
-    let html_report = browser.report_of("failure", "explain wipe.scenario --seed 1");
+    let html_report = browser.report_of("failure", "replay --explain wipe.scenario --seed 1");
     let style = |rules: &str| ("</style>", format!("{rules}</style>"));
     let script = |sound, broken: &str| (sound, broken.to_owned());
     let planted = [

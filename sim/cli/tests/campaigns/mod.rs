@@ -211,7 +211,7 @@ fn the_night_after_an_interrupted_one_knows_its_failure() {
 fn the_options_that_test_internals_are_listed_only_on_request() {
     let workdir = Workdir::new("options");
     let listed = |line| workdir.check(line, 0, &["client-timeout="]).lines().count();
-    assert_eq!(listed("list options --all"), listed("list options") + 10);
+    assert_eq!(listed("list options --all"), listed("list options") + 9);
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn a_file_of_a_newer_format_is_refused_with_the_version_to_use() {
     workdir.night(7, &[]);
     for (file, command) in [
         ("out/bad-1.plan", "replay out/bad-1.plan"),
-        ("out/bad-1.json", "explain out/bad-1.json"),
+        ("out/bad-1.json", "replay --explain out/bad-1.json"),
         ("detsim-archive/nights/00001.json", "nightly ci --seeds 1"),
     ] {
         let text = workdir.read(file).replace(&own.to_string(), &newer.to_string());

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use detsim::Json;
 use detsim_campaign::bundle::Bundle;
-use detsim_campaign::{Context, Loaded};
+use detsim_campaign::{Context, library};
 use detsim_record::RunRecord;
 use detsim_reports::measured::bench::{Report, read_baseline};
 use serde_json::json;
@@ -27,8 +27,11 @@ const DROPPED_FROM_RECORDS: &[Dropped] = &[
          no longer branch",
     ),
 ];
-/// Words of plans, and their spelling today.
-const RENAMED_IN_PLANS: [(&str, &str); 1] = [("cut", "partition")];
+
+/// A stored plan as it is written today. These plans have no other former name than `cut`.
+fn upgraded(plan: &str) -> String {
+    plan.replace(" cut ", " partition ").replace("\ncut ", "\npartition ")
+}
 
 #[test]
 fn records_keep_every_operation_and_event() {
@@ -38,7 +41,9 @@ fn records_keep_every_operation_and_event() {
             let source = file.display().to_string();
             let stored = fs::read_to_string(&file).unwrap();
             let record = RunRecord::from_json(&stored).expect(&source);
-            losses.compare(&source, &json(&stored), &json(&record.to_json()));
+            let mut stored = json(&stored);
+            stored["plan"] = json!(upgraded(stored["plan"].as_str().unwrap()));
+            losses.compare(&source, &stored, &json(&record.to_json()));
         }
         let busy = json_file(&release.path("runs/busy.json"));
         for (list, least) in [("operations", 100), ("watched", 20), ("incidents", 10)] {
@@ -50,7 +55,6 @@ fn records_keep_every_operation_and_event() {
 
 #[test]
 fn plans_keep_every_statement() {
-    let today = |word| RENAMED_IN_PLANS.iter().find(|it| it.0 == word).map_or(word, |it| it.1);
     let mut plans = Vec::new();
     for release in Release::all("plans") {
         for file in release.files("runs", "plan") {
@@ -58,15 +62,14 @@ fn plans_keep_every_statement() {
         }
     }
     for (source, stored) in &plans {
-        let loaded = Loaded::read(source, stored, Context::default().registry).unwrap().text();
-        let expected = stored.lines().map(|line| Vec::from_iter(line.split(' ').map(today)));
-        let expected = Vec::from_iter(expected.map(|words| words.join(" ")));
-        assert_eq!(Vec::from_iter(loaded.lines()), expected, "{source}");
+        let (loaded, _) =
+            library::parse(source, source, stored, Context::default().registry).unwrap();
+        assert_eq!(loaded.text(), upgraded(stored), "{source}");
     }
 }
 
 /// The files of a bundle, by name.
-fn entries(bundle: &Path) -> BTreeMap<String, Vec<u8>> {
+pub(super) fn entries(bundle: &Path) -> BTreeMap<String, Vec<u8>> {
     let mut entries = BTreeMap::new();
     for entry in compressed_tar(bundle).entries().unwrap() {
         let mut entry = entry.unwrap();

@@ -6,6 +6,7 @@
 mod archives;
 mod commands;
 mod files;
+mod former_names;
 mod losses;
 
 use std::fs::{self, File};

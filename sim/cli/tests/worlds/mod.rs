@@ -68,7 +68,7 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
         assert_prints(&workdir, &format!("replay out/wrong-1.{file}"), &trace);
     }
     assert_prints(&workdir, "replay out/wrong-1.plan --world loop", "plan --world loop\n");
-    assert_prints(&workdir, "diff out/wrong-1.plan --without put", "is internal event");
+    assert_prints(&workdir, "replay --diff out/wrong-1.plan --without put", "is internal event");
     assert_prints(&workdir, "shrink out/wrong-1.plan --budget 1s", "\n# World: sandbox cpu=");
 
     let sha256 = record.environment.unwrap().servers.remove(0).sha256.unwrap();

@@ -66,8 +66,8 @@ pub fn spoil_value(history: &mut History) {
 fn an_error_that_asserts_something_must_be_true() {
     let future = "mvcc: required revision is a future revision";
     let compacted = "mvcc: required revision has been compacted";
-    is_found("put k a\nput k b\nget k rev=2 serializable", "wrong-refusal", fails(future));
-    is_found("put k a\ncompact\nget k serializable", "wrong-refusal", fails(compacted));
+    is_found("put k a\nput k b\nget k rev=2 serializable", "wrong-local-read", fails(future));
+    is_found("put k a\ncompact\nget k serializable", "wrong-local-read", fails(compacted));
     let streamed = passing("put k a\nput k b\ncompact\nget k rev=3 streamed");
     finds(&streamed, "false-error", fails(compacted));
     for text in [
@@ -314,7 +314,7 @@ fn a_live_lease_is_renewed_counts_down_and_has_its_keys() {
                 Body::LeaseTimeToLive { id: 7, ttl_s, granted_ttl_s: 60, keys: Vec::new() }
         }
     };
-    is_found(&asks, "ttl-too-long", forgets(60));
+    is_found(&asks, "wrong-ttl", forgets(60));
     assert_eq!(judged(&passing(&asks), forgets(49)).map(|it| it.verdict), [Verdict::Safety; 2]);
 }
 

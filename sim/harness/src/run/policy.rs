@@ -6,16 +6,6 @@ use detsim_record::Policy;
 
 use super::Options;
 
-/// Names of former checkers that `check` still accepts, each with the workload that it was about.
-/// They now stand for `linearizability`, but `check locks` must not pass in a scenario that takes
-/// no locks.
-const FORMER_CHECKERS: [(&str, &str); 4] = [
-    ("locks", "lock"),
-    ("elections", "election"),
-    ("set-full", "set"),
-    ("informers", "kubernetes"),
-];
-
 /// The policy of a script whose first `executed` steps have run. Its `check` and `allow` lines
 /// apply even if the run stopped before them. An `expect finding` applies only if the run reached
 /// it.
@@ -42,15 +32,6 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
                 policy.expected_checks.push(what.clone());
             }
             _ => {}
-        }
-    }
-    for (checker, kind) in FORMER_CHECKERS {
-        let is_its_workload = |statement: &Statement| match statement {
-            Statement::Workload(workload) => workload.kind == kind,
-            _ => false,
-        };
-        if policy.checkers.iter().any(|name| name == checker) && !script.has(is_its_workload) {
-            policy.without_workload.push(checker.to_owned());
         }
     }
     policy

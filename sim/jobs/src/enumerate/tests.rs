@@ -21,7 +21,7 @@ fn options() -> Options {
     }
 }
 
-const SCRIPT: &str = "# A story.\nworlds loop\ncluster n1\nstart all\n\
+const SCRIPT: &str = "# A story.\nneeds virtual-time\ncluster n1\nstart all\n\
                           workload register clients=2 rate=10/s keys=1\nrun 2s\nheal\n\
                           converge within=10s\ncheck all\n";
 

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, run_in};
+use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, library, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
     Failure, FailureHistory, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
@@ -135,7 +135,8 @@ fn scripts(
     }
     let is_same_test = |name: &str| suite.choice.test_name(name) == failure.test;
     let has_plan = !failure.plan.is_empty();
-    let plan = Loaded::read(&failure.test, &failure.plan, context.registry);
+    let plan = library::parse(&failure.test, &failure.test, &failure.plan, context.registry)
+        .map(|(plan, _)| plan);
     let Some(scenario) = suite.scenarios.iter().find(|scenario| is_same_test(&scenario.name))
     else {
         if has_plan && suite.generates && is_same_test(sweep::NAME) {

@@ -10,11 +10,10 @@ mod repeats;
 use repeats::{OpenRepeat, ROUND};
 
 use crate::ast::{Action, Line, Repeat, Request, Script, Statement, Target};
-use crate::capability::Capability;
 use crate::error::{Problem, SyntaxError};
 use crate::statements::script::STATEMENT;
 use crate::statements::{examples, find_form, forms};
-use crate::syntax::{OneOf, Parsed, Parser, Place, Syntax, Valid, Vocabulary, invalid};
+use crate::syntax::{Parsed, Parser, Place, Syntax, Valid, Vocabulary, invalid};
 
 /// The parser, and the state that spans several lines.
 #[derive(Default)]
@@ -112,10 +111,7 @@ impl Reader {
     /// Parses the current line as a statement, and notes the snapshot or sidecar that it declares.
     fn statement(&mut self) -> Parsed<Statement> {
         let column = self.parser.column();
-        if self.parser.takes("worlds") {
-            return self.former_worlds();
-        }
-        let (keyword, place) = find_form(&mut self.parser, "a statement", forms().collect())?;
+        let (keyword, place) = find_form(&self.parser, "a statement", forms().collect())?;
         if let Some(what) = self.misplaced(place) {
             return invalid(column, format!("`{keyword}` {what}"));
         }
@@ -163,16 +159,6 @@ impl Reader {
         } else {
             None
         }
-    }
-
-    /// Parses the obsolete statement `worlds`. Earlier builds began every plan with it, and
-    /// archives of nightly runs still have such plans. Those name one world, which becomes a
-    /// `needs`. A list of worlds is rejected.
-    fn former_worlds(&mut self) -> Parsed<Statement> {
-        let worlds = &[("loop", Capability::VirtualTime), ("process", Capability::RealProcesses)];
-        let needs = Statement::Needs(vec![OneOf("a world", worlds).parse(&mut self.parser)?]);
-        let what = "a scenario runs in every world that meets its `needs`: remove this line";
-        if self.parser.peek().is_none() { Ok(needs) } else { invalid(self.parser.column(), what) }
     }
 }
 

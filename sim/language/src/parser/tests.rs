@@ -558,13 +558,7 @@ fn performance_expectations_round_trip() {
 }
 
 #[test]
-fn the_former_keyword_cut_means_partition() {
-    check(
-        "cluster n1 n2\ncut n1 | rest\nat 1s cut n1 -> n2 class=votes\n",
-        "cluster n1 n2\npartition n1 | rest\nat 1s partition n1 -> n2 class=votes\n",
-    );
-    check(
-        "cluster partition\ncut partition | rest\n",
-        "cluster partition\npartition partition | rest\n",
-    );
+fn a_host_may_be_named_partition() {
+    let script = "cluster partition\npartition partition | rest\n";
+    check(script, script);
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_record::Activity;
+use detsim_record::{Activity, Finding};
 
 use super::names::{MEMBER, ONE, TARGETS};
 use crate::ast::{Expect, Target, Targets};
@@ -144,14 +144,22 @@ fn percentile(parser: &mut Parser) -> Parsed<u32> {
     Ok(share)
 }
 
-/// A checker, a rule, or `checker/rule`. The parser does not know the rules of a user's own
-/// checker, so it accepts any rule after that checker's name.
+/// A checker, a rule, or `checker/rule`, or several of them as in `a|b`. The parser does not know
+/// the rules of a user's own checker, so it accepts any rule after that checker's name.
 pub const FINDING: Custom<String> = custom(finding, |name| TEXT.print(name));
+const FINDING_WANTED: &str = "a checker, a rule, or `checker/rule`";
 
 fn finding(parser: &mut Parser) -> Parsed<String> {
-    const WANTED: &str = "a checker, a rule, or `checker/rule`";
     let column = parser.column();
-    let named = free(WANTED).parse(parser)?;
+    let named = free(FINDING_WANTED).parse(parser)?;
+    for alternative in named.split(Finding::OR) {
+        check_finding(parser, alternative).map_err(|problem| Failure::At(column, problem))?;
+    }
+    Ok(named)
+}
+
+/// Checks one checker, rule or `checker/rule`.
+fn check_finding(parser: &Parser, named: &str) -> Result<(), Problem> {
     let built_in = (parser.vocabulary.rules)();
     let mut known = parser.vocabulary.checkers.to_vec();
     known.extend(built_in.iter().map(|(checker, _)| checker));
@@ -165,15 +173,15 @@ fn finding(parser: &mut Parser) -> Parsed<String> {
         Some((checker, _)) => checker,
         None => {
             known.extend(built_in.iter().map(|(_, rule)| rule));
-            &named
+            named
         }
     };
     if known.contains(&word) {
-        return Ok(named);
+        return Ok(());
     }
-    let expected = vec![WANTED.to_owned()];
+    let expected = vec![FINDING_WANTED.to_owned()];
     let suggestion = nearest(word, known);
-    Err(Failure::At(column, Problem::Unexpected { expected, found: word.to_owned(), suggestion }))
+    Err(Problem::Unexpected { expected, found: word.to_owned(), suggestion })
 }
 
 /// Rejects `prefix=` for an activity that has no keys.

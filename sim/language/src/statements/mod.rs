@@ -30,15 +30,12 @@ pub(crate) fn forms() -> impl Iterator<Item = &'static Form> {
 }
 
 /// Returns the keyword and the place of the form whose keyword is next, without taking that word.
-/// It replaces an obsolete keyword in the parser's line by the current one. If the word is another
-/// tool's keyword, the error suggests the equivalent statement.
+/// If the word is another tool's keyword, the error suggests the equivalent statement.
 pub(crate) fn find_form(
-    parser: &mut Parser,
+    parser: &Parser,
     what: &str,
     forms: Vec<&Form>,
 ) -> Parsed<(&'static str, Place)> {
-    // Files that detsim 0.2.0 wrote have `cut` in place of `partition`.
-    parser.respell("cut", "partition");
     let known = || forms.iter().filter_map(|form| Some((form.keyword?, form.place)));
     if let Some(form) = known().find(|(word, _)| parser.peek_word() == Some(word)) {
         return Ok(form);

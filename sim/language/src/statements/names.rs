@@ -138,7 +138,7 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     if parser.is_host(&word) {
         return invalid(parser.column(), format!("`{word}` is already declared"));
     }
-    // `partition` was a valid name in detsim 0.2.0, and scenarios of that version must stay valid.
+    // A stored plan may have a host named `partition`, and renaming a host would change the run.
     let statements = super::keywords().filter(|keyword| *keyword != "partition");
     let keywords = statements.chain(TARGET.words()).chain(DISK_FAULT.keywords());
     if keywords.chain(RESERVED.split(' ')).any(|keyword| keyword == word) {

@@ -2,7 +2,6 @@
 //! Actions, requests and expectations have their own tables, to which this table refers.
 
 use detsim_kernel::seed::RandomSource;
-use detsim_record::former_names;
 
 use super::actions::{ACTION, CORES_MAX, END};
 use super::answers::{OF_STATUS, OF_TOOL};
@@ -342,15 +341,8 @@ fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
     Ok(Named { kind: entry.name.to_owned(), settings: parser.settings(entry.parameters)? })
 }
 
-/// The current or a former name of a checker.
-const CHECKER: Custom<String> = name(|parser| {
-    if let Ok(current) = parser.word_of("a checker", parser.vocabulary.checkers) {
-        return Ok(current);
-    }
-    // A name with a slash is that of a rule.
-    let former = former_names().map(|(name, _)| name).filter(|name| !name.contains('/'));
-    parser.word_of("a checker", &Vec::from_iter(former))
-});
+const CHECKER: Custom<String> =
+    name(|parser| parser.word_of("a checker", parser.vocabulary.checkers));
 /// A list of checkers. The empty list stands for `all`.
 const CHECKERS: Custom<Vec<String>> = custom(
     |parser| if parser.takes("all") { Ok(Vec::new()) } else { Many(CHECKER).parse(parser) },

@@ -83,13 +83,6 @@ impl Parser {
         self.cursor.rest.pop_front();
     }
 
-    /// Replaces the next token with the word `new` if it is the word `old`.
-    pub fn respell(&mut self, old: &str, new: &str) {
-        if self.peek_word() == Some(old) {
-            self.cursor.rest[0].kind = TokenKind::Word(new.to_owned());
-        }
-    }
-
     /// Leaves a hint for the next token, and for `more` tokens after it.
     fn leave_hint(&mut self, more: usize, hint: Hint) {
         let last = self.cursor.rest.get(more).map_or(self.cursor.end, |token| token.column);
@@ -185,7 +178,7 @@ impl Parser {
     /// equals, the first one wins.
     ///
     /// Only the tokens are restored between alternatives. A name that an alternative declares stays
-    /// declared, and a word that it respells without reading any token stays respelled.
+    /// declared.
     pub fn longest<T>(&mut self, alternatives: &[Parse<T>]) -> Parsed<T> {
         let rank = |parsed: &Parsed<T>| (parsed.is_ok(), matches!(parsed, Err(Failure::At(..))));
         let start = self.cursor.rest.clone();

@@ -272,7 +272,7 @@ pub struct History {
     pub between_apps: Option<Box<History>>,
     /// After [`History::append_served`], the client ID that stands for the first application in
     /// those calls. The other applications have the following IDs.
-    #[serde(skip)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub first_caller: Option<ClientId>,
     /// Operations by number.
     pub operations: Vec<Operation>,

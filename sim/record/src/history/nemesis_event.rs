@@ -162,7 +162,6 @@ pub enum FaultKind {
     /// Single threads of a process are delayed.
     Stall,
     /// A process is set to be killed later.
-    #[serde(alias = "kill-to-come", alias = "kill_to_come", alias = "KillToCome")]
     CrashPoint,
     /// A process was asked to stop or restart.
     Stop,

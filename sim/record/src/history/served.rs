@@ -2,27 +2,12 @@
 //!
 //! These calls are kept separate from the cluster's while they are collected and checked, because a
 //! forwarded write would otherwise count twice. In a finished record they are ordinary operations,
-//! which follow those of the cluster. A saved record separates them again, to keep the format of
-//! 0.2.0.
-
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
+//! which follow those of the cluster.
 
 use super::{ClientId, History, Operation};
 use crate::OpId;
 
 impl History {
-    /// Serializes the history in the form of a saved record.
-    pub(crate) fn save<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        self.with_served_apart().as_ref().unwrap_or(self).serialize(serializer)
-    }
-
-    /// Reverses [`History::save`].
-    pub(crate) fn load<'de, D: Deserializer<'de>>(deserializer: D) -> Result<History, D::Error> {
-        let mut history = History::deserialize(deserializer)?;
-        history.append_served();
-        Ok(history)
-    }
-
     /// Moves the calls in `between_apps` to the end of the operations. No operation may be added
     /// afterwards, or [`History::with_served_apart`] could not find those calls again.
     pub fn append_served(&mut self) {

@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use thiserror::Error;
 
-use crate::{Rule, current_name, former_names};
+use crate::Rule;
 
 macro_rules! checkers {
     ($(#[doc = $doc:literal] $checker:ident $name:literal;)*) => {
@@ -106,7 +106,7 @@ impl FromStr for Checker {
     type Err = UnknownChecker;
 
     fn from_str(name: &str) -> Result<Checker, UnknownChecker> {
-        let found = Checker::ALL.iter().find(|checker| checker.name() == current_name(name));
+        let found = Checker::ALL.iter().find(|checker| checker.name() == name);
         found.copied().ok_or_else(|| {
             let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
             UnknownChecker { name: name.to_owned(), known: known.join(", ") }
@@ -114,8 +114,7 @@ impl FromStr for Checker {
     }
 }
 
-/// Every built-in rule that a script can expect or allow, as `(checker, rule)`. The former names
-/// of rules are included, because scenarios may still use them.
+/// Every built-in rule that a script can expect or allow, as `(checker, rule)`.
 pub fn nameable_rules() -> impl Iterator<Item = (&'static str, &'static str)> {
     /// The groups of rules whose violations the runner observes, and no `Checker`.
     const OF_THE_RUNNER: [&str; 5] = ["expect", "converge", "disk", "restore", "application"];
@@ -126,5 +125,4 @@ pub fn nameable_rules() -> impl Iterator<Item = (&'static str, &'static str)> {
         !rule.is_foreign() && !matches!(rule, Rule::ExpectFinding | Rule::ExpectChecked)
     })
     .map(|(checker, rule)| (checker, rule.name()))
-    .chain(former_names().filter_map(|(former, _)| former.split_once('/')))
 }

@@ -3,7 +3,6 @@
 
 mod checkers;
 mod exemptions;
-mod renamed;
 mod table;
 mod unknown;
 
@@ -11,7 +10,6 @@ use std::fmt;
 
 pub use self::checkers::{Checker, UnknownChecker, nameable_rules};
 pub use self::exemptions::{Definition, Exemption, Waiver};
-pub use self::renamed::{current_name, former_names};
 use self::table::ENTRIES;
 pub use self::table::Rule;
 pub use self::unknown::Unknown;

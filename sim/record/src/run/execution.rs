@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time, current_name};
+use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,10 +26,6 @@ pub struct Policy {
     /// The rules of the checker `app` in `option warn=`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warned: Vec<String>,
-    /// The former names of checkers in `check` statements, such as `locks`, whose workload the
-    /// script does not run. Such a name has nothing to check.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub without_workload: Vec<String>,
 }
 
 impl Policy {
@@ -41,13 +37,7 @@ impl Policy {
 
     /// Whether the script asks for the checker with this name.
     pub fn checks(&self, checker: &str) -> bool {
-        self.checkers.iter().any(|name| current_name(name) == checker || name == Policy::ALL)
-    }
-
-    /// Whether what `checker` has checked satisfies `name` in a `check` statement.
-    pub fn counts_for(&self, checker: &str, name: &str) -> bool {
-        (name == Policy::ALL || current_name(name) == checker)
-            && self.without_workload.iter().all(|former| former != name)
+        self.checkers.iter().any(|name| name == checker || name == Policy::ALL)
     }
 
     /// Whether the known bug with this name is neither avoided nor accepted.

@@ -1,5 +1,6 @@
 //! One run: its scenario, world, seed and results.
 
+mod build;
 mod execution;
 mod label;
 
@@ -7,11 +8,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::build::Build;
 pub use self::execution::*;
 pub use self::label::Label;
 use super::{
-    Build, Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals,
-    MemberIndex, Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
+    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, MemberIndex,
+    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
 };
 
 /// A user's own checker. It gets a run's history, and the members' internals if the world records
@@ -178,7 +180,6 @@ pub struct RunRecord {
     #[serde(default)]
     pub execution: Execution,
     /// Black-box observations.
-    #[serde(serialize_with = "History::save", deserialize_with = "History::load")]
     pub history: History,
     /// White-box observations.
     pub internals: Internals,

@@ -40,9 +40,3 @@ fn signals_damaged_files_and_the_end_of_a_fault_need_nothing() {
                 kill-at n1 never\nprocessor n1 step=0s\nheal\nnemesis rot\nput k v\nrun 1s\n";
     assert_eq!(needed(text), "");
 }
-
-#[test]
-fn plans_that_name_their_world_are_still_read() {
-    assert_eq!(needed("worlds loop\ncluster n1\n"), "virtual-time");
-    assert_eq!(needed("worlds process\ncluster n1\n"), "real-processes");
-}

@@ -53,7 +53,6 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         ("at 1s resolve p.test to=follower\nrun 2s", "did nothing"),
         ("nemesis partition every=1s\nrun 2s", "never fired"),
         ("expect same-data all", "compared a member with itself"),
-        ("option database=logical", "members always have a bbolt database"),
         ("kill n1\nexpect no-leader", "none of these members was running"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));

@@ -80,15 +80,6 @@ impl Interpreter {
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
         match &mut statement {
-            // `database=` is accepted only so that older plans still run. Its value `pages` is what
-            // members do anyway, and so needs no remark.
-            Statement::Option(options)
-                if options.words("database").iter().any(|kind| kind != "pages") =>
-            {
-                let why = "has no effect: members always have a bbolt database";
-                runner.omissions.leave_out(&"option database", why);
-                return Ok(());
-            }
             // These go in the plan's header.
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
             Statement::At(..) | Statement::Nemesis(_) => {

@@ -144,12 +144,6 @@ pub const OPTIONS: &[Parameter] = &[
          wal-segment=64MB mmap follower-reads=direct read-rounds=thrifty \
          renewals=prompt`, and snapshots are sent in chunks of 256KB instead of 8KB",
     ),
-    parameter(
-        "database",
-        ValueType::Words(&["none", "logical", "pages"]),
-        "has no effect, and is accepted so that older plans still run; members always \
-         have a bbolt database",
-    ),
     switch("mmap", "members memory-map their bbolt files, as a detcd process does"),
     parameter(
         "stored-values",

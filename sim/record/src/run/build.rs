@@ -23,8 +23,8 @@ pub struct Build {
 
 impl Build {
     /// The current format of plans, records and archives. Raise it if older builds would misread
-    /// them. Since format 2, a plan marks its end.
-    pub const FORMAT: u32 = 2;
+    /// them, or if older files need an upgrade in [`crate::formats`].
+    pub const FORMAT: u32 = 3;
 
     /// Tells a user which detsim to install: `detsim 0.1.0 at commit 0123456789ab`.
     pub fn source(&self) -> String {

@@ -1,5 +1,14 @@
-//! The names that checkers and rules had in earlier versions. Scenarios and files of
-//! muted failures may still use them.
+//! The names that checkers and rules had in 0.2.0, and what each of them means today.
+
+use crate::{Finding, Rule, nameable_rules};
+
+/// Former checkers, each with the workload that it was about.
+pub(super) const WORKLOADS: [(&str, &str); 4] = [
+    ("locks", "lock"),
+    ("elections", "election"),
+    ("set-full", "set"),
+    ("informers", "kubernetes"),
+];
 
 /// Pairs of current names and the former names that they replace. Both sides are lists separated
 /// by spaces. There are several current names if a rule was split.
@@ -84,40 +93,85 @@ const RENAMED: &[(&str, &str)] = &[
 
 /// Each former name of a checker or of a `checker/rule`, with a name that replaces it. A rule that
 /// was split occurs once for each part.
-pub fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
+pub(super) fn former_names() -> impl Iterator<Item = (&'static str, &'static str)> {
     RENAMED.iter().flat_map(|(now, former)| {
         former.split(' ').flat_map(|former| now.split(' ').map(move |now| (former, now)))
     })
 }
 
-/// What a checker or a `checker/rule` is called today. For a rule that was split, this is its first
-/// part. Any text that is not a former name is returned as it is.
-pub fn current_name(name: &str) -> &str {
-    former_names().find(|(former, _)| *former == name).map_or(name, |(_, now)| now)
+/// All names that a line in a file of muted failures may mean. Such a file has no format number,
+/// and older nightly runs in the archive still have the former name.
+pub fn failure_names(failure: &str) -> Vec<String> {
+    let (rule, rest) = failure.split_at(failure.find(' ').unwrap_or(failure.len()));
+    let successors = former_names().filter(|(former, _)| *former == rule);
+    successors.map(|(_, now)| format!("{now}{rest}")).chain([failure.to_owned()]).collect()
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{Checker, Finding, Rule, Time};
+/// Today's names for those in a `check` statement.
+pub(super) fn checkers<'a>(names: impl Iterator<Item = &'a str>) -> Vec<String> {
+    distinct(names.map(|name| merged_into(name).unwrap_or(name).to_owned()))
+}
 
-    #[test]
-    fn each_former_name_leads_to_a_name_of_today() {
-        for (former, now) in former_names() {
-            let rule = now.split_once('/').and_then(|(checker, rule)| Rule::named(checker, rule));
-            assert!(rule.is_some() || now.parse::<Checker>().is_ok(), "{now}");
-            assert!(Rule::all().all(|rule| rule.to_string() != former), "{former}");
+/// Today's name for the one in `allow finding`. It may have several alternatives.
+pub(super) fn allowed(name: &str) -> String {
+    alternatives(name).join(Finding::OR)
+}
+
+/// Today's name for the one in `expect finding`. `tolerated` has the stored names of all findings
+/// that the script expects or allows.
+///
+/// 0.2.0 reported one wrong response under several rules, and today only one rule reports it. So a
+/// former name is also satisfied by any other tolerated finding of the checker that replaces it.
+pub(super) fn expected(name: &str, tolerated: &[String]) -> String {
+    let mut names = alternatives(name);
+    if !is_current_rule(name) {
+        let others = Vec::from_iter(tolerated.iter().flat_map(|other| alternatives(other)));
+        let renamings = former_names().filter(|(former, _)| is_called(former, name));
+        for checker in renamings.filter_map(|(_, now)| now.split('/').next()) {
+            let rules = Rule::of_checker(checker).map(|rule| format!("{checker}/{}", rule.name()));
+            let own = [checker.to_owned()].into_iter().chain(rules);
+            names.extend(own.filter(|own| others.iter().any(|other| is_called(own, other))));
         }
     }
+    distinct(names.into_iter()).join(Finding::OR)
+}
 
-    #[test]
-    fn a_finding_answers_to_its_former_names() {
-        let finding = Finding::of(Rule::AbortedRead, String::new(), Time::ZERO);
-        for name in ["linearizability", "aborted-read", "anomalies", "anomalies/G1a", "G1a"] {
-            assert!(finding.is_named(name), "{name}");
-        }
-        assert!(!finding.is_named("anomalies/G1b") && !finding.is_named("watch"));
-        assert!(!finding.is_named("locks"), "no rule of that checker has become this one");
-        assert!(finding.fulfils("headers/revision-behind") && !finding.fulfils("stale-read"));
+/// The names that together match the findings which `name` has matched. It may be a checker, a rule
+/// or `checker/rule`.
+fn alternatives(name: &str) -> Vec<String> {
+    // A checker that still exists does not match the rules that have moved out of it.
+    let is_former_checker = merged_into(name).is_some();
+    let is_match = |former: &str| match former.split_once('/') {
+        Some((checker, _)) => is_called(former, name) || (is_former_checker && checker == name),
+        None => false,
+    };
+    let successors = former_names().filter(|(former, _)| is_match(former)).map(|(_, now)| now);
+    let mut names = Vec::from_iter(successors);
+    if names.is_empty() || is_current_rule(name) {
+        names.retain(|now| !is_called(now, name));
+        names.insert(0, name);
     }
+    distinct(names.into_iter().map(str::to_owned))
+}
+
+/// The checker that a former checker is now part of.
+fn merged_into(checker: &str) -> Option<&'static str> {
+    let found = former_names().find(|(former, _)| *former == checker && !former.contains('/'));
+    found.map(|(_, now)| now)
+}
+
+/// Whether a script of today may name a rule in this way, without its checker.
+fn is_current_rule(name: &str) -> bool {
+    nameable_rules().any(|(_, rule)| rule == name)
+}
+
+/// Whether `name` is the full name, or its part after the slash.
+fn is_called(full: &str, name: &str) -> bool {
+    full == name || full.split_once('/').is_some_and(|(_, rule)| rule == name)
+}
+
+/// The names in their order, without repetitions.
+fn distinct(names: impl Iterator<Item = String>) -> Vec<String> {
+    let mut seen = std::collections::BTreeSet::new();
+    names.filter(|name| seen.insert(name.clone())).collect()
 }

@@ -1,0 +1,187 @@
+//! Upgrades the text of a plan. Each line keeps its number, so errors point into the stored file.
+
+use super::{FORMAT_WITH_END, has_former_names, names};
+use crate::{Build, RunRecord, Verdict};
+
+/// Begins the comment that names the build which wrote a plan.
+pub const RECORDER: &str = "Recorded by ";
+/// The last line of a plan.
+pub const END: &str = "# End of file.";
+
+/// The text of a scenario's or a plan's file, in the current format.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredScript {
+    /// The text to parse.
+    pub text: String,
+    /// The build of detsim that wrote the file, if its header names one.
+    pub recorded_by: Option<Build>,
+    /// What the stored text meant beyond `text`.
+    pub caveat: Option<Caveat>,
+}
+
+/// A reason why a run of an older plan does not simply pass. No statement of today can express it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Caveat {
+    /// The plan is too old to have an end marker, and has no `check` line. Those lines come last,
+    /// so it may pass only because it was truncated.
+    MayBeTruncated,
+    /// The plan checks with this former checker, but lacks the workload that the checker was about.
+    IdleChecker(&'static str),
+}
+
+impl StoredScript {
+    /// Reads the text of a file.
+    ///
+    /// # Errors
+    ///
+    /// If its header names a malformed build or a newer format, or if it is a truncated plan.
+    pub fn read(stored: &str) -> Result<StoredScript, String> {
+        let comments = stored.lines().filter_map(|line| line.strip_prefix('#'));
+        let recorded_by: Option<Build> =
+            comments.map(str::trim).find_map(build_in).map(str::parse).transpose()?;
+        let mut caveat = None;
+        if let Some(recorder) = &recorded_by {
+            require_complete(stored, recorder)?;
+            let checkers = arguments(stored, "check");
+            if recorder.format < FORMAT_WITH_END && checkers.is_empty() {
+                caveat = Some(Caveat::MayBeTruncated);
+            } else if has_former_names(Some(recorder)) {
+                caveat = idle_checker(stored, &checkers).map(Caveat::IdleChecker);
+            }
+        }
+        Ok(StoredScript { text: upgrade(stored, recorded_by.as_ref()), recorded_by, caveat })
+    }
+}
+
+impl Caveat {
+    /// Applies the caveat to a judged run of the plan. A failure stays as it is.
+    pub fn apply(self, run: &mut RunRecord) {
+        match self {
+            Caveat::MayBeTruncated if run.verdict == Verdict::Passed => {
+                run.verdict = Verdict::Undecided;
+                "this plan has no `check` line, and its format is too old to show whether the file \
+                 was truncated. If the file is complete, add `check all`"
+                    .clone_into(&mut run.reason);
+            }
+            Caveat::IdleChecker(name) if run.verdict.is_green() && !run.is_vacuous => {
+                run.is_vacuous = true;
+                run.remarks.push(format!("`check {name}` checked nothing"));
+            }
+            Caveat::MayBeTruncated | Caveat::IdleChecker(_) => {}
+        }
+    }
+}
+
+/// The build of detsim that a comment names. A user's own comment may also begin with "Recorded
+/// by", so the rest must look like a build.
+pub fn build_in(comment: &str) -> Option<&str> {
+    comment.strip_prefix(RECORDER).filter(|rest| rest.starts_with("detsim ") && rest.contains('='))
+}
+
+/// Fails if a plan that `recorder` wrote has been truncated. A plan's `check` lines come last, so a
+/// truncated plan would check nothing and pass.
+fn require_complete(plan: &str, recorder: &Build) -> Result<(), String> {
+    if recorder.format >= FORMAT_WITH_END {
+        if !plan.lines().any(|line| line.trim() == END) {
+            return Err(format!(
+                "the file is truncated: it lacks the line `{END}`, with which detsim ends every \
+                 plan. Get a complete copy. If you have shortened it on purpose, add that line"
+            ));
+        }
+    } else if !plan.ends_with('\n') {
+        return Err(
+            "the file is truncated: it ends in the middle of a line. Get a complete copy. If you \
+             have edited it, end it with a line break"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+/// A former checker among `checkers` whose workload the plan lacks.
+pub(super) fn idle_checker(plan: &str, checkers: &[String]) -> Option<&'static str> {
+    let workloads = arguments(plan, "workload");
+    let has = |names: &[String], name: &str| names.iter().any(|other| other == name);
+    let mut all = names::WORKLOADS.into_iter();
+    let idle = all.find(|(checker, kind)| has(checkers, checker) && !has(&workloads, kind));
+    idle.map(|(checker, _)| checker)
+}
+
+/// The words that follow the keyword, in all its statements.
+fn arguments(script: &str, keyword: &str) -> Vec<String> {
+    let lines = statements(script).filter(|words| words.first() == Some(&keyword));
+    lines.flat_map(|words| words.into_iter().skip(1)).map(str::to_owned).collect()
+}
+
+/// Returns today's text for a script that `recorder` wrote.
+pub(super) fn upgrade(stored: &str, recorder: Option<&Build>) -> String {
+    if recorder.is_none() {
+        // 0.2.0 also wrote scenarios without a header, and the reference of 0.3.0 calls their `cut`
+        // valid.
+        return stored.split_inclusive('\n').map(without_cut).collect();
+    }
+    if !has_former_names(recorder) {
+        return stored.to_owned();
+    }
+    let tolerated = Vec::from_iter(statements(stored).filter_map(|words| match words[..] {
+        ["expect" | "allow", "finding", name] => Some(name.to_owned()),
+        _ => None,
+    }));
+    let upgrade_line = |line: &str| {
+        let old = statement(line);
+        let new = match Vec::from_iter(old.split_whitespace())[..] {
+            ["expect", "finding", name] => {
+                format!("expect finding {}", names::expected(name, &tolerated))
+            }
+            ["allow", "finding", name] => format!("allow finding {}", names::allowed(name)),
+            ["check", ref checkers @ ..] => {
+                format!("check {}", names::checkers(checkers.iter().copied()).join(" "))
+            }
+            ["worlds", "loop"] => "needs virtual-time".to_owned(),
+            ["worlds", "process"] => "needs real-processes".to_owned(),
+            // The option `database=` had no effect.
+            ["option", only] if only.starts_with("database=") => String::new(),
+            ["option", ..] => {
+                let kept = old.split(' ').filter(|word| !word.starts_with("database="));
+                Vec::from_iter(kept).join(" ")
+            }
+            _ => return without_cut(line),
+        };
+        line.replacen(old, &new, 1)
+    };
+    stored.split_inclusive('\n').map(upgrade_line).collect()
+}
+
+/// Replaces the keyword `cut` in a line. A host, a key or a value may have that name too.
+fn without_cut(line: &str) -> String {
+    let mut rest = line.trim_start();
+    // A statement may follow the marks of random choices, and `at` with its time.
+    let mut is_time = false;
+    while let Some((word, after)) = rest.split_once(char::is_whitespace) {
+        let is_count = word.starts_with(|first: char| first.is_ascii_digit());
+        if !(is_time || is_count || ["?", "either", "or", "and", "at"].contains(&word)) {
+            break;
+        }
+        is_time = word == "at";
+        rest = after.trim_start();
+    }
+    let marks = &line[..line.len() - rest.len()];
+    match rest.split_whitespace().next() {
+        Some("cut") => format!("{marks}{}", rest.replacen("cut", "partition", 1)),
+        Some(word) if word.starts_with('{') => {
+            let choices = rest.replace("{cut ", "{partition ").replace("|cut ", "|partition ");
+            format!("{marks}{choices}")
+        }
+        _ => line.to_owned(),
+    }
+}
+
+/// A line without its indentation and its comment.
+fn statement(line: &str) -> &str {
+    line.split_once(" #").map_or(line, |(statement, _)| statement).trim()
+}
+
+/// The words of each line.
+fn statements(script: &str) -> impl Iterator<Item = Vec<&str>> {
+    script.lines().map(|line| statement(line).split_whitespace().collect())
+}

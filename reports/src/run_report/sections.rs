@@ -135,10 +135,10 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
             @if run.findings.is_empty() && run.labels.is_empty() && run.expected.is_empty() {
                 p.nothing { "No checker found a violation." }
             }
+            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
                 p.sentence { (diagnosis.sentence) }
             }
-            @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
             (notes("sentence", "more known bugs", &defect_lines(run)))
             // Caveats qualify a pass, and must not displace a failure.

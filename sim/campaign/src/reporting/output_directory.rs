@@ -92,7 +92,15 @@ impl OutputDirectory {
         let output = OutputDirectory::locked(directory.to_owned(), origin)?;
         // A command that was killed while it wrote its first file has left nothing to protect.
         let is_partial = |name: &String| target_of_partial(name) == Some(UNFINISHED);
-        if !names_in(directory).map_err(fail)?.iter().all(is_partial) {
+        let names = names_in(directory).map_err(fail)?;
+        if names.iter().any(|name| name == UNFINISHED) {
+            return Err(Usage(format!(
+                "--out: {} has the results of an unfinished command. To resume it, repeat it with \
+                 the same options and the same version of detsim. Otherwise name another directory",
+                shown(directory)
+            )));
+        }
+        if !names.iter().all(is_partial) {
             return Err(Usage(format!(
                 "--out: {} already contains files: remove them, or name another directory",
                 shown(directory)

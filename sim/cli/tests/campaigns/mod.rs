@@ -171,7 +171,7 @@ fn a_killed_shard_goes_on_with_the_same_command_and_with_no_other() {
         assert!(eventually(|| lines() > 3));
         child.kill().and_then(|()| child.wait()).unwrap();
         let resumed = format!("resuming after {} runs", lines() - 1);
-        workdir.check(&line.replace("600", "602"), 2, &["already contains files"]);
+        workdir.check(&line.replace("600", "602"), 2, &["an unfinished command"]);
         workdir.check(&line.replace("good", "bad"), 2, &["cannot be resumed"]);
         workdir.check(&line, 0, &[&resumed]);
         assert_eq!(lines(), 302, "a header, each seed once, and the end");
@@ -188,7 +188,7 @@ fn an_interrupted_night_is_red_until_it_is_resumed() {
     assert!(read(&workdir, "out/night.md").contains("Night 1: red"));
     assert!(read(&workdir, "out/night.xml").contains("<failure"));
     let unfinished = read(&workdir, "out/unfinished.json");
-    workdir.check(&format!("{line} --fail-on caveats"), 2, &["already contains files"]);
+    workdir.check(&format!("{line} --fail-on caveats"), 2, &["an unfinished command"]);
     workdir.check(line, 0, &["resuming after", "Night 1: green"]);
     // Pretend that the command was killed after its sweep, while it retried earlier failures.
     workdir.write("out/unfinished.json", &unfinished);

@@ -6,7 +6,8 @@ use crate::report::LogLine;
 const REMEDY: &str = "replace this member: remove it with `etcdctl member remove`, move its data \
     directory and any --wal-dir aside, add it again with `etcdctl member add`, and start it with \
     the settings that this command prints. Then disarm any CORRUPT alarm with `etcdctl alarm \
-    disarm`. If the other members have no quorum, restore the cluster from a backup";
+    disarm`. If this is the only member, or the others have no quorum, restore the cluster from a \
+    backup instead";
 
 /// Adds the remedy to a line about damaged files.
 pub fn with_remedy(line: LogLine) -> LogLine {

@@ -20,7 +20,11 @@ pub struct Finding {
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "page {}: {}", self.page, self.fault)
+        match &self.fault {
+            // The sum does not tell which page is damaged.
+            PageFault::Sum => write!(f, "{}", self.fault),
+            fault => write!(f, "page {}: {fault}", self.page),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ fn main() -> std::io::Result<()> {
     // Read at run time, not at compile time: the build directory may have moved.
     let project = std::env::var("CARGO_MANIFEST_DIR").expect("cargo sets it");
     let root = Path::new(&project).join(match env!("CARGO_PKG_NAME") {
-        "detsim-search" => "../../scenarios/profiles",
+        "detsim-search" => "../../../scenarios/profiles",
         _ => "../../scenarios",
     });
     // Cargo watches everything below a directory.

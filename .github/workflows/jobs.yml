@@ -56,7 +56,7 @@ jobs:
       - uses: actions/cache@v4
         with:
           path: ~/.cache/detcd-peers
-          key: etcd-${{ matrix.job }}-${{ hashFiles('sim/servers/src/obtain.sh') }}
+          key: etcd-${{ matrix.job }}-${{ hashFiles('sim/worlds/servers/src/obtain.sh') }}
       - name: Allow the user namespaces in which tests confine real servers
         run: sudo sysctl -w kernel.apparmor_restrict_unprivileged_userns=0
       - run: .ci/full "$JOB"

@@ -58,8 +58,8 @@ const LAYERS: &[(&str, &[&str])] = &[
             "stats",
         ],
     ),
-    ("sim/judge/src/", &["check", "defects", "refusals", "verdict"]),
-    ("sim/harness/src/", &["workload", "stop", "omissions", "cluster", "faults", "run"]),
+    ("sim/check/judge/src/", &["check", "defects", "refusals", "verdict"]),
+    ("sim/scenario/harness/src/", &["workload", "stop", "omissions", "cluster", "faults", "run"]),
     (
         "sim/campaign/src/",
         &[
@@ -86,7 +86,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     (
-        "sim/guest/kernel/parts/",
+        "sim/machine/guest/kernel/parts/",
         &[
             "clock",
             "memory",
@@ -112,7 +112,7 @@ const LAYERS: &[(&str, &[&str])] = &[
         ],
     ),
     ("sim/cli/src/", &["console", "output", "args", "help", "hosted", "overwriting", "commands"]),
-    ("sim/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
+    ("sim/scenario/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
     ("sim/detsim/src/", &["situations", "run", "invariance"]),
     (
         "sim/worlds/sandbox/src/",
@@ -300,7 +300,7 @@ fn reexported<'a>(tree: &'a Tree, directory: &str) -> BTreeMap<&'a str, &'a str>
 /// `super::super::`.
 fn prefixes(directory: &str, file: &str) -> [String; 2] {
     // The guest kernel is a crate without a `src`.
-    let directory = directory.trim_start_matches("sim/guest/kernel/");
+    let directory = directory.trim_start_matches("sim/machine/guest/kernel/");
     let module = directory.rsplit("src/").next().unwrap_or_default().replace('/', "::");
     // Each part of the file's path is one module to climb, except for a final `mod.rs`.
     let depth = file.trim_end_matches("/mod.rs").split('/').count();

@@ -14,7 +14,7 @@ use super::tree::Source;
 use super::{Findings, Tree};
 
 /// The directory whose texts are about other software.
-const FINDINGS: &str = "findings/";
+const FINDINGS: &str = "docs/findings/";
 
 /// Words that look like paths in this repository but are not. Paths below them are exempt too.
 const FOREIGN: &[&str] = &[

@@ -1,4 +1,4 @@
-//! Checks the form of the scripts in `findings/`, which CI cannot run. Each script must be in a
+//! Checks the form of the scripts in `docs/findings/`, which CI cannot run. Each script must be in a
 //! subject's directory, source the shared code, describe its finding in a header, and be in the
 //! index.
 //!
@@ -8,11 +8,11 @@
 use super::documents::links;
 use super::{Findings, Tree};
 
-const DIRECTORY: &str = "findings/";
-const LIST: &str = "findings/README.md";
+const DIRECTORY: &str = "docs/findings/";
+const LIST: &str = "docs/findings/README.md";
 
 /// Shared helper code, not a finding.
-const SHARED: &str = "findings/lib.sh";
+const SHARED: &str = "docs/findings/lib.sh";
 
 /// The required header fields.
 const HEADER_FIELDS: [&str; 3] = ["# Expected: ", "# Instead: ", "# Why it matters: "];
@@ -24,7 +24,7 @@ pub fn check(tree: &Tree, findings: &mut Findings) {
     for path in tree.sizes.keys().filter(|path| ![LIST, SHARED].contains(&path.as_str())) {
         let Some(name) = path.strip_prefix(DIRECTORY) else { continue };
         if !name.ends_with(".sh") {
-            report(path, "findings/ holds scripts and their list only".to_owned());
+            report(path, "docs/findings/ holds scripts and their list only".to_owned());
             continue;
         }
         if !list.contains(&format!("({name})")) {

@@ -69,7 +69,7 @@ fn a_link_must_stay_in_the_repository() {
 
 #[test]
 fn the_list_of_findings_may_link_to_a_script_elsewhere() {
-    let list = "=== findings/README.md\n# Title\n\n[a](https://example.com/a.sh)\n";
+    let list = "=== docs/findings/README.md\n# Title\n\n[a](https://example.com/a.sh)\n";
     assert_eq!(check(&tree(list)), []);
 }
 

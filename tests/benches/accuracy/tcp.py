@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Measures the real kernel's TCP, and prints the table that `sim/kernel/tests/linux.rs` reads.
+"""Measures the real kernel's TCP, and prints the table that `sim/machine/kernel/tests/linux.rs` reads.
 
     sudo tests/benches/accuracy/tcp.py > tests/benches/accuracy/tcp.csv
 

@@ -126,7 +126,7 @@ fn transaction(compare: &[Value], then: &Value) -> Value {
 
 fn all() -> Vec<Call> {
     let read = |range| json!({"Range": range});
-    // etcd sorts each chunk of a stream separately (findings/etcd/stream-repeats-keys.sh).
+    // etcd sorts each chunk of a stream separately (docs/findings/etcd/stream-repeats-keys.sh).
     let is_answered = |range: &Value| range["streamed"] == false || range["sort_target"] == "Key";
     let mut forms = Vec::from_iter(ranges(3).into_iter().filter(is_answered).map(read));
 

@@ -211,7 +211,7 @@ fn a_workload_makes_its_requests_or_says_that_it_did_not() {
 fn the_guide_has_every_cause_of_unknown_answers() {
     for cause in Unknown::ALL {
         let row = format!("| `{}` | {} |", cause.name(), cause.meaning());
-        assert!(include_str!("../../../judge/README.md").contains(&row), "{row}");
+        assert!(include_str!("../../../check/judge/README.md").contains(&row), "{row}");
     }
 }
 

@@ -18,7 +18,7 @@ thread_local! {
 /// Source directories of the simulator's code that runs inside `guard`. A panic there is our bug,
 /// not the member's. They may occur anywhere in a location, because the compiler records absolute
 /// paths when another workspace depends on these crates.
-const SIMULATOR_SOURCES: [&str; 2] = ["sim/kernel/src/", "sim/worlds/"];
+const SIMULATOR_SOURCES: [&str; 2] = ["sim/machine/kernel/src/", "sim/worlds/"];
 
 static HOOK: Once = Once::new();
 

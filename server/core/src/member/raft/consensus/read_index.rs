@@ -2,7 +2,7 @@
 //!
 //! raft-rs identifies a peer's request by the sender's ID for it, and counts acknowledgements of
 //! one request for a later one with the same ID, even if the leader was replaced in between
-//! (`findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
+//! (`docs/findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
 //! ID. So the leader appends a unique number to each such request, and strips it from the response.
 
 use raft::eraftpb::{Message, MessageType};
@@ -31,7 +31,7 @@ impl Consensus {
 
     /// Whether raft may be given a read index request. A removed leader must drop it: with one
     /// voter left, raft-rs takes this member for that voter and skips the quorum check, although
-    /// that voter may lead by now (`findings/raft/rust/raft-removed-leader-reads.sh`).
+    /// that voter may lead by now (`docs/findings/raft/rust/raft-removed-leader-reads.sh`).
     pub(super) fn may_confirm_reads(&self) -> bool {
         !self.is_removed_leader() || self.defect.is(Defect::ReadRemovedLeader)
     }

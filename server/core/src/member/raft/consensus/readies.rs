@@ -217,7 +217,7 @@ impl Consensus {
     /// Whether a leader's messages must wait for its disk, because a sync is slow or its term is
     /// not durable yet. A sole voter wins a term before that term is durable, and would win the
     /// same term again after a crash. Its learners could then get two entries with the same index
-    /// and term (`findings/raft/rust/raft-term-led-twice.sh`).
+    /// and term (`docs/findings/raft/rust/raft-term-led-twice.sh`).
     fn holds_messages(&self, now: Monotonic) -> bool {
         // The oldest write that is not durable may be one that has yet to be staged.
         let oldest =

@@ -1,5 +1,5 @@
 //! Embeds the shipped scenarios in the binary, so that it can run them anywhere. This is the build
-//! script of `campaign`, and of `search`, which embeds only the profiles.
+//! script of `jobs`, and of `search`, which embeds only the profiles.
 
 use std::path::{Path, PathBuf};
 

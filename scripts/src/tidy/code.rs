@@ -26,7 +26,7 @@ const REAL_TIME: &[&str] = &[
     "server/os/",
     "sim/worlds/process/",
     "sim/worlds/servers/",
-    "sim/campaign/src/",
+    "sim/jobs/src/engine/",
     "sim/jobs/",
     "sim/cli/",
     "sim/worlds/hosted/",
@@ -63,7 +63,7 @@ const BANS: &[Ban] = &[
         rule: "entropy",
         words: &["thread_rng", "rand::rng", "rand::random", "OsRng", "getrandom", "from_entropy"],
         within: EVERYWHERE,
-        except: &["server/shell/", "server/os/", "sim/campaign/src/", "sim/cli/"],
+        except: &["server/shell/", "server/os/", "sim/jobs/src/engine/", "sim/cli/"],
         instead: "entropy is a seed: derive a ChaCha stream by name from the run's seed",
     },
     Ban {
@@ -127,7 +127,6 @@ const BANS: &[Ban] = &[
         words: &["nemesis_events", "fault_events"],
         within: &[
             "sim/check/judge/",
-            "sim/campaign/",
             "sim/check/results/",
             "sim/scenario/search/",
             "sim/jobs/",
@@ -151,7 +150,7 @@ const BANS: &[Ban] = &[
     Ban {
         rule: "direction",
         words: &["clap", "print!", "println!", "eprint!", "eprintln!", "stdin", "env::args"],
-        within: &["sim/campaign/src/", "sim/jobs/src/"],
+        within: &["sim/jobs/src/engine/", "sim/jobs/src/"],
         except: &[],
         instead: "only sim/cli parses arguments and prints: take options, and return what to say",
     },

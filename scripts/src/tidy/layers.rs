@@ -61,7 +61,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("sim/check/judge/src/", &["check", "defects", "refusals", "verdict"]),
     ("sim/scenario/harness/src/", &["workload", "stop", "omissions", "cluster", "faults", "run"]),
     (
-        "sim/campaign/src/",
+        "sim/jobs/src/engine/",
         &[
             "binary",
             "header",

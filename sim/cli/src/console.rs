@@ -5,8 +5,8 @@ use std::io::IsTerminal;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use detsim_campaign::progress::{Monitor, Progress};
-use detsim_campaign::workers::lock;
+use detsim_jobs::engine::progress::{Monitor, Progress};
+use detsim_jobs::engine::workers::lock;
 use detsim_record::RunRecord;
 use detsim_results::json_line::json_line;
 use indicatif::{ProgressBar, ProgressStyle};

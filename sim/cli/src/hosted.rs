@@ -6,7 +6,7 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Command;
 
-use detsim_campaign::{MakeHosted, Usage};
+use detsim_jobs::engine::{MakeHosted, Usage};
 
 /// Replaces this process by `detsim-WORLD`, with the same command line. That program is looked for
 /// beside this one, and then on the `PATH`.

@@ -20,7 +20,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use detsim::run::Registry;
-use detsim_campaign::{Context, Provider, USAGE, Usage, binary, interrupt};
+use detsim_jobs::engine::{Context, Provider, USAGE, Usage, binary, interrupt};
 
 use commands::{
     bench, bisect, check, completions, enumerate, format, list, planted, rehearse, replay, run,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use clap::{Args, ColorChoice};
-use detsim_campaign::{Conclusion, interrupt, shown};
 use detsim_jobs::cases::{failure_line, own_case};
+use detsim_jobs::engine::{Conclusion, interrupt, shown};
 use detsim_record::Verdict;
 use detsim_reports::junit;
 use detsim_reports::summary::Colours;

@@ -9,8 +9,8 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use clap::ArgMatches;
-use detsim_campaign::paths::{destination, is_inherited, is_same};
-use detsim_campaign::{Context, Usage, shown};
+use detsim_jobs::engine::paths::{destination, is_inherited, is_same};
+use detsim_jobs::engine::{Context, Usage, shown};
 
 /// An option that names an output file.
 struct Output {

@@ -27,8 +27,8 @@
 //!
 //! * [`run::Registry`] takes workloads, nemeses and checkers of your own: see docs/extending.md.
 //! * [`loop_world::LoopWorld`] can be driven without a script, through the traits in [`world`].
-//! * The crate `detsim_campaign` runs many cases, `detsim_jobs` has sweeps, nightly runs and
-//!   rehearsals, and `detsim_process` is the world of real servers.
+//! * The crate `detsim_jobs` has sweeps, nightly runs and rehearsals, and its module `engine` runs
+//!   many cases. `detsim_process` is the world of real servers.
 
 pub mod invariance;
 pub mod run;

@@ -6,8 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_campaign::criteria::FINDINGS;
-use detsim_campaign::{About, Choice, Context, Goal, Loaded, Seeds, Usage, header, run_in};
+use crate::engine::criteria::FINDINGS;
+use crate::engine::{About, Choice, Context, Goal, Loaded, Seeds, Usage, header, run_in};
 use detsim_record::words::counted;
 use detsim_record::{Finding, Release, RunRecord, Verdict};
 use serde::Serialize;

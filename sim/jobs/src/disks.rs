@@ -3,11 +3,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use crate::engine::{About, Usage};
 use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use detsim::language::ast::{Action, Statement, Target};
 use detsim::language::value::{ValueType, value_for, words};
 use detsim::measure::disk::{self, Measurements};
-use detsim_campaign::{About, Usage};
 
 use crate::settings::{self, ANY, Legal};
 

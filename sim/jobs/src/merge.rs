@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use detsim_campaign::files::copy_tree;
-use detsim_campaign::{About, Campaign, Context, Demands, Gate, Usage, shown};
+use crate::engine::files::copy_tree;
+use crate::engine::{About, Campaign, Context, Demands, Gate, Usage, shown};
 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use detsim_campaign::job::run_one;
-use detsim_campaign::{Choice, Context, Job, Keep, interrupt};
+use crate::engine::job::run_one;
+use crate::engine::{Choice, Context, Job, Keep, interrupt};
 use detsim_process::Scratch;
 use detsim_results::json_line;
 use detsim_results::run_summary::RunSummary;

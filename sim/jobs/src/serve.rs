@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use crate::engine::evidence::keep_run;
+use crate::engine::job::draw;
+use crate::engine::worlds::Audience;
+use crate::engine::{Context, Gate, Loaded, Usage, interrupt, run_in};
 use detsim::language::ast::Statement;
 use detsim::language::value::Value;
-use detsim_campaign::evidence::keep_run;
-use detsim_campaign::job::draw;
-use detsim_campaign::worlds::Audience;
-use detsim_campaign::{Context, Gate, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 

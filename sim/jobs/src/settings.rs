@@ -4,8 +4,8 @@
 use std::ops::RangeInclusive;
 use std::path::Path;
 
+use crate::engine::Usage;
 use detsim::language::value::{Settings, Value, ValueType};
-use detsim_campaign::Usage;
 
 /// A setting's name and type, with the values that are allowed if it is a number.
 pub type Legal = (&'static str, ValueType, RangeInclusive<u64>);

@@ -4,11 +4,11 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::engine::files::write;
+use crate::engine::shrink::{scenario_text, shrink_run};
+use crate::engine::{Campaign, Choice, Context, Loaded, Named, Usage, interrupt, run_in};
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
-use detsim_campaign::files::write;
-use detsim_campaign::shrink::{scenario_text, shrink_run};
-use detsim_campaign::{Campaign, Choice, Context, Loaded, Named, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_results::command;

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use crate::engine::bundle::Bundle;
+use crate::engine::paths::is_bundle;
+use crate::engine::{About, Context, Named, OutputDirectory, Usage};
 use detsim::Json;
-use detsim_campaign::bundle::Bundle;
-use detsim_campaign::paths::is_bundle;
-use detsim_campaign::{About, Context, Named, OutputDirectory, Usage};
 use detsim_record::RunRecord;
 
 /// Names one run.

@@ -1,5 +1,5 @@
 //! The results of many runs: a summary of each run, their totals, and the status of each failure
-//! across nightly runs. `detsim_campaign` collects these results, and `detsim_reports` renders
+//! across nightly runs. `detsim_jobs::engine` collects these results, and `detsim_reports` renders
 //! them.
 
 pub mod code;

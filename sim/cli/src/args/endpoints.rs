@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::Args;
-use detsim_campaign::{Context, Usage};
+use detsim_jobs::engine::{Context, Usage};
 use detsim_process::external::Cluster;
 use detsim_servers::tls::{ClientFiles, Tls};
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_campaign::criteria::Criteria;
-use detsim_campaign::files::write;
-use detsim_campaign::{Conclusion, Context, Usage};
+use detsim_jobs::engine::criteria::Criteria;
+use detsim_jobs::engine::files::write;
+use detsim_jobs::engine::{Conclusion, Context, Usage};
 use detsim_record::Verdict;
 
 use super::{Configure, time_or_zero};

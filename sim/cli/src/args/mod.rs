@@ -8,7 +8,7 @@ mod world;
 use std::time::Duration;
 
 use detsim::language::value::{Value, ValueType, duration};
-use detsim_campaign::{Context, Usage};
+use detsim_jobs::engine::{Context, Usage};
 
 pub use self::endpoints::{EndpointArgs, own_command};
 pub use self::job::{CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorkerArgs};

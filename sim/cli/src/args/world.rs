@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim::language::value::{Value, ValueType};
-use detsim_campaign::{Context, Usage};
 use detsim_jobs::disks::Disk;
+use detsim_jobs::engine::{Context, Usage};
 
 use super::Configure;
 

@@ -8,13 +8,13 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand, value_parser};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::FIO_OPTIONS;
-use detsim_campaign::files::write;
-use detsim_campaign::{Context, Seeds, Usage, interrupt, seeds};
 use detsim_jobs::bench::{
     self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, Processor,
     ServerOptions, Setup,
 };
 use detsim_jobs::disks::{read_disk, usual_disks};
+use detsim_jobs::engine::files::write;
+use detsim_jobs::engine::{Context, Seeds, Usage, interrupt, seeds};
 
 use crate::args::{
     DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured, share, time,

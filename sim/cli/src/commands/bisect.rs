@@ -1,9 +1,9 @@
 //! `detsim bisect`: finds the release or commit of etcd that introduced a failure, or fixed it.
 
 use clap::Args;
-use detsim_campaign::{Context, Seeds, Usage, seeds};
 use detsim_jobs::bisect::{self, Options, Tested};
 use detsim_jobs::cases::own_case;
+use detsim_jobs::engine::{Context, Seeds, Usage, seeds};
 use detsim_record::Verdict;
 use detsim_results::run_summary::RunSummary;
 use serde_json::json;

@@ -3,8 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use detsim_campaign::{Context, Usage};
 use detsim_jobs::check::{self, Options};
+use detsim_jobs::engine::{Context, Usage};
 
 use crate::args::{CriteriaArgs, ReportArgs, configured};
 use crate::output::junit;

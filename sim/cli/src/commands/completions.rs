@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use clap::{Arg, Command};
 use clap_complete::Shell;
-use detsim_campaign::library::Library;
+use detsim_jobs::engine::library::Library;
 use detsim_jobs::sweep;
 
 /// The (subcommand, argument) pairs for which the shell offers the names of scenarios. An argument
@@ -52,7 +52,7 @@ fn fish_positionals(cli: &Command) -> String {
 #[cfg(test)]
 mod tests {
     use clap::CommandFactory;
-    use detsim_campaign::Context;
+    use detsim_jobs::engine::Context;
 
     use super::*;
 

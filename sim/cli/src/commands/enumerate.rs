@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_campaign::{Context, Usage, interrupt, shown};
+use detsim_jobs::engine::{Context, Usage, interrupt, shown};
 use detsim_jobs::enumerate::{self, CrashKind, Enumerated, Operations, Options};
 use detsim_record::Verdict;
 use detsim_record::words::counted;

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use detsim_campaign::files::write;
-use detsim_campaign::library::{Library, canonical};
-use detsim_campaign::{About, Context, USAGE, Usage, shown};
+use detsim_jobs::engine::files::write;
+use detsim_jobs::engine::library::{Library, canonical};
+use detsim_jobs::engine::{About, Context, USAGE, Usage, shown};
 
 #[derive(Args, Debug)]
 pub struct Fmt {

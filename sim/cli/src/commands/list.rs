@@ -8,9 +8,9 @@ use detsim::language::promises::check_of;
 use detsim::language::statements::examples;
 use detsim::language::textmate_grammar;
 use detsim::language::value::{Entry, Parameter, ValueType};
-use detsim_campaign::library::Library;
-use detsim_campaign::worlds::{WORLDS, WorldKind};
-use detsim_campaign::{About, Context, Loaded, Usage};
+use detsim_jobs::engine::library::Library;
+use detsim_jobs::engine::worlds::{WORLDS, WorldKind};
+use detsim_jobs::engine::{About, Context, Loaded, Usage};
 use detsim_record::{Definition, Rule, Verdict};
 use serde_json::json;
 

@@ -4,7 +4,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_campaign::{Context, Seeds, Usage};
+use detsim_jobs::engine::{Context, Seeds, Usage};
 use detsim_jobs::planted;
 
 use crate::args::time;

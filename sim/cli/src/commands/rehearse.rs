@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use detsim::language::apps;
-use detsim_campaign::{Context, Seeds, Usage, seeds};
+use detsim_jobs::engine::{Context, Seeds, Usage, seeds};
 use detsim_jobs::rehearse::{self, Options, Rehearsed, Runbook, STEPS, is_release};
 
 use crate::args::{DiskArgs, JobArgs, configured, time};

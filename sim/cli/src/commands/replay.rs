@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{ArgGroup, Args};
-use detsim_campaign::files::write;
-use detsim_campaign::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
+use detsim_jobs::engine::files::write;
+use detsim_jobs::engine::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::Time;
 use detsim_record::words::{counted, seconds};

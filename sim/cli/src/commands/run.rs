@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use detsim_campaign::files::write;
-use detsim_campaign::{Conclusion, Context, Seeds, Usage, interrupt, shown};
+use detsim_jobs::engine::files::write;
+use detsim_jobs::engine::{Conclusion, Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::planted;
 use detsim_jobs::run::{self, Compared, Demonstration, Options, Repeated, Runs};
 use detsim_record::Verdict;

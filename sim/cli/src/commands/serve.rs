@@ -1,7 +1,7 @@
 //! `detsim serve`: runs a scenario's cluster in real time, so that a user's program can connect.
 
 use clap::Args;
-use detsim_campaign::{Context, Usage};
+use detsim_jobs::engine::{Context, Usage};
 use detsim_jobs::serve::{self, Served};
 use detsim_record::Time;
 use detsim_record::words::seconds;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::Args;
 use detsim::language::value::show_duration;
-use detsim_campaign::{Context, Usage, interrupt, shown};
+use detsim_jobs::engine::{Context, Usage, interrupt, shown};
 use detsim_jobs::replay::Source;
 use detsim_jobs::shrink::{self, Options};
 

@@ -1,6 +1,6 @@
 //! The introduction that `detsim` runs without a command: four accidents, shown on one screen.
 
-use detsim_campaign::shown;
+use detsim_jobs::engine::shown;
 use detsim_jobs::run::{Demonstration, Runs};
 use detsim_record::Verdict;
 

@@ -1,8 +1,8 @@
 //! Tests of how each report format shows findings that match a known bug of etcd.
 
-use detsim_campaign::criteria::{CAVEATS, Criteria};
-use detsim_campaign::demands::Gate;
-use detsim_campaign::worlds::Choice;
+use detsim_jobs::engine::criteria::{CAVEATS, Criteria};
+use detsim_jobs::engine::demands::Gate;
+use detsim_jobs::engine::worlds::Choice;
 use detsim_record::samples::stale_read;
 use detsim_record::{Label, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};

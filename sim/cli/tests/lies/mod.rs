@@ -7,10 +7,10 @@ mod legal;
 mod score;
 
 use detsim::run::{Registry, judge};
-use detsim_campaign::Context;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::{Library, Loaded};
-use detsim_campaign::worlds::Choice;
+use detsim_jobs::engine::Context;
+use detsim_jobs::engine::job::run_in;
+use detsim_jobs::engine::library::{Library, Loaded};
+use detsim_jobs::engine::worlds::Choice;
 use detsim_record::{AuthCall, Body, Call, ConcurrencyCall, RunRecord};
 use serde_json::{Value, from_value};
 

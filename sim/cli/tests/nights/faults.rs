@@ -60,7 +60,7 @@ impl Workdir {
 
     /// The names in a directory.
     pub(super) fn list(&self, directory: &str) -> Vec<String> {
-        detsim_campaign::files::names_in(&self.0.join(directory)).unwrap()
+        detsim_jobs::engine::files::names_in(&self.0.join(directory)).unwrap()
     }
 }
 

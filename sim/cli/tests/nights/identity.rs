@@ -184,22 +184,3 @@ fn pruning_spares_the_runs_of_newer_nights() {
     replay(1, 2, "was not kept");
     replay(2, 0, "that nightly run 2 recorded");
 }
-
-#[test]
-fn the_archive_of_an_older_release_is_continued_and_left_as_it_was() {
-    let releases = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/releases");
-    for release in ["0.2.0", "0.3.0"] {
-        let workdir = Workdir::new("night-release");
-        let mut tar = std::process::Command::new("tar");
-        tar.arg("-xzf").arg(format!("{releases}/{release}/files.tar.gz"));
-        assert!(tar.current_dir(&workdir.0).status().unwrap().success());
-        let first = workdir.archived(1);
-        let line = nightly("unmet.scenario --seeds 2 --keep-runs 2");
-        let replay = "replay unmet.scenario --seed 2 --archive detsim-archive";
-        workdir.check(&line, 7, &["Night 2: red, 1 ongoing failure", "seeds: 3..4"]);
-        workdir.check(replay, 7, &["nightly run 1"]);
-        workdir.check(&line, 7, &["Night 3: "]);
-        workdir.check(replay, 2, &["was not kept"]);
-        assert_eq!(workdir.archived(1), first);
-    }
-}

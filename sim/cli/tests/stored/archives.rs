@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_campaign::criteria::Criteria;
+use detsim_jobs::engine::criteria::Criteria;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_results::nights::Night;
 use serde_json::{Value, json};
@@ -151,6 +151,21 @@ fn an_archive_stays_whole_when_a_night_is_added() {
         }
     }
     losses.assert_only(&[]);
+}
+
+#[test]
+fn old_runs_expire_by_their_night_and_the_nights_stay() {
+    for release in Release::all("expired") {
+        let stored = Contents::of(&release);
+        let line = "nightly ci/passed.scenario --seeds 1 --shrink 0s --keep-runs 2";
+        release.workdir.check(line, 0, &[]);
+        let after = Contents::of(&release);
+        assert_eq!(after.nights[..stored.nights.len()], stored.nights);
+        for (key, run) in &stored.runs {
+            let is_recent = run["night"] == stored.last_night()["number"];
+            assert_eq!(after.runs.get(key), is_recent.then_some(run), "{}", release.name);
+        }
+    }
 }
 
 #[test]

@@ -6,8 +6,8 @@ use std::io::Read;
 use std::path::Path;
 
 use detsim::Json;
-use detsim_campaign::bundle::Bundle;
-use detsim_campaign::{Context, library};
+use detsim_jobs::engine::bundle::Bundle;
+use detsim_jobs::engine::{Context, library};
 use detsim_record::RunRecord;
 use detsim_reports::measured::bench::{Report, read_baseline};
 use serde_json::json;

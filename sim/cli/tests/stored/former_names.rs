@@ -32,7 +32,7 @@ const CASES: [(&str, &str, i32); 13] = [
 ];
 
 fn recorder(format: u32) -> String {
-    Build { format, ..detsim_campaign::binary::build() }.to_string()
+    Build { format, ..detsim_jobs::engine::binary::build() }.to_string()
 }
 
 fn plan(format: u32, script: &str) -> String {

@@ -52,7 +52,7 @@ fn failing() -> Vec<(String, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../scenarios");
     let mut found = Vec::new();
     for path in
-        detsim_campaign::library::Library::in_directory(&root, detsim::run::Registry::BUILT_IN)
+        detsim_jobs::engine::library::Library::in_directory(&root, detsim::run::Registry::BUILT_IN)
             .files()
     {
         let script = std::fs::read_to_string(&path).unwrap();

@@ -1,9 +1,9 @@
 //! Tests that forking a real etcd from checkpoints, as shrinking does, changes no run.
 
-use detsim_campaign::Context;
-use detsim_campaign::job::run_in;
-use detsim_campaign::library::Loaded;
-use detsim_campaign::worlds::Choice;
+use detsim_jobs::engine::Context;
+use detsim_jobs::engine::job::run_in;
+use detsim_jobs::engine::library::Loaded;
+use detsim_jobs::engine::worlds::Choice;
 
 #[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]

@@ -3,9 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::engine::{Usage, shown};
 use detsim::language::value::{Value, show_duration, show_percent, show_size};
 use detsim::run::CpuCosts;
-use detsim_campaign::{Usage, shown};
 
 use super::processor::Processor;
 use crate::disks::{Disk, usual_disks};

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use crate::engine::Choice;
 use detsim::capability::Capability;
 use detsim::fault::{DiskModel, Throttling};
 use detsim::language::Script;
@@ -11,7 +12,6 @@ use detsim::language::value::{Value, ValueType, show_size};
 use detsim::measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject};
 use detsim::measure::resources::Resource;
 use detsim::workload::KV;
-use detsim_campaign::Choice;
 use detsim_record::words::{and, counted};
 
 use crate::disks::USUAL_BANDWIDTH;

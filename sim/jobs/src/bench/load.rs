@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use crate::engine::{Loaded, Usage};
 use detsim::language::value::{Settings, Value, ValueType, show_duration};
 use detsim::run::Registry;
-use detsim_campaign::{Loaded, Usage};
 use detsim_record::words::counted;
 
 use super::cluster::{Cluster, ClusterOptions, Preload, Zone};

@@ -16,10 +16,10 @@ pub(crate) mod variant;
 
 use std::collections::BTreeMap;
 
+use crate::engine::job::remarks_on_setup;
+use crate::engine::{Campaign, Choice, Conclusion, Context, Gate, Loaded, Usage, interrupt};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::Subject;
-use detsim_campaign::job::remarks_on_setup;
-use detsim_campaign::{Campaign, Choice, Conclusion, Context, Gate, Loaded, Usage, interrupt};
 use detsim_record::{Call, History, Outcome, RunRecord, ServerBinary, Verdict};
 use detsim_results::run_summary::RunSummary;
 
@@ -150,7 +150,7 @@ fn usual_error(history: &History) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
-    use detsim_campaign::job::simulate;
+    use crate::engine::job::simulate;
 
     use super::*;
 

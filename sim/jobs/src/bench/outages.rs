@@ -3,14 +3,14 @@
 
 use std::time::Duration;
 
+use crate::engine::{
+    Campaign, Choice, Context, Gate, Loaded, Seeds, Series, Usage, interrupt, run_in,
+};
 use detsim::language::Script;
 use detsim::language::value::show_duration;
 use detsim::measure::Requests;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
-use detsim_campaign::{
-    Campaign, Choice, Context, Gate, Loaded, Seeds, Series, Usage, interrupt, run_in,
-};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};

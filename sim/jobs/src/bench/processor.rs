@@ -4,10 +4,10 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::engine::{About, Context, Usage, run_in};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::{Run, Subject};
 use detsim::run::measure::measurement;
-use detsim_campaign::{About, Context, Usage, run_in};
 use detsim_record::words::and;
 
 use super::cluster::ClusterOptions;

@@ -4,13 +4,13 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use crate::engine::{Choice, Loaded, run_in};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
 use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
 use detsim::run::measure::{backlog, idle_latency, measurement, period};
-use detsim_campaign::{Choice, Loaded, run_in};
 use detsim_record::{Ending, RunRecord, Verdict};
 use detsim_results::run_summary::RunSummary;
 

@@ -3,18 +3,18 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::engine::job::draw;
+use crate::engine::library::parse;
+use crate::engine::{
+    About, Campaign, Choice, Context, Demands, Gate, Loaded, OutputDirectory, Seeds, Series, Usage,
+    run_in, shown,
+};
 use detsim::capability::Capability;
 use detsim::language::Script;
 use detsim::language::flags::SERVER;
 use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
-use detsim_campaign::job::draw;
-use detsim_campaign::library::parse;
-use detsim_campaign::{
-    About, Campaign, Choice, Context, Demands, Gate, Loaded, OutputDirectory, Seeds, Series, Usage,
-    run_in, shown,
-};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::{Comparison, Report};

@@ -6,14 +6,14 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::engine::progress::Silent;
+use crate::engine::worlds::named;
+use crate::engine::{About, Campaign, Context, Gate, Seeds, Series, Usage};
 use detcd::config::url::strip_scheme;
 use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::Latencies;
 use detsim::world::{Hosts, Launch, World};
-use detsim_campaign::progress::Silent;
-use detsim_campaign::worlds::named;
-use detsim_campaign::{About, Campaign, Context, Gate, Seeds, Series, Usage};
 use detsim_process::ProcessWorld;
 use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};

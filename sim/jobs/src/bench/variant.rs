@@ -1,10 +1,10 @@
 //! Makes a scenario into a benchmark, and changes one of its settings.
 
+use crate::engine::library::parse;
+use crate::engine::{Choice, Loaded, Usage};
 use detsim::language::flags;
 use detsim::language::value::show_size;
 use detsim::run::Options;
-use detsim_campaign::library::parse;
-use detsim_campaign::{Choice, Loaded, Usage};
 
 use super::inputs;
 use crate::disks::USUAL_BANDWIDTH;

@@ -6,10 +6,10 @@ mod convert;
 
 use std::path::{Path, PathBuf};
 
+use crate::engine::bundle::Bundle;
+use crate::engine::criteria::FIELD;
+use crate::engine::{Choice, Context, Gate, OutputDirectory, USAGE, Usage, binary, shown};
 use detsim::check::{self, Checker, Selection};
-use detsim_campaign::bundle::Bundle;
-use detsim_campaign::criteria::FIELD;
-use detsim_campaign::{Choice, Context, Gate, OutputDirectory, USAGE, Usage, binary, shown};
 use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim_foreign::objects::{self, End, Judgement};
 use detsim_record::words::counted;

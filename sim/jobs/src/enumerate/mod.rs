@@ -14,16 +14,16 @@ mod scripts;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
+use crate::engine::job::{draw, inspect};
+use crate::engine::{
+    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
+    run_in,
+};
 use detsim::check::{self, Uninterrupted};
 use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::{Settings, show_duration};
-use detsim_campaign::job::{draw, inspect};
-use detsim_campaign::{
-    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
-    run_in,
-};
 use detsim_record::{FaultKind, LastingFault, MemberIndex, PerMember, RunRecord, Time, Verdict};
 use detsim_results::run_summary::RunSummary;
 

@@ -1,8 +1,8 @@
 //! Tests of crash points, in the loop world.
 
 use super::*;
+use crate::engine::job::simulate;
 use detsim::run::Registry;
-use detsim_campaign::job::simulate;
 
 fn scenario(text: &str) -> Loaded {
     Loaded::read("a/b", text, Registry::BUILT_IN).expect("it is legal")

@@ -10,10 +10,10 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::files::{names_in, sync_name, target_of_partial, write_durably};
-use detsim_campaign::paths::tidy_path;
-use detsim_campaign::progress::Monitor;
-use detsim_campaign::{Usage, shown};
+use crate::engine::files::{names_in, sync_name, target_of_partial, write_durably};
+use crate::engine::paths::tidy_path;
+use crate::engine::progress::Monitor;
+use crate::engine::{Usage, shown};
 use detsim_record::words::and;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_results::nights::Night;

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::files::names_in;
+use crate::engine::files::names_in;
 use detsim_reports::sweep::results::SeedResult;
 use detsim_results::nights::Night;
 use serde::{Deserialize, Serialize};

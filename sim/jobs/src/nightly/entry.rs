@@ -3,7 +3,7 @@
 
 use std::num::NonZeroUsize;
 
-use detsim_campaign::Usage;
+use crate::engine::Usage;
 use detsim_results::nights::Night;
 
 use super::archive::Archive;

@@ -20,11 +20,11 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::process::Command;
 
+use crate::engine::job::simulate;
+use crate::engine::library::Library;
+use crate::engine::{Campaign, Conclusion, Context, Usage, bundle, interrupt, shown};
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::Json;
-use detsim_campaign::job::simulate;
-use detsim_campaign::library::Library;
-use detsim_campaign::{Campaign, Conclusion, Context, Usage, bundle, interrupt, shown};
 use detsim_record::{Environment, RunRecord, Verdict};
 use detsim_reports::nights::{Format, Report};
 use detsim_results::code::CodeCoverage;

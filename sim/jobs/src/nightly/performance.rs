@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use crate::engine::workers::Workers;
+use crate::engine::{Choice, Context, Goal, Loaded, binary, interrupt, run_in};
 use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
-use detsim_campaign::workers::Workers;
-use detsim_campaign::{Choice, Context, Goal, Loaded, binary, interrupt, run_in};
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::Report;

@@ -3,7 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use detsim_campaign::{Context, Goal, Loaded, Usage, interrupt, library, run_in};
+use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library, run_in};
 use detsim_record::{RunRecord, Verdict};
 use detsim_results::nights::{
     Failure, FailureHistory, FailureStatus, Night, REGRESSION, failure_histories, failure_name,

@@ -2,9 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::files::{names_in, target_of_partial};
-use detsim_campaign::paths::SWEEP_LOG;
-use detsim_campaign::{About, Campaign, Usage, shown};
+use crate::engine::files::{names_in, target_of_partial};
+use crate::engine::paths::SWEEP_LOG;
+use crate::engine::{About, Campaign, Usage, shown};
 use detsim_results::command;
 use detsim_results::nights::Night;
 

@@ -7,9 +7,9 @@ use std::io::ErrorKind;
 use std::ops::Range;
 use std::path::{Path, absolute};
 
+use crate::engine::files::write_durably;
+use crate::engine::{About, Campaign, Context, OutputDirectory, Seeds, Usage, binary, shown};
 use detsim::disk::digest;
-use detsim_campaign::files::write_durably;
-use detsim_campaign::{About, Campaign, Context, OutputDirectory, Seeds, Usage, binary, shown};
 use detsim_record::Verdict;
 use detsim_results::nights::{Night, Origin, REGRESSION};
 use serde::{Deserialize, Serialize};

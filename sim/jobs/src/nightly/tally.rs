@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use detsim_campaign::seeds::shard::Shard;
-use detsim_campaign::{Context, Loaded};
+use crate::engine::seeds::shard::Shard;
+use crate::engine::{Context, Loaded};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary::{self, Group};

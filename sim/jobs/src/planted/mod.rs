@@ -14,13 +14,13 @@ mod sweep;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use crate::engine::job::simulate;
+use crate::engine::library::parse;
+use crate::engine::shrink::shrink_run;
+use crate::engine::{Choice, Context, Loaded, Usage};
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;
 use detsim::shrink::Shrunk;
-use detsim_campaign::job::simulate;
-use detsim_campaign::library::parse;
-use detsim_campaign::shrink::shrink_run;
-use detsim_campaign::{Choice, Context, Loaded, Usage};
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Verdict};
 use detsim_results::run_summary;

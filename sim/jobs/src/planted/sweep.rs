@@ -7,14 +7,14 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use crate::engine::job::simulate;
+use crate::engine::workers::lock;
+use crate::engine::{Context, Goal, Loaded, Seeds, Usage};
 use detcd::planted::Defect;
 use detsim::capability::Capabilities;
 use detsim::language::value::Value;
 use detsim::loop_world::CAPABILITIES;
 use detsim::swarm::{LONG, Swarm};
-use detsim_campaign::job::simulate;
-use detsim_campaign::workers::lock;
-use detsim_campaign::{Context, Goal, Loaded, Seeds, Usage};
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 

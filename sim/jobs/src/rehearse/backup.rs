@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::{OutputDirectory, shown};
+use crate::engine::{OutputDirectory, shown};
 use detsim_record::Imported;
 use detsim_reports::rehearsal::{Content, Flaw};
 

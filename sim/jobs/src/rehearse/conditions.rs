@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
+use crate::engine::Usage;
 use detsim::fault::{DiskModel, SyncTime};
 use detsim::language::value::{Value, ValueType, show_duration, show_size};
-use detsim_campaign::Usage;
 
 use super::Options;
 use crate::disks::{USUAL_BANDWIDTH, usual_disks};

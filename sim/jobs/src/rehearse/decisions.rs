@@ -1,7 +1,7 @@
 //! Groups the concerns of all steps into decisions. A decision is one change that the user should
 //! make, with all of its reasons.
 
-use detsim_campaign::interrupt;
+use crate::engine::interrupt;
 use detsim_deployment::{Deployment, Edit};
 use detsim_record::Located;
 use detsim_reports::rehearsal::{Decision, Lost, Outcome};

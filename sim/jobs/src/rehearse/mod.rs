@@ -28,9 +28,9 @@ mod understood;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use detsim_campaign::criteria::{CAVEATS, STEP, WARNINGS};
-use detsim_campaign::library::cluster;
-use detsim_campaign::{
+use crate::engine::criteria::{CAVEATS, STEP, WARNINGS};
+use crate::engine::library::cluster;
+use crate::engine::{
     About, Campaign, Choice, Conclusion, Context, Gate, Seeds, Usage, interrupt, shown,
 };
 use detsim_deployment::{Deployment, Request, Topic};

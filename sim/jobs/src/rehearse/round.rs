@@ -6,11 +6,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim::language::value::show_duration;
-use detsim_campaign::criteria::STEP;
-use detsim_campaign::{
+use crate::engine::criteria::STEP;
+use crate::engine::{
     Campaign, Choice, Context, Loaded, Seeds, Series, Usage, header, interrupt, run_in, shown,
 };
+use detsim::language::value::show_duration;
 use detsim_deployment::{Guess, Topic};
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use crate::engine::job::run_within;
+use crate::engine::{Choice, Context, Goal, Job, Loaded, Usage, interrupt};
 use detsim::certainty;
 use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
 use detsim::language::value::Value;
 use detsim::seed::RandomSource;
-use detsim_campaign::job::run_within;
-use detsim_campaign::{Choice, Context, Goal, Job, Loaded, Usage, interrupt};
 use detsim_record::{Certainty, Finding, RunRecord};
 
 /// The minimum extra time that a branch gets to fail, beyond the original failure's time.

@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use crate::engine::job::run_one;
+use crate::engine::{Context, Job, Keep, Named, Usage};
 use detsim::language::Script;
 use detsim::trace::first_difference;
-use detsim_campaign::job::run_one;
-use detsim_campaign::{Context, Job, Keep, Named, Usage};
 use detsim_record::RunRecord;
 
 use super::{Source, find, is_record, read_record};

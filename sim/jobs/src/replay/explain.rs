@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use detsim_campaign::{Context, Usage, evidence, inside};
+use crate::engine::{Context, Usage, evidence, inside};
 use detsim_record::RunRecord;
 
 use super::{Source, certainty, find, is_record, read_record};

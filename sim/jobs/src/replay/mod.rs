@@ -9,11 +9,11 @@ mod original;
 
 use std::path::{Path, PathBuf};
 
-use detsim_campaign::job::run_one;
-use detsim_campaign::paths::is_bundle;
-use detsim_campaign::worlds::LOOP;
-use detsim_campaign::{Choice, Gate, Goal, Job, Keep, OutputDirectory, bundle, shown};
-use detsim_campaign::{Context, Named, Usage, binary, evidence, header, inside, interrupt};
+use crate::engine::job::run_one;
+use crate::engine::paths::is_bundle;
+use crate::engine::worlds::LOOP;
+use crate::engine::{Choice, Gate, Goal, Job, Keep, OutputDirectory, bundle, shown};
+use crate::engine::{Context, Named, Usage, binary, evidence, header, inside, interrupt};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_results::run_summary::RunSummary;
@@ -51,7 +51,7 @@ pub struct Replayed {
     pub command: String,
     /// A sentence on how the replay compares with the recorded run, if there is anything to say.
     pub comparison: Option<String>,
-    /// The scenario and the world, with which `detsim_campaign::inside` can inspect the run.
+    /// The scenario and the world, with which `crate::engine::inside` can inspect the run.
     pub named: Named,
 }
 

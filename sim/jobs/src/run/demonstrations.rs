@@ -2,7 +2,7 @@
 //! occurs, so the verdict `passed` alone would hide it. Each therefore gets an HTML report and a
 //! paragraph in the output.
 
-use detsim_campaign::Loaded;
+use crate::engine::Loaded;
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
 

@@ -1,10 +1,8 @@
 //! Does every run twice and compares the trace hashes. If they differ, both runs are repeated with
 //! full traces, to show the first event that differs.
 
+use crate::engine::{About, Campaign, Choice, Context, Job, Keep, Loaded, OutputDirectory, Usage};
 use detsim::trace::{Difference, first_difference};
-use detsim_campaign::{
-    About, Campaign, Choice, Context, Job, Keep, Loaded, OutputDirectory, Usage,
-};
 use detsim_process::Scratch;
 use detsim_record::Verdict;
 use detsim_results::run_summary::RunSummary;

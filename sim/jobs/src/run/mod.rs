@@ -6,8 +6,8 @@ mod results;
 
 use std::time::Duration;
 
-use detsim_campaign::progress::rough_duration;
-use detsim_campaign::{
+use crate::engine::progress::rough_duration;
+use crate::engine::{
     Campaign, Choice, Context, Demands, Gate, Job, Keep, Loaded, Seeds, Series, Usage, inside, job,
     shown,
 };

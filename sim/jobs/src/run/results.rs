@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::engine::{Campaign, Choice, Conclusion, Context, Loaded, interrupt};
 use detsim::requests;
-use detsim_campaign::{Campaign, Choice, Conclusion, Context, Loaded, interrupt};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;

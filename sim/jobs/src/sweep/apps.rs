@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::engine::Usage;
+use crate::engine::library::{Loaded, parse};
+use crate::engine::output_directory::OutputDirectory;
+use crate::engine::paths::shown;
 use detsim::language::apps::split;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value, quoted};
 use detsim::run::Registry;
 use detsim::swarm::apps::APPLY;
-use detsim_campaign::Usage;
-use detsim_campaign::library::{Loaded, parse};
-use detsim_campaign::output_directory::OutputDirectory;
-use detsim_campaign::paths::shown;
 use detsim_record::RunRecord;
 
 /// The name of the generated profile.

@@ -5,9 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::engine::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim::language::value::Value;
 use detsim::run::Options;
-use detsim_campaign::{Choice, Context, Loaded, Usage, interrupt, run_in};
 use detsim_record::{RunRecord, Verdict};
 
 /// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 
+use crate::engine::worlds::named;
+use crate::engine::{About, Choice, Usage, shown};
 use detsim::capability::Capability;
-use detsim_campaign::worlds::named;
-use detsim_campaign::{About, Choice, Usage, shown};
 use detsim_results::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 

@@ -18,6 +18,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::engine::criteria::failing_on;
+use crate::engine::library::Form;
+use crate::engine::progress::rough_duration;
+use crate::engine::seeds::shard::Shard;
+use crate::engine::worlds::WorldKind;
+use crate::engine::{
+    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Seeds,
+    Usage, interrupt, run_in, shown,
+};
 use detsim::capability::Capability;
 use detsim::check::Checker;
 use detsim::language::Script;
@@ -27,15 +36,6 @@ use detsim::seed::{Draw, Streams};
 use detsim::swarm::profiles::Subject;
 use detsim::swarm::states::{STATES, overlaps};
 use detsim::swarm::{Drawn, goals};
-use detsim_campaign::criteria::failing_on;
-use detsim_campaign::library::Form;
-use detsim_campaign::progress::rough_duration;
-use detsim_campaign::seeds::shard::Shard;
-use detsim_campaign::worlds::WorldKind;
-use detsim_campaign::{
-    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Seeds,
-    Usage, interrupt, run_in, shown,
-};
 use detsim_record::words::counted;
 use detsim_record::{Ending, Finding, Rule, RunRecord, Verdict};
 use detsim_reports::obligations::Counts;
@@ -479,7 +479,7 @@ fn run_job(
     if repeated && !interrupt::is_requested() {
         check_determinism(context, &mut record, &job, choice);
     }
-    detsim_campaign::inside::explain_hang(&job, choice, &mut record);
+    crate::engine::inside::explain_hang(&job, choice, &mut record);
 
     let mut summary = summary(scenario, &record);
     // `replay swarm --seed N` generates the scenario with default options. If this sweep has

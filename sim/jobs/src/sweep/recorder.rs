@@ -3,11 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use detsim_campaign::output_directory::SavedRuns;
-use detsim_campaign::worlds::WorldKind;
-use detsim_campaign::{
-    Campaign, Choice, Context, OutputDirectory, Usage, header, interrupt, shown,
-};
+use crate::engine::output_directory::SavedRuns;
+use crate::engine::worlds::WorldKind;
+use crate::engine::{Campaign, Choice, Context, OutputDirectory, Usage, header, interrupt, shown};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::sweep::code::{PROFILE, profile};
 use detsim_reports::sweep::results::{Results, SeedResult};

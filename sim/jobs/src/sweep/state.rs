@@ -9,11 +9,11 @@ use std::io::{self, BufRead, BufReader, Read, Seek, SeekFrom, Write};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
+use crate::engine::library::cluster::CAVEAT;
+use crate::engine::seeds::shard::Shard;
+use crate::engine::worlds::{LOOP, test_name};
+use crate::engine::{About, Campaign, Demands, OutputDirectory, Usage, binary, shown};
 use detsim::disk::digest;
-use detsim_campaign::library::cluster::CAVEAT;
-use detsim_campaign::seeds::shard::Shard;
-use detsim_campaign::worlds::{LOOP, test_name};
-use detsim_campaign::{About, Campaign, Demands, OutputDirectory, Usage, binary, shown};
 use detsim_record::Environment;
 use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
@@ -21,7 +21,7 @@ use serde::{Deserialize, Serialize};
 use super::Suite;
 
 /// The file's name in the sweep's directory.
-pub const NAME: &str = detsim_campaign::paths::SWEEP_LOG;
+pub const NAME: &str = crate::engine::paths::SWEEP_LOG;
 /// The file format version.
 const FORMAT: u32 = 2;
 /// The last line of a sweep that was neither interrupted nor killed.
@@ -489,7 +489,7 @@ mod tests {
     fn sweeps_of_different_binaries_do_not_mix() {
         let with = |sha256: &str| {
             let story = ["World: sandbox".to_owned(), format!("Server: etcd 3.5.0 {sha256}")];
-            Head { environment: detsim_campaign::header::read(&story).unwrap(), ..head() }
+            Head { environment: crate::engine::header::read(&story).unwrap(), ..head() }
         };
         assert_eq!(with("sha256=aa").difference(&with("sha256=aa")), None);
         let difference = with("sha256=aa").difference(&with("sha256=bb"));

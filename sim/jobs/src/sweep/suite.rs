@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
+use crate::engine::job::{baseline, draw_with};
+use crate::engine::library::{Form, cluster};
+use crate::engine::paths::tidy_path;
+use crate::engine::workers::lock;
+use crate::engine::{About, Choice, Context, Demands, Job, Loaded, Usage};
 use detsim::swarm::{Drawn, Swarm};
-use detsim_campaign::job::{baseline, draw_with};
-use detsim_campaign::library::{Form, cluster};
-use detsim_campaign::paths::tidy_path;
-use detsim_campaign::workers::lock;
-use detsim_campaign::{About, Choice, Context, Demands, Job, Loaded, Usage};
 use detsim_record::{Policy, Verdict};
 
 use super::base::Base;

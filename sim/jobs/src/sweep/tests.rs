@@ -5,8 +5,8 @@ use std::path::PathBuf;
 
 use detsim_record::Severity;
 
+use crate::engine::binary;
 use detsim::trace::TraceHasher;
-use detsim_campaign::binary;
 use detsim_reports::summary;
 
 use super::*;
@@ -55,7 +55,7 @@ fn the_simulation_version_rises_when_seeds_give_other_runs() {
     assert!(
         binary::SIMULATIONS.ends_with(&format!("{version} {hash:016x}\n")),
         "Seeds give other runs than before. If that is intended, say so in CHANGELOG.md, and add \
-         the line `{} {hash:016x}` to sim/campaign/simulation-versions.txt.",
+         the line `{} {hash:016x}` to sim/jobs/simulation-versions.txt.",
         version + 1
     );
 }

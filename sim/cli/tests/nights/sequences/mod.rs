@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 use std::process::{Child, Output};
 
 use detsim::seed::{Draw, Stream, Streams};
-use detsim_campaign::Seeds;
-use detsim_campaign::files::copy_tree;
+use detsim_jobs::engine::Seeds;
+use detsim_jobs::engine::files::copy_tree;
 use serde_json::Value;
 
 use self::model::{Model, Reported, Runs};

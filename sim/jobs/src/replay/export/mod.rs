@@ -9,11 +9,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use crate::engine::{Context, OutputDirectory, Usage, shown};
 use detsim::language::Script;
 use detsim::timeline;
 use detsim::world::Launch;
 use detsim::world::options::Options;
-use detsim_campaign::{Context, OutputDirectory, Usage, shown};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::{Call, Operation, RunRecord, ServerProcess, Time, Verdict};

@@ -1,0 +1,288 @@
+//! Finds scenarios: in the nearest `scenarios` directory in or above the current directory, or else
+//! embedded in the binary. A user can also name any other file or directory.
+//!
+//! A scenario's name is its top-level directory (its group) plus its file name without the
+//! extension. Subdirectories are not part of the name, so moving a scenario within its group does
+//! not rename it.
+
+pub mod cluster;
+mod loaded;
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use detsim::run::Registry;
+
+pub(crate) use self::loaded::load;
+use self::loaded::load_file;
+pub use self::loaded::{Form, Loaded, canonical, parse};
+use crate::engine::Usage;
+use crate::engine::paths::{DEFAULT_OUTPUT, SWEEP_LOG, has_script_extension};
+
+/// The scenarios embedded at build time, by path.
+const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
+
+/// The available scenarios.
+#[derive(Debug)]
+pub struct Library {
+    /// Sorted by name.
+    entries: Vec<Entry>,
+    registry: Registry,
+}
+
+/// A scenario that has been found, but not yet parsed.
+#[derive(Debug)]
+struct Entry {
+    /// A name such as `disk/full`. If two scenarios would have the same name, each has its path
+    /// instead.
+    name: String,
+    /// The path below the library's directory: `disk/space/full`. Only a plan keeps its extension.
+    path: String,
+    text: Text,
+}
+
+/// Where the text of a scenario is.
+#[derive(Debug)]
+enum Text {
+    File(PathBuf),
+    Embedded(&'static str),
+}
+
+impl Entry {
+    /// Whether `sought` is this entry's name, its path, or a directory above it.
+    fn is_selected_by(&self, sought: &str) -> bool {
+        !sought.is_empty() && (self.name == sought || Path::new(&self.path).starts_with(sought))
+    }
+
+    fn file(&self) -> Option<PathBuf> {
+        match &self.text {
+            Text::File(path) => Some(path.clone()),
+            Text::Embedded(_) => None,
+        }
+    }
+
+    fn load(&self, registry: Registry) -> Result<Loaded, Usage> {
+        match &self.text {
+            Text::File(path) => load_file(&self.name, path, registry),
+            Text::Embedded(text) => {
+                load(&self.name, &format!("scenarios/{}.scenario", self.path), text, registry)
+            }
+        }
+    }
+}
+
+/// The name of the scenario at a path: `disk/space/full` becomes `disk/full`.
+fn name_of(path: &str) -> String {
+    match (path.split_once('/'), path.rsplit_once('/')) {
+        (Some((group, _)), Some((_, stem))) => format!("{group}/{stem}"),
+        _ => path.to_owned(),
+    }
+}
+
+impl Library {
+    /// Finds the `scenarios` directory, falling back to the embedded copies.
+    pub fn find(registry: Registry) -> Library {
+        // If the current directory is unknown, only the relative path `scenarios` is tried.
+        let here = std::env::current_dir().unwrap_or_default();
+        let root = here.ancestors().map(|above| above.join("scenarios")).find(|root| root.is_dir());
+        match root {
+            Some(root) => Library::in_directory(&root, registry),
+            None => Library::embedded(registry),
+        }
+    }
+
+    /// The scenarios that were shipped with the binary.
+    pub fn embedded(registry: Registry) -> Library {
+        let embedded =
+            EMBEDDED.iter().map(|(path, text)| ((*path).to_owned(), Text::Embedded(text)));
+        Library::from_texts(embedded.collect(), registry)
+    }
+
+    /// The scenarios and plans in and below `root`. A subdirectory that cannot be listed counts as
+    /// a scenario that cannot be read, so that a command that selects it fails.
+    pub fn in_directory(root: &Path, registry: Registry) -> Library {
+        let mut entries = Vec::new();
+        // `Library::matching` tries every name as a directory first, so `root` need not be one.
+        if let Ok(paths) = list(root) {
+            collect(root, paths, &mut entries);
+        }
+        Library::from_texts(entries, registry)
+    }
+
+    /// Names the scenarios that were found at these paths.
+    fn from_texts(by_path: Vec<(String, Text)>, registry: Registry) -> Library {
+        let mut namesakes: BTreeMap<String, usize> = BTreeMap::new();
+        for (path, _) in &by_path {
+            *namesakes.entry(name_of(path)).or_default() += 1;
+        }
+        let entry = |(path, text): (String, Text)| {
+            let name = name_of(&path);
+            Entry { name: if namesakes[&name] == 1 { name } else { path.clone() }, path, text }
+        };
+        let mut entries: Vec<Entry> = by_path.into_iter().map(entry).collect();
+        entries.sort_by(|one, other| one.name.cmp(&other.name));
+        Library { entries, registry }
+    }
+
+    /// The scenarios' names.
+    pub fn names(&self) -> impl Iterator<Item = &str> + Clone {
+        self.entries.iter().map(|entry| entry.name.as_str())
+    }
+
+    /// The scenarios' names, and then the group of each scenario. A group can occur many times.
+    pub fn names_and_groups(&self) -> impl Iterator<Item = &str> + Clone {
+        let groups = self.names().filter_map(|name| name.split_once('/')).map(|(group, _)| group);
+        self.names().chain(groups)
+    }
+
+    /// The scenario files; empty for embedded scenarios.
+    pub fn files(&self) -> Vec<PathBuf> {
+        self.entries.iter().filter_map(Entry::file).collect()
+    }
+
+    /// The files of the scenarios that have this name or are in this group.
+    pub fn files_named(&self, name: &str) -> Vec<PathBuf> {
+        self.entries_named(name).filter_map(Entry::file).collect()
+    }
+
+    fn entries_named(&self, name: &str) -> impl Iterator<Item = &Entry> {
+        self.entries.iter().filter(move |entry| entry.is_selected_by(name))
+    }
+
+    /// Loads scenarios by name, group (`planted`), subdirectory (`planted/raft`), file or
+    /// directory. If `sought` is empty, it loads all scenarios except the profiles. All deployment
+    /// files together become one scenario.
+    ///
+    /// # Errors
+    ///
+    /// If a name matches nothing, or a script cannot be read or has errors.
+    pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
+        if sought.is_empty() {
+            let all = self.entries.iter().map(|entry| entry.load(self.registry));
+            return all.filter(|loaded| !loaded.as_ref().is_ok_and(Loaded::is_profile)).collect();
+        }
+        let (files, mut names): (Vec<_>, Vec<_>) =
+            sought.iter().cloned().partition(|name| cluster::is_deployment(name));
+        if !files.is_empty() {
+            names.push(files.join(","));
+        }
+        let mut selected = Vec::new();
+        for name in names {
+            selected.extend(self.matching(&name)?);
+        }
+        Ok(selected)
+    }
+
+    /// Loads the scenarios that have this name or are in this group, such as `profiles`.
+    ///
+    /// # Errors
+    ///
+    /// If one of them has errors.
+    pub fn group(&self, name: &str) -> Result<Vec<Loaded>, Usage> {
+        self.entries_named(name).map(|entry| entry.load(self.registry)).collect()
+    }
+
+    /// Loads exactly one scenario or plan.
+    ///
+    /// # Errors
+    ///
+    /// As `select`, and if the name matches several.
+    pub fn one(&self, sought: &str) -> Result<Loaded, Usage> {
+        match self.matching(sought)?.as_slice() {
+            [one] => Ok(one.clone()),
+            several => {
+                Err(Usage(format!("`{sought}` matches {} scenarios: choose one", several.len())))
+            }
+        }
+    }
+
+    /// Loads what one name selects. An ambiguous name means the first of these that exists: a
+    /// directory with scenarios, a scenario or group of this library, deployment files, any other
+    /// file, and a built-in scenario or group.
+    fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
+        let path = Path::new(sought);
+        // A directory of the user's takes precedence over a group with the same name.
+        let files = Library::in_directory(path, self.registry).files();
+        if !files.is_empty() {
+            let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
+            return files.into_iter().map(load).collect();
+        }
+        let found = self.group(sought)?;
+        if !found.is_empty() {
+            return Ok(found);
+        }
+        if cluster::is_deployment(sought) {
+            return Ok(vec![cluster::load(sought, self.registry)?]);
+        }
+        if path.is_file() {
+            return Ok(vec![load_file(sought, path, self.registry)?]);
+        }
+        // A directory of the user's own scenarios does not hide the shipped ones.
+        let shipped = Library::embedded(self.registry).group(sought)?;
+        if !shipped.is_empty() {
+            return Ok(shipped);
+        }
+        if path.is_dir() {
+            return Err(Usage(format!("the directory {sought} has no file named *.scenario")));
+        }
+        let meant = detsim::language::did_you_mean(sought, self.names_and_groups());
+        Err(Usage(format!("there is no scenario and no file `{sought}`{meant}")))
+    }
+}
+
+/// The paths of a directory's entries.
+fn list(directory: &Path) -> std::io::Result<Vec<PathBuf>> {
+    std::fs::read_dir(directory)?.map(|entry| entry.map(|entry| entry.path())).collect()
+}
+
+/// Adds the scenarios and plans that are among or below `paths`, each with its path below `root`.
+fn collect(root: &Path, paths: Vec<PathBuf>, entries: &mut Vec<(String, Text)>) {
+    for path in paths {
+        // Output directories contain the scenarios of failed runs, which are not the user's tests.
+        if path.ends_with(DEFAULT_OUTPUT) || path.join(SWEEP_LOG).exists() {
+            continue;
+        }
+        if let Ok(children) = list(&path) {
+            collect(root, children, entries);
+        } else if has_script_extension(&path) || path.is_dir() {
+            // A directory that cannot be listed may hide scenarios. It becomes an entry, so that
+            // the attempt to load it reports the error.
+            let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
+            let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
+            entries.push((name, Text::File(path)));
+        }
+    }
+}
+
+/// Whether a file is named like a systemd unit or a manifest.
+fn has_deployment_extension(name: &str) -> bool {
+    [".service", ".yaml", ".yml"].iter().any(|extension| name.ends_with(extension))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn directories_within_a_group_are_no_part_of_a_name_unless_two_would_share_it() {
+        let paths = ["alone", "a/b", "a/x/c", "a/x/d", "a/y/d", "a/xx/e", "b/x/c"];
+        let entries = paths.map(|path| (path.to_owned(), Text::Embedded("cluster n1\nstart n1\n")));
+        let library = Library::from_texts(entries.into(), Registry::BUILT_IN);
+        let selected = |sought: &str| {
+            let found = library.entries.iter().filter(|entry| entry.is_selected_by(sought));
+            found.map(|entry| entry.name.as_str()).collect::<Vec<_>>()
+        };
+        assert_eq!(selected("a"), ["a/b", "a/c", "a/e", "a/x/d", "a/y/d"]);
+        assert_eq!(selected("a/x/"), ["a/c", "a/x/d"]);
+        assert_eq!((selected("a/c"), selected("a/x/c")), (vec!["a/c"], vec!["a/c"]));
+        assert!(selected("a/d").is_empty() && selected("").is_empty());
+    }
+
+    #[test]
+    fn every_shipped_scenario_is_named_by_its_group_and_its_stem() {
+        // `Loaded::is_shipped` relies on this.
+        for name in Library::embedded(Registry::BUILT_IN).names() {
+            assert_eq!(name.matches('/').count(), 1, "{name}");
+        }
+    }
+}

@@ -10,7 +10,7 @@ const USAGE: &str = "\
 usage: cargo run --bin scripts -- VERB
   jobs            lists or runs the jobs of CI; call it as .ci/full
   ignored JOB     prints the ignored tests that a job runs; separate several jobs by commas
-  tidy            checks the repository's style rules";
+  tidy            checks invariants of ARCHITECTURE.md";
 
 fn main() -> ExitCode {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the crate is in a directory");
@@ -43,12 +43,12 @@ fn print_ignored(tree: &Tree, jobs: &str) -> Result<bool, String> {
     Ok(true)
 }
 
-/// Prints the violations of the style rules. Returns whether there were none.
+/// Prints the violations of the invariants. Returns whether there were none.
 fn run_tidy(tree: &Tree) -> bool {
     let findings = tidy::check(tree);
     for finding in &findings {
         println!("{finding}");
     }
-    println!("{} files, {} findings", tree.sizes.len(), findings.len());
+    println!("{} files, {} findings", tree.texts.len(), findings.len());
     findings.is_empty()
 }

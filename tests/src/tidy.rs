@@ -1,4 +1,4 @@
-//! Runs the repository's hygiene checks (`tidy`) as a test. Each message says how to fix the issue.
+//! Runs `tidy`, which checks invariants, as a test. Each message says how to fix the issue.
 
 use std::path::Path;
 

@@ -1,24 +1,15 @@
-//! Repository hygiene checks, which automate recurring review comments.
+//! Checks the invariants of ARCHITECTURE.md that neither the compiler nor a test can.
 //!
 //! Rules are textual: a banned name is reported wherever it appears in code, outside comments and
 //! string literals. Every finding says what to do instead. Each rule has a violation in
 //! `fixture.txt`, with its findings in `expected.txt`.
 
-mod citations;
 mod code;
-mod density;
-mod dependencies;
-mod documents;
+mod cycles;
 mod graph;
 pub mod ignored;
-mod layers;
-mod layout;
 mod mask;
-mod paths;
-mod surprises;
-mod text;
 mod tree;
-mod variants;
 
 use std::fmt;
 
@@ -59,22 +50,7 @@ impl Findings {
 /// All violations in a tree, sorted by path and line.
 pub fn check(tree: &Tree) -> Vec<Finding> {
     let mut findings = Findings(Vec::new());
-    for rule in [
-        citations::check,
-        code::check,
-        density::check,
-        dependencies::check,
-        documents::check,
-        graph::check,
-        ignored::check,
-        layers::check,
-        layers::check_cycles,
-        layout::check,
-        paths::check,
-        surprises::check,
-        text::check,
-        variants::check,
-    ] {
+    for rule in [code::check, cycles::check, graph::check, ignored::check] {
         rule(tree, &mut findings);
     }
     findings.0.sort();

@@ -21,8 +21,6 @@ pub struct Source {
 pub struct Tree {
     /// Text files, except generated code.
     pub texts: BTreeMap<String, Source>,
-    /// Every file's size in bytes.
-    pub sizes: BTreeMap<String, u64>,
 }
 
 impl Tree {
@@ -54,8 +52,7 @@ impl Tree {
 
     /// Adds a file.
     pub fn add(&mut self, path: &str, bytes: Vec<u8>) {
-        self.sizes.insert(path.to_owned(), bytes.len() as u64);
-        // Nobody can correct the style of generated code.
+        // Nobody can correct generated code.
         if let Ok(text) = String::from_utf8(bytes)
             && !text.starts_with("// This file is @generated")
         {

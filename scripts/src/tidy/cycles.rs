@@ -1,6 +1,4 @@
-//! Module layering within a crate or a directory: a module may use only those listed before it, so
-//! no two of them import each other. In a crate without such a list, the modules only have to be
-//! free of cycles. Tests are exempt.
+//! No two modules of a crate or of a large directory may depend on each other. Tests are exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,128 +7,9 @@ use super::graph::reachable;
 use super::mask::LITERAL;
 use super::{Findings, Tree};
 
-/// Each source directory with its modules, lowest layer first. [`check`] reports a module that is
-/// missing here, and a test below fails for a listed module that does not exist.
-const LAYERS: &[(&str, &[&str])] = &[
-    (
-        "server/core/src/",
-        &[
-            "digest",
-            "exit",
-            "id",
-            "proto",
-            "stored",
-            "time",
-            "message",
-            "api",
-            "membership",
-            "lease",
-            "mvcc",
-            "auth",
-            "storage",
-            "state",
-            "member",
-            "backup",
-            "driver",
-        ],
-    ),
-    (
-        "server/core/src/member/",
-        &[
-            "identity",
-            "shutdown",
-            "window",
-            "events",
-            "work",
-            "io",
-            "part",
-            "bootstrap",
-            "watch",
-            "leases",
-            "cluster",
-            "maintenance",
-            "raft",
-            "persistence",
-            "clients",
-            "auth",
-            "server",
-            "metrics",
-            "stats",
-        ],
-    ),
-    ("sim/check/judge/src/", &["check", "defects", "refusals", "verdict"]),
-    ("sim/scenario/harness/src/", &["workload", "stop", "omissions", "cluster", "faults", "run"]),
-    (
-        "sim/jobs/src/engine/",
-        &[
-            "binary",
-            "header",
-            "paths",
-            "error",
-            "interrupt",
-            "memory",
-            "progress",
-            "workers",
-            "seeds",
-            "criteria",
-            "library",
-            "context",
-            "worlds",
-            "demands",
-            "reporting",
-            "job",
-            "campaign",
-            "named",
-            "shrink",
-            "investigate",
-        ],
-    ),
-    (
-        "sim/machine/guest/kernel/parts/",
-        &[
-            "clock",
-            "memory",
-            "signals",
-            "scheduler",
-            "world",
-            "breakpoints",
-            "stalls",
-            "cores",
-            "system",
-            "descriptors",
-            "pollers",
-            "locks",
-            "pipes",
-            "timers",
-            "files",
-            "processes",
-            "spaces",
-            "futexes",
-            "sockets",
-            "paths",
-            "readiness",
-        ],
-    ),
-    ("sim/cli/src/", &["console", "output", "args", "help", "hosted", "overwriting", "commands"]),
-    ("sim/scenario/search/src/", &["swarm", "timeline", "shrink", "certainty"]),
-    ("sim/detsim/src/", &["situations", "run", "invariance"]),
-    (
-        "sim/worlds/sandbox/src/",
-        &[
-            "affinity",
-            "pclntab",
-            "symbols",
-            "instructions",
-            "code",
-            "child",
-            "checkpoints",
-            "inputs",
-            "process",
-            "world",
-            "apps",
-        ],
-    ),
-];
+/// The directories inside crates whose modules are checked too.
+const DIRECTORIES: [&str; 3] =
+    ["server/core/src/member/", "sim/jobs/src/engine/", "sim/machine/guest/kernel/parts/"];
 
 /// A source file, with the module of its directory that it belongs to.
 struct File<'a> {
@@ -140,7 +19,7 @@ struct File<'a> {
 }
 
 /// The first place where one module uses another. `used` may also be a name that is not a module,
-/// such as an item of the crate's root. Such a name has no layer and is part of no cycle.
+/// such as an item of the crate's root. Such a name is part of no cycle.
 struct Import<'a> {
     user: &'a str,
     used: &'a str,
@@ -148,32 +27,11 @@ struct Import<'a> {
     line: usize,
 }
 
-/// Reports modules that use a higher layer or are not listed.
+/// Reports each import that is part of a cycle.
 pub fn check(tree: &Tree, findings: &mut Findings) {
-    for (directory, order) in LAYERS {
-        for File { module, path, .. } in files(tree, directory) {
-            if !order.contains(&module) {
-                let message =
-                    format!("`{module}` has no layer: add it to `scripts/src/tidy/layers.rs`");
-                findings.add(path, 0, "layer", message);
-            }
-        }
-        for Import { user, used, path, line } in imports(tree, directory) {
-            let mut higher = order.iter().skip_while(|module| **module != user).skip(1);
-            if higher.any(|module| *module == used) {
-                let message = format!(
-                    "`{user}` uses `{used}`, which is in a higher layer: move what both need"
-                );
-                findings.add(path, line, "layer", message);
-            }
-        }
-    }
-}
-
-/// Reports each import between a crate's top-level modules that is part of a cycle.
-pub fn check_cycles(tree: &Tree, findings: &mut Findings) {
-    for (root, _) in tree.ending("/src/lib.rs") {
-        let imports = imports(tree, root.trim_end_matches("lib.rs"));
+    let crates = tree.ending("/src/lib.rs").map(|(root, _)| root.trim_end_matches("lib.rs"));
+    for directory in crates.chain(DIRECTORIES) {
+        let imports = imports(tree, directory);
         let edges = Vec::from_iter(imports.iter().map(|import| (import.user, import.used)));
         for Import { user, used, path, line } in imports {
             if reachable(used, &edges).contains(user) {
@@ -314,14 +172,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_listed_module_exists() {
+    fn every_listed_directory_exists() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-        for (directory, modules) in LAYERS {
-            for module in *modules {
-                let path = root.join(directory).join(module);
-                let exists = path.is_dir() || path.with_extension("rs").is_file();
-                assert!(exists, "remove `{module}` from the layers of {directory}");
-            }
+        for directory in DIRECTORIES {
+            assert!(root.join(directory).is_dir(), "{directory}");
         }
     }
 

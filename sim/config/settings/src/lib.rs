@@ -3,6 +3,7 @@
 //! detsim uses the result: the server itself gets all three as they were written.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use detsim_language::flags::{self, CONFIG_FILE, SERVER};
 use serde_json::Value;
@@ -21,6 +22,12 @@ const PEER_URL: &str = "http://localhost:2380";
 /// The first value of a flag in a list.
 pub fn value_of<'a>(flags: &'a [(String, String)], name: &str) -> Option<&'a str> {
     flags.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
+}
+
+/// Reads a duration in Go's syntax, such as `1h30m`. `None` if it is malformed or negative.
+pub fn go_duration(text: &str) -> Option<Duration> {
+    let nanos = detcd_config::value::parse_duration(text).ok()?;
+    Some(Duration::from_nanos(nanos.try_into().ok()?))
 }
 
 /// The path of the configuration file that flags or variables name.

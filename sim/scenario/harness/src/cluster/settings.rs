@@ -1,12 +1,13 @@
 //! Records each server process with its release and flags. Checkers go by the flags that processes
 //! really had, whichever statement gave them.
 
+use std::time::Duration;
+
 use detsim_language::flags::SERVER;
-use detsim_language::value::duration;
 use detsim_record::{
-    History, MemberIndex, ProcessFlags, Retention, ServerProcess, Settings, means_true,
+    History, MemberIndex, ProcessFlags, Ready, Retention, ServerProcess, Settings, means_true,
 };
-use detsim_settings::value_of;
+use detsim_settings::{go_duration, value_of};
 use detsim_world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
@@ -76,7 +77,7 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     let number_allowing_zero =
         |flag, default| process.flag(flag).and_then(|value| value.parse().ok()).unwrap_or(default);
     let timing = Timing::of(&process.flags);
-    let sleep = process.flag("compaction-sleep-interval").and_then(duration).unwrap_or_default();
+    let sleep = process.flag("compaction-sleep-interval").and_then(go_duration).unwrap_or_default();
     Settings {
         max_txn_ops: number_allowing_zero("max-txn-ops", default.max_txn_ops),
         max_learners: number_allowing_zero("max-learners", default.max_learners),
@@ -92,38 +93,84 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     }
 }
 
-/// What the flags of each real server promise, such as how much history it keeps. Empty if
-/// `promises_of` fails for any of them, because the rules about flags need those of all processes.
-pub fn promises(history: &History) -> Vec<ProcessFlags> {
-    history.processes.iter().map(promises_of).collect::<Option<_>>().unwrap_or_default()
+/// A flag whose value detsim cannot read.
+#[derive(Debug, PartialEq, Eq)]
+pub struct UnreadFlag<'a> {
+    pub name: &'static str,
+    pub value: &'a str,
 }
 
-/// What the flags of one process promise. `None` if a retention or an interval cannot be parsed.
-fn promises_of(process: &ServerProcess) -> Option<ProcessFlags> {
-    let ms = |text: &str| Some(duration(text)?.as_millis() as u64);
+/// What the flags of each real server promise, such as how much history it keeps.
+///
+/// A process with a malformed flag is left out if it never served, since etcd exits for one.
+///
+/// # Errors
+///
+/// If a process has served with a flag that cannot be read. The rules about flags need those of all
+/// processes.
+pub fn promises<'a>(
+    history: &'a History,
+    ready: &[Ready],
+) -> Result<Vec<ProcessFlags>, UnreadFlag<'a>> {
+    let has_served = |process: &ServerProcess| {
+        ready.iter().any(|ready| history.process_at(ready.member, ready.at) == Some(process))
+    };
+    let mut all = Vec::new();
+    for process in &history.processes {
+        match promises_of(process) {
+            Ok(promises) => all.push(promises),
+            Err(unread) if has_served(process) => return Err(unread),
+            Err(_) => {}
+        }
+    }
+    Ok(all)
+}
+
+/// Reads a flag of a process, if it was given.
+fn read<'a, T>(
+    process: &'a ServerProcess,
+    name: &'static str,
+    parse: impl FnOnce(&str) -> Option<T>,
+) -> Result<Option<T>, UnreadFlag<'a>> {
+    process.flag(name).map(|value| parse(value).ok_or(UnreadFlag { name, value })).transpose()
+}
+
+/// Reads `--auto-compaction-retention`. As in etcd, a number without a unit means revisions or
+/// hours, and in the mode `revision` a duration counts as its nanoseconds.
+fn retention(text: &str, mode: Option<&str>) -> Option<Retention> {
+    const HOUR_MS: u64 = 3_600_000;
+    let counts_revisions = mode == Some("revision");
+    Some(match text.parse::<u64>() {
+        _ if text.is_empty() || go_duration(text) == Some(Duration::ZERO) => Retention::All,
+        Ok(0) => Retention::All,
+        Ok(count) if counts_revisions => Retention::Revisions(count.try_into().ok()?),
+        Ok(hours) => Retention::Period(hours.checked_mul(HOUR_MS)?),
+        Err(_) if counts_revisions => {
+            Retention::Revisions(go_duration(text)?.as_nanos().try_into().ok()?)
+        }
+        Err(_) => Retention::Period(go_duration(text)?.as_millis() as u64),
+    })
+}
+
+/// What the flags of one process promise.
+fn promises_of(process: &ServerProcess) -> Result<ProcessFlags, UnreadFlag<'_>> {
     let is_on = |flag, default| process.flag(flag).map_or(default, means_true);
-    let kept =
-        process.flag("auto-compaction-retention").filter(|_| process.compacts_automatically());
-    let progress = process.flag("watch-progress-notify-interval").map_or(Some(0), ms)?;
+    let mode = process.flag("auto-compaction-mode");
+    let kept = read(process, "auto-compaction-retention", |text| retention(text, mode))?;
+    let progress = read(process, "watch-progress-notify-interval", go_duration)?;
     let is_simple = process.flag("auth-token").is_none_or(|kind| kind == "simple");
-    Some(ProcessFlags {
+    Ok(ProcessFlags {
         at: process.started,
         member: process.member,
-        retention: match (kept, process.flag("auto-compaction-mode")) {
-            (None, _) => Retention::All,
-            (Some(kept), Some("revision")) => Retention::Revisions(kept.parse().ok()?),
-            // etcd reads a period without a unit as hours.
-            (Some(kept), _) => Retention::Period(ms(kept).or_else(|| ms(&format!("{kept}h")))?),
-        },
+        retention: kept.unwrap_or(Retention::All),
         snapshot_count: process.number("snapshot-count").unwrap_or(SNAPSHOT_COUNT),
         // Pre-vote is on by default since etcd 3.5.
         pre_vote: is_on("pre-vote", process.minor() != Some(4)),
         strict_reconfig_check: is_on("strict-reconfig-check", true),
         max_request_bytes: process.settings.max_request_bytes,
-        progress_interval_ms: if progress == 0 {
-            PROGRESS_DEFAULT_MS
-        } else {
-            progress.max(PROGRESS_MIN_MS)
+        progress_interval_ms: match progress {
+            None | Some(Duration::ZERO) => PROGRESS_DEFAULT_MS,
+            Some(interval) => PROGRESS_MIN_MS.max(interval.as_millis() as u64),
         },
         token_ttl_ms: is_simple.then_some(process.settings.auth_token_ttl_s.saturating_mul(1_000)),
     })
@@ -144,5 +191,47 @@ fn covering(one: &Settings, other: &Settings) -> Settings {
         compaction_sleep_ms: one.compaction_sleep_ms.max(other.compaction_sleep_ms),
         auth_token_ttl_s: one.auth_token_ttl_s.min(other.auth_token_ttl_s),
         ..*one
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_record::Time;
+
+    use super::*;
+
+    #[test]
+    fn a_retention_is_read_as_etcd_reads_it() {
+        for (text, mode, expected) in [
+            ("90m", None, Some(Retention::Period(5_400_000))),
+            ("1h30m", None, Some(Retention::Period(5_400_000))),
+            ("1.5h", Some("periodic"), Some(Retention::Period(5_400_000))),
+            ("5m0s", None, Some(Retention::Period(300_000))),
+            ("2", None, Some(Retention::Period(7_200_000))),
+            ("2", Some("revision"), Some(Retention::Revisions(2))),
+            ("2us", Some("revision"), Some(Retention::Revisions(2_000))),
+            ("0m0s", None, Some(Retention::All)),
+            ("0", Some("revision"), Some(Retention::All)),
+            ("1.5", None, None),
+            ("1d", None, None),
+        ] {
+            assert_eq!(retention(text, mode), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn an_unread_flag_is_reported_if_its_process_has_served() {
+        let name = "watch-progress-notify-interval";
+        let process = |member, value: &str| ServerProcess {
+            member: MemberIndex(member),
+            flags: vec![(name.to_owned(), value.to_owned())],
+            ..ServerProcess::default()
+        };
+        let processes = vec![process(0, "1m30s"), process(1, "soon")];
+        let history = History { processes, ..History::default() };
+        let ready = |member| [Ready { at: Time::ZERO, member: MemberIndex(member) }];
+        let read = promises(&history, &ready(0)).unwrap();
+        assert_eq!(Vec::from_iter(read.iter().map(|flags| flags.progress_interval_ms)), [90_000]);
+        assert_eq!(promises(&history, &ready(1)), Err(UnreadFlag { name, value: "soon" }));
     }
 }

@@ -41,6 +41,7 @@ use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
 use self::script::quiesce::{await_starts, quiesce, settle};
 use self::traffic::Demand;
+use crate::cluster::settings::{UnreadFlag, promises};
 use crate::stop::Stop;
 
 pub use answers::hints::HINTS;
@@ -326,7 +327,13 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     }
     runner.world.free_members();
     if internals.is_inferred {
-        internals.flags = crate::cluster::settings::promises(&runner.history);
+        match promises(&runner.history, &internals.ready) {
+            Ok(flags) => internals.flags = flags,
+            Err(UnreadFlag { name, value }) => runner.omissions.leave_out(
+                &format!("{name}={value}"),
+                "could not be read, so no server was checked against its flags",
+            ),
+        }
     }
     internals
 }

@@ -76,7 +76,7 @@ pub fn judge(mut run: RunRecord, custom: &[(&str, Check)]) -> RunRecord {
 fn add_remarks(run: &mut RunRecord, accepted_unknowns: Vec<String>) {
     run.is_vacuous = false;
     if run.verdict.is_green() {
-        let vacuity = vacuity(run);
+        let vacuity = unconnected_app(run).or_else(|| vacuity(run));
         run.is_vacuous = vacuity.is_some();
         run.remarks.extend_from_slice(&run.execution.omissions);
         run.remarks.extend(vacuity.or(unchecked_history(run)));
@@ -344,6 +344,18 @@ fn vacuity(run: &RunRecord) -> Option<String> {
         return Some(format!("`check {idle}` checked nothing"));
     };
     Some(why.to_owned())
+}
+
+/// Why the run is no test, if one of its applications has never reached etcd. That is no flaw if the
+/// scenario expects a finding.
+fn unconnected_app(run: &RunRecord) -> Option<String> {
+    let history = &run.history;
+    let app = history.unconnected_app().filter(|_| run.policy.expected.is_empty())?;
+    let why = match history.api_server() {
+        Some(_) => "had no successful request to the API server: it may not use `KUBECONFIG`",
+        None => "never got an answer from etcd: its command may lack `${endpoints}`",
+    };
+    Some(format!("{} {why}", history.app_name(app)))
 }
 
 /// A remark if the scenario has no checker, although it has workloads or destroys the disks of a

@@ -106,9 +106,10 @@ fn a_sweep_says_when_it_has_not_tested_its_application() {
     sweep(&workdir, &["--app=no-such-program"], 2, &["there is no executable no-such-program"]);
     let idle = ["--app=sleep 1h", "--seeds=1..2", "--out=idle"];
     sweep(&workdir, &idle, 6, &["a1 never got an answer", "replay idle/app.scenario --seed 1"]);
-    assert!(
-        text(&workdir.run(&["replay", "idle/app.scenario", "--seed=1"]).stdout).contains("trace")
-    );
+    for command in ["replay", "run"] {
+        let line = format!("{command} idle/app.scenario --seed=1");
+        workdir.check(&line, 6, &["a1 never got an answer"]);
+    }
     sweep(&workdir, &["--app=true && false"], 2, &["`&&` needs a shell"]);
     let long_test = "--app=bash -c 'sleep 3m; exit 1' -test.v";
     sweep(&workdir, &[long_test, "--seeds=1..1"], 4, &["app without faults"]);

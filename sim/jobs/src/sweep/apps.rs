@@ -14,7 +14,6 @@ use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value, quoted};
 use detsim::run::Registry;
 use detsim::swarm::apps::APPLY;
-use detsim_record::RunRecord;
 
 /// The name of the generated profile.
 const NAME: &str = "app";
@@ -144,22 +143,5 @@ pub(super) fn as_file<'a>(scenario: &'a Loaded, file: Option<&str>) -> Cow<'a, L
             Cow::Owned(Loaded { name: file.to_owned(), ..scenario.clone() })
         }
         _ => Cow::Borrowed(scenario),
-    }
-}
-
-/// Keeps a run from counting as a test if one of its applications has never reached etcd. The
-/// reason replaces the run's other remarks.
-pub(super) fn mark_vacuous_if_unconnected(record: &mut RunRecord) {
-    let history = &record.history;
-    if let Some(app) = history.unconnected_app()
-        && record.verdict.is_green()
-    {
-        let name = history.app_name(app);
-        let why = match history.api_server() {
-            Some(_) => "had no successful request to the API server: it may not use `KUBECONFIG`",
-            None => "never got an answer from etcd: its command may lack `${endpoints}`",
-        };
-        record.remarks = vec![format!("{name} {why}")];
-        record.is_vacuous = true;
     }
 }

@@ -474,7 +474,6 @@ fn run_job(
         script = strict.text();
         record.remarks.push(why.clone());
     }
-    apps::mark_vacuous_if_unconnected(&mut record);
     let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
     if repeated && !interrupt::is_requested() {
         check_determinism(context, &mut record, &job, choice);

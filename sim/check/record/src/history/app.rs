@@ -32,6 +32,9 @@ pub struct App {
     /// The operations that the sandbox has refused to this application, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<Refused>,
+    /// Whether `expect exit` or `expect log` names it, which tests it even if it calls nobody.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub has_expectation: bool,
     /// The claims that the application has printed, in order.
     pub claims: Vec<TimedClaim>,
     /// For a sidecar, the programs that it has executed, in order, beginning with the sidecar
@@ -316,10 +319,11 @@ impl History {
 
     /// Finds an application that has tested nothing: it got no response from etcd, and either it is
     /// connected with no other application, or none got a response. A sidecar that ran commands
-    /// does not count, since it may work on files alone.
+    /// does not count, since it may work on files alone. Nor does one that an expectation names.
     pub fn unconnected_app(&self) -> Option<&App> {
         let is_etcd_used = self.apps.iter().any(|app| self.uses_etcd(app));
-        self.apps.iter().find(|app| !(self.uses_etcd(app) || (is_etcd_used && self.is_linked(app))))
+        let mut apps = self.apps.iter().filter(|app| !app.has_expectation);
+        apps.find(|app| !(self.uses_etcd(app) || (is_etcd_used && self.is_linked(app))))
     }
 
     /// Whether an application has received or served a response or a watch message. It is presumed

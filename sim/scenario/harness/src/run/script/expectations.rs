@@ -38,6 +38,13 @@ enum Clusters {
     Different,
 }
 
+/// Records that an expectation tests the applications among these hosts.
+fn note_expectation(runner: &mut Runner<'_>, hosts: &[MemberIndex]) {
+    for app in &mut runner.history.apps {
+        app.has_expectation |= app.host.is_some_and(|host| hosts.contains(&host));
+    }
+}
+
 /// Waits for a condition. For the plan, it resolves the targets in place.
 #[allow(clippy::too_many_lines, reason = "one arm for each kind of expectation")]
 pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> {
@@ -46,6 +53,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
     match expect {
         Expect::Exits { targets, code, log, within } => {
             for member in runner.name_targets(targets)? {
+                note_expectation(runner, &[member]);
                 let within = within.unwrap_or(WITHIN);
                 let result = expect_exit(runner, member, *code, log.as_deref(), within);
                 if let Err(Stop::Failed) = result {
@@ -80,6 +88,7 @@ pub fn expect(runner: &mut Runner<'_>, expect: &mut Expect) -> Result<(), Stop> 
         Expect::Log { targets, text, within } => {
             let members = runner.name_targets(targets)?;
             let text = runner.expand(text);
+            note_expectation(runner, &members);
             expect_log(runner, &members, &text, *within, &written)?;
         }
         Expect::NoLog { targets, text, lasts } => {

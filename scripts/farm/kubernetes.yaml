@@ -76,7 +76,7 @@ spec:
 
                   if ! finished "$out"; then
                     # A shard that has found a bug has done its work. The merge reports the bug.
-                    detsim nightly --night-id "$night" --shard "auto/$SHARDS" --out "$out" "$@" ||
+                    detsim nightly --resume="$night" --shard "auto/$SHARDS" --out "$out" "$@" ||
                       { code=$?; finished "$out" || exit "$code"; }
                   fi
                   [ "$JOB_COMPLETION_INDEX" -eq 0 ] || exit 0

@@ -35,7 +35,7 @@ shard() {
     # Slurm signals detsim too. The task must last until detsim has stopped writing.
     trap : TERM
     # A shard that has found a bug has done its work. The merge reports the bug.
-    detsim nightly --night-id "$1" --shard auto --jobs "$SLURM_CPUS_PER_TASK" --out "$out" \
+    detsim nightly --resume="$1" --shard auto --jobs "$SLURM_CPUS_PER_TASK" --out "$out" \
         "${@:2}" || finished "$out"
 }
 

@@ -10,7 +10,7 @@ mapfile -t given < <(printf %s "$words")
 
 run_night() {
     # All attempts of a workflow's run have one ID, so a job that is re-run adds to its own night.
-    [[ $ARGS == *--night-id* ]] || given+=(${GITHUB_RUN_ID:+--night-id "$GITHUB_RUN_ID"})
+    [[ $ARGS == *--resume* ]] || given+=(${GITHUB_RUN_ID:+--resume="$GITHUB_RUN_ID"})
     # A cancelled job signals only this script. The night then keeps what it has found.
     detsim nightly "${given[@]}" "$@" --out "$OUT" &
     night=$!

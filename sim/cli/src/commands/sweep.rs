@@ -76,12 +76,13 @@ pub struct Nightly {
     /// names the seeds, even if earlier nightly runs have already used them.
     #[arg(long, value_name = "N|A..B", value_parser = night_seeds)]
     seeds: Option<NightSeeds>,
-    /// Identify the nightly run, for example by the ID of your CI's pipeline.
+    /// Add to the nightly run with this ID, or begin it. Use the ID of your CI's pipeline.
     ///
-    /// All shards with this ID belong to one nightly run, whenever they start. Repeating a command
-    /// with the same ID adds to that nightly run, and does not begin a new one.
+    /// All shards with this ID belong to one nightly run, whenever they start. An unfinished
+    /// nightly run in `--out` is also resumed without this option.
     #[arg(long, value_name = "ID", value_parser = NonEmptyStringValueParser::new())]
-    night_id: Option<String>,
+    #[arg(require_equals = true)]
+    resume: Option<String>,
     #[command(flatten)]
     archive_args: ArchiveArgs,
     /// Put the servers, applications, libraries and files of each failure into its bundle. A server
@@ -302,7 +303,7 @@ pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
     let options = nightly::Options {
         sweep: command.suite.options(seeds, command.budget),
         count,
-        id: command.night_id,
+        id: command.resume,
         archive: command.archive_args.options(),
         with_files: command.with_files,
     };

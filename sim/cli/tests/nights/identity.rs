@@ -116,7 +116,7 @@ fn a_missing_shard_completes_its_night_with_or_without_the_id() {
         let shard = |rest: &str| nightly(&format!("ci/good.scenario --seeds 6 --shard {rest}"));
         workdir.check(&shard("1/2 --out one"), 0, &[]);
         let printed = workdir.check("merge one", 5, &["Night 1: red, shard 2/2 is missing"]);
-        let id = printed.split('`').find(|part| part.starts_with("--night-id")).unwrap();
+        let id = printed.split('`').find(|part| part.starts_with("--resume")).unwrap();
         let id = if has_id { format!(" {id}") } else { String::new() };
         workdir.check(&shard(&format!("2/2 --out two{id}")), 0, &[]);
         let seeds = if has_id { "runs: 6, seeds: 1..6" } else { "runs: 6, seeds: 1..11" };
@@ -134,7 +134,7 @@ fn a_missing_shard_completes_its_night_with_or_without_the_id() {
 #[test]
 fn a_night_that_was_killed_before_it_had_an_entry_takes_the_seeds_of_its_repetition() {
     let workdir = workdir("night-no-entry");
-    let line = |out| nightly(&format!("ci/good.scenario --seeds 2 --night-id monday --out {out}"));
+    let line = |out| nightly(&format!("ci/good.scenario --seeds 2 --resume=monday --out {out}"));
     assert!(workdir.suffer(&line("one"), Kind::Kill, "detsim-archive/nights/", 1));
     workdir.check(&nightly("ci/good.scenario --seeds 2"), 0, &["Night 1: "]);
     for out in ["two", "one"] {
@@ -145,15 +145,15 @@ fn a_night_that_was_killed_before_it_had_an_entry_takes_the_seeds_of_its_repetit
 #[test]
 fn a_directory_is_not_resumed_under_another_id() {
     let workdir = workdir("night-other-id");
-    let line = workdir.cut(Kind::Kill, "ci --seeds 4 --night-id monday", "out", 1);
+    let line = workdir.cut(Kind::Kill, "ci --seeds 4 --resume=monday", "out", 1);
     workdir.check(&line.replace("monday", "tuesday"), 2, &["with the ID monday, not tuesday"]);
     workdir.check(&line, 7, &["Night 1: "]);
     workdir.check(
-        &nightly("ci --seeds 4 --night-id monday"),
+        &nightly("ci --seeds 4 --resume=monday"),
         7,
         &["Night 1: ", "runs: 8, seeds: 1..4"],
     );
-    workdir.check(&nightly("ci --seeds 4 --night-id tuesday"), 7, &["Night 2: ", "seeds: 5..8"]);
+    workdir.check(&nightly("ci --seeds 4 --resume=tuesday"), 7, &["Night 2: ", "seeds: 5..8"]);
 }
 
 #[test]

@@ -81,7 +81,7 @@ impl Shards {
             }
             return Err(Usage(format!(
                 "{} and {} belong to different nightly runs. Merge them separately. Shards of one \
-                 nightly run need the same options, and the same archive or the same `--night-id`",
+                 nightly run need the same options, and the same archive or the same `--resume=ID`",
                 first.directory, start.directory
             )));
         }
@@ -95,7 +95,7 @@ impl Shards {
 }
 
 /// Whether a shard with an ID of its own can join the archived nightly run `night`. A missing shard
-/// that is run without `--night-id` after the merge cannot know that it is not the next night's.
+/// that is run without `--resume` after the merge cannot know that it is not the next night's.
 /// The user says so by merging it with the other shards.
 fn fills_gap(start: &Start, shard: &str, night: &Night) -> bool {
     let [own, other] = [&start.night, night].map(|it| it.origin.as_ref().map(|it| &it.setup));
@@ -124,7 +124,7 @@ pub fn advice(night: &Night) -> Vec<String> {
         advice.push(format!(
             "to complete this nightly run, run its incomplete shards again with `{}`, and merge \
              again",
-            command::line(["--night-id", id])
+            command::line([format!("--resume={id}").as_str()])
         ));
     }
     if night.follows() + 1 < night.number {

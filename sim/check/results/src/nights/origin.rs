@@ -15,7 +15,7 @@ use super::Night;
 /// What was decided about a nightly run when it began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
-    /// The value of `--night-id`, or an ID that detsim has chosen.
+    /// The value of `--resume`, or an ID that detsim has chosen.
     pub id: String,
     /// The IDs of shards that began too late to get `id`, and were merged into this nightly run.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

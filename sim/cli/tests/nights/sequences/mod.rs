@@ -127,7 +127,7 @@ impl Sequence {
         arguments += &format!(" --seeds {}", if has_new_seeds { count.to_string() } else { range });
         let is_named = self.random.one_in(2);
         if is_named {
-            arguments += &format!(" --night-id id-{index}");
+            arguments += &format!(" --resume=id-{index}");
         } else if shards > 0 {
             // Without an ID, shards need copies of one archive. Equal commands on equal copies are
             // the same nightly run, so these get a scenario of their own.

@@ -2,8 +2,7 @@
 //! delivered as it arrives; the application replenishes stream windows explicitly.
 //!
 //! The client does not observe the server's limit on concurrent streams: the server refuses the
-//! excess. It does not report padding either, so a server that pads its data uses up stream
-//! windows. Neither etcd nor detcd pads.
+//! excess.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -292,12 +291,15 @@ impl Caller {
         if id == 0 || id >= self.next_stream {
             return Err(Broken("a frame on an idle stream"));
         }
+        let padding = (frame.head.length - data.len()) as u32;
         if self.requests.contains_key(&id) {
             answers.push(Answer::Data { stream: id, data, is_last });
         }
         if is_last {
             self.requests.remove(&id);
         }
+        // The application replenishes only what it has seen.
+        self.send_window_update(id, padding);
         Ok(())
     }
 
@@ -364,5 +366,29 @@ impl Caller {
             self.window -= (length + padding) as i64;
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn padding_is_returned_to_the_window_of_its_stream() {
+        let mut caller = Caller::new(100);
+        let stream = caller.begin(&Fields::default());
+        let mut input = Vec::new();
+        write_settings(&mut input, &[]);
+        caller.receive(&input, &mut Vec::new()).unwrap();
+        caller.take_output();
+
+        input.clear();
+        write(&mut input, Kind::Data, flag::PADDED, stream, b"\x03hi\0\0\0");
+        let mut answers = Vec::new();
+        caller.receive(&input, &mut answers).unwrap();
+        assert!(matches!(&answers[..], [Answer::Data { data, .. }] if data == "hi"));
+        let mut update = Vec::new();
+        write_window_update(&mut update, stream, 4);
+        assert_eq!(caller.take_output(), update);
     }
 }

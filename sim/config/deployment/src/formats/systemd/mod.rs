@@ -2,6 +2,7 @@
 //! systemd.service(5) and systemd.exec(5).
 
 mod sandboxing;
+mod time_span;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,6 +10,7 @@ use std::time::Duration;
 
 use systemd_unit_edit::{Parse, SpecifierContext, SystemdUnit};
 
+use self::time_span::time_span;
 use super::command::program;
 use super::script::WITHOUT_SCRIPT;
 use super::variables::{self, Syntax, assignment, expand, is_name, lookup};
@@ -325,8 +327,8 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
     })
 }
 
-/// Reads the restart policy and the timeouts of a unit. `start` is its `ExecStart`. A time span
-/// that `time_span` cannot read counts as not given.
+/// Reads the restart policy and the timeouts of a unit. `start` is its `ExecStart`. As in systemd,
+/// a malformed time span counts as not given.
 fn launcher(all: &[Directive], start: &Directive) -> Launcher {
     let last = |keys: &[&str]| all.iter().rfind(|directive| keys.contains(&&*directive.key));
     let timeout = |key| match &*last(&[key, "TimeoutSec"])?.value {
@@ -363,18 +365,6 @@ fn launcher(all: &[Directive], start: &Directive) -> Launcher {
 /// Whether a time span turns its timer off. Zero does so with any unit, as in `0s`.
 fn is_disabled(span: &str) -> bool {
     span == "infinity" || time_span(span) == Some(Duration::ZERO)
-}
-
-/// Parses a time span such as `1min 30s`. Source: systemd.time(7). Returns `None` for days and
-/// longer units, and the launcher's default then applies.
-fn time_span(text: &str) -> Option<Duration> {
-    let mut short = text.replace(' ', "");
-    // Shorten the units to those of Go's durations. A name must come before its own prefixes.
-    for name in ["seconds", "second", "sec", "minutes", "minute", "min", "hours", "hour", "hr"] {
-        short = short.replace(name, &name[..1]);
-    }
-    let short = if short.parse::<f64>().is_ok() { short + "s" } else { short };
-    Some(Duration::from_nanos(detcd_config::value::parse_duration(&short).ok()?.try_into().ok()?))
 }
 
 /// Whether a directive keeps a unit from starting unless a path exists. Source: systemd.unit(5).

@@ -280,17 +280,20 @@ fn stem(scenario: &str) -> String {
 }
 
 /// Saves a failed run, or only the HTML report of any other. Returns the report's file name, if one
-/// was written. A run that is too large for a report is not saved, even if it failed. The directory
-/// remembers a write error.
+/// was written. Of a failed run that is too large for a report, only the plan is saved. The
+/// directory remembers a write error.
 fn save_run(
     directory: &OutputDirectory,
     record: &RunRecord,
     summary: &mut RunSummary,
 ) -> Option<String> {
+    let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
     if record.operations > REPORT_OPERATIONS_MAX {
+        if summary.has_failed() {
+            directory.put_or_defer(&format!("{name}.plan"), &record.plan);
+        }
         return None;
     }
-    let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
     if summary.has_failed() {
         directory.defer_error(directory.keep(&name, record, summary))?;
         return summary.html_report.clone();
@@ -467,4 +470,29 @@ fn measure(
         }
     }
     Ok(Outcomes { runs: summaries.concat(), unconfirmed: unconfirmed_cases })
+}
+
+#[cfg(test)]
+mod tests {
+    use detsim_process::Scratch;
+    use detsim_record::Verdict;
+
+    use super::*;
+
+    #[test]
+    fn a_failed_run_that_is_too_large_for_a_report_keeps_its_plan() {
+        let scratch = Scratch::create().unwrap();
+        let directory = OutputDirectory::open(Some(&scratch.join("out")), "bench").unwrap();
+        for (seed, verdict, is_kept) in [(1, Verdict::Passed, false), (2, Verdict::Safety, true)] {
+            let record = RunRecord {
+                verdict,
+                plan: "cluster n1\n".to_owned(),
+                operations: REPORT_OPERATIONS_MAX + 1,
+                ..RunRecord::of("large", seed)
+            };
+            assert_eq!(save_run(&directory, &record, &mut RunSummary::of(&record)), None);
+            let plan = directory.read(&format!("large-{seed}.plan"));
+            assert_eq!(plan, is_kept.then_some(record.plan));
+        }
+    }
 }

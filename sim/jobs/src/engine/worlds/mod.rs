@@ -97,9 +97,7 @@ pub struct Choice {
     checkpoints: Option<Arc<Checkpoints>>,
     coverage: Option<Arc<RunCoverage>>,
     external: Option<external::Cluster>,
-    /// The choices of the scenarios that name their own worlds, by scenario name. Methods such as
-    /// [`Choice::with_checkpoints`] and [`Choice::covering`] leave these unchanged, so they
-    /// affect such a scenario only if they are applied to the result of [`Choice::of`].
+    /// The choices of the scenarios that name their own worlds, by scenario name.
     by_scenario: BTreeMap<String, Choice>,
 }
 
@@ -360,16 +358,22 @@ impl Choice {
     /// supports that.
     #[must_use]
     pub fn hashing_memory(&self) -> Choice {
-        let hashes_memory = self.kind.simulates_servers();
-        let environment = self.environment.clone().map(|own| Environment { hashes_memory, ..own });
-        let by_scenario = self
-            .by_scenario
-            .iter()
-            .map(|(name, choice)| (name.clone(), choice.hashing_memory()))
-            .collect();
-        // Checkpoints are dropped, because they replay what an earlier run did. Such a run would
-        // agree with that one, whether the program is deterministic or not.
-        Choice { environment, by_scenario, checkpoints: None, ..self.clone() }
+        self.changed(&|choice| {
+            if let Some(environment) = &mut choice.environment {
+                environment.hashes_memory = choice.kind.simulates_servers();
+            }
+            // Checkpoints are dropped, because they replay what an earlier run did. Such a run
+            // would agree with that one, whether the program is deterministic or not.
+            choice.checkpoints = None;
+        })
+    }
+
+    /// A copy in which `change` was applied to this choice, and to those of the scenarios.
+    fn changed(&self, change: &dyn Fn(&mut Choice)) -> Choice {
+        let mut changed = self.clone();
+        change(&mut changed);
+        changed.by_scenario.values_mut().for_each(|own| *own = own.changed(change));
+        changed
     }
 
     /// The same world with another first server: `etcd=PATH`. Errors name the `option`.
@@ -390,14 +394,14 @@ impl Choice {
     /// then do not repeat the work that they did in an earlier run.
     #[must_use]
     pub fn with_checkpoints(&self) -> Choice {
-        Choice { checkpoints: Some(Arc::default()), ..self.clone() }
+        self.changed(&|choice| choice.checkpoints = Some(Arc::default()))
     }
 
     /// Returns the same world for one run in which the sandboxed servers record the lines that they
     /// execute.
     #[must_use]
     pub fn covering(&self, coverage: Arc<RunCoverage>) -> Choice {
-        Choice { coverage: Some(coverage), ..self.clone() }
+        self.changed(&|choice| choice.coverage = Some(Arc::clone(&coverage)))
     }
 
     /// Returns the same world for `detsim serve`, where a user watches the run in real time.

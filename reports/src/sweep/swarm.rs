@@ -85,7 +85,8 @@ fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
     let mut lines = coverage.caveats.clone();
     lines.extend(coverage.left_out.iter().map(|feature| format!("not generated: {feature}")));
-    // The generator in `sim/scenario/search` gives this name to the feature that sets `go-variables`.
+    // The generator in `sim/scenario/search` gives this name to the feature that sets
+    // `go-variables`.
     if let Some(FeatureTally { seeds, .. }) = results.features.get("lowered limits") {
         let runs = counted(seeds, "runs");
         lines.push(format!("{runs} lowered limits in etcd's memory, with `option go-variables`"));

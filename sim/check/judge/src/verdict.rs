@@ -346,8 +346,8 @@ fn vacuity(run: &RunRecord) -> Option<String> {
     Some(why.to_owned())
 }
 
-/// Why the run is no test, if one of its applications has never reached etcd. That is no flaw if the
-/// scenario expects a finding.
+/// Why the run is no test, if one of its applications has never reached etcd. That is no flaw if
+/// the scenario expects a finding.
 fn unconnected_app(run: &RunRecord) -> Option<String> {
     let history = &run.history;
     let app = history.unconnected_app().filter(|_| run.policy.expected.is_empty())?;

@@ -2,8 +2,8 @@
 //!
 //! A job supplies the cases to run, and reads their results. A [`Campaign`] does the rest: it
 //! manages the seeds, the worker threads, progress, interruption and resumption, the output
-//! directory and the exit code. This module parses no arguments and prints nothing, which is left to
-//! `detsim_cli`. It reads real clocks and starts threads, but each run stays on one thread.
+//! directory and the exit code. This module parses no arguments and prints nothing, which is left
+//! to `detsim_cli`. It reads real clocks and starts threads, but each run stays on one thread.
 //!
 //! The type [`Job`] is not a job in that sense. It describes a single run: a scenario and a seed.
 //!

@@ -23,7 +23,8 @@ pub type Cluster = detsim_hosted::Cluster<Turmoil>;
 /// The simulation that the application's hosts are added to.
 pub type Sim = turmoil::Sim<'static>;
 
-/// The Unix time at which the members' clocks start: 2025-01-01, as in `sim/machine/kernel/src/clock.rs`.
+/// The Unix time at which the members' clocks start: 2025-01-01, as in
+/// `sim/machine/kernel/src/clock.rs`.
 const EPOCH_S: u64 = 1_735_689_600;
 
 /// turmoil, as the host of a cluster.

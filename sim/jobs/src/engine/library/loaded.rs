@@ -30,7 +30,8 @@ const ERRORS_MAX: usize = 10;
 pub struct Loaded {
     /// `partition/leader-isolated`, or a file's path as given.
     pub name: String,
-    /// The script. If it depends on the seed, this is only a sample: see [`crate::engine::job::draw`].
+    /// The script. If it depends on the seed, this is only a sample: see
+    /// [`crate::engine::job::draw`].
     pub script: Script,
     /// The lines of the file's first comment block.
     pub story: Vec<String>,

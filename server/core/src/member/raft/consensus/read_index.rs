@@ -2,8 +2,9 @@
 //!
 //! raft-rs identifies a peer's request by the sender's ID for it, and counts acknowledgements of
 //! one request for a later one with the same ID, even if the leader was replaced in between
-//! (`docs/findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the same
-//! ID. So the leader appends a unique number to each such request, and strips it from the response.
+//! (`docs/findings/raft/rust/raft-old-heartbeat.sh`). etcd before 3.5.28 and 3.6.9 retries with the
+//! same ID. So the leader appends a unique number to each such request, and strips it from the
+//! response.
 
 use raft::eraftpb::{Message, MessageType};
 

@@ -3,7 +3,8 @@
 //!
 //! If a link is partitioned or the receiving host has no power, segments wait at the sender. They
 //! are retransmitted with exponential back-off, until the connection times out.
-//! `sim/machine/kernel/tests/linux.rs` compares the windows and the timers with measurements of Linux.
+//! `sim/machine/kernel/tests/linux.rs` compares the windows and the timers with measurements of
+//! Linux.
 
 mod sending;
 mod timeouts;

@@ -117,8 +117,8 @@ fn every_command_of_a_night_works_on_a_machine_with_an_empty_cache() {
 fn a_seed_draws_the_same_scenario_without_the_servers_tools() {
     let (workdir, world) = failed_in_the_sandbox("without-tools");
     let etcd = world.split_once("etcd=").unwrap().1;
-    let show = "$DETSIM sweep --dry-run --seed 18 --world sandbox --server etcd=./etcd";
+    let show = "$DETSIM sweep --dry-run --seeds 1..40 --world sandbox --server etcd=./etcd";
     let without = shell(&workdir, &format!("cp {etcd} etcd; {show}"));
-    assert!(without.contains("\nrestore "), "choose a seed that restores a backup");
+    assert!(without.contains("\nrestore "), "none of these seeds restores a backup");
     assert_eq!(without, shell(&workdir, &format!("touch etcdutl; {show}")));
 }

@@ -357,7 +357,8 @@ impl<'a> Run<'a> {
         }
         for (id, result) in std::mem::take(&mut self.cluster.ends) {
             if let (Some(call), Err(error)) = (self.streams.remove(&id), result) {
-                self.count(&call, |counts| counts.refused += u64::from(REFUSALS.contains(&error)));
+                let is_refused = REFUSALS.contains(&error.translated());
+                self.count(&call, |counts| counts.refused += u64::from(is_refused));
             }
         }
     }
@@ -371,7 +372,15 @@ impl<'a> Run<'a> {
 
     fn replied(&mut self, call: &Call, result: Result<Response, ApiError>) {
         let Message::Unary(request) = &call.first else { unreachable!("streams have no reply") };
+        let result = result.map_err(ApiError::translated);
+        let users = &self.oracle.grants().users;
+        let may_be_unknown = self.lag(call.index).is_some()
+            || call.user.as_ref().is_some_and(|user| !users.contains(user));
         match &result {
+            // As in etcd, this refuses a caller whose certificate names no user.
+            Err(ApiError::UserNotFound) if may_be_unknown => {
+                return self.count(call, |counts| counts.refused += 1);
+            }
             Err(error) if REFUSALS.contains(error) => {
                 return self.count(call, |counts| counts.refused += 1);
             }

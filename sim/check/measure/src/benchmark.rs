@@ -101,7 +101,7 @@ pub struct Run {
     pub usual_error: Option<String>,
     /// The alerts that the run would have raised, or `None` if no metrics could be scraped.
     pub alerts: Option<Vec<Fired>>,
-    /// Whether Prometheus' `promtool` evaluated the alerts. Otherwise detsim evaluated them itself.
+    /// Whether Prometheus' `promtool` evaluated the alerts. Only a stored baseline can say so.
     #[serde(default)]
     pub is_by_promtool: bool,
     /// The run's longest outage, if it lasted at least [`Outage::NOTABLE`] and the run was

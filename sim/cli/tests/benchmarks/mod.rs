@@ -142,24 +142,26 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
 #[test]
 #[ignore = "needs promtool: .ci/full alerts"]
 fn promtool_and_detsim_find_the_same_alerts() {
+    use detsim::measure::alerts;
+    use detsim_jobs::engine::{job::simulate, library::Loaded};
+
+    let text = "option benchmark\ncluster n1 n2 n3\nstart all\nexpect all ready\n\
+                disk n1 sync-latency=700ms\nworkload kv rate=20/s\nrun 8s\nkill n2 n3\nrun 12s\n";
+    let scenario = Loaded::read("alerts", text, detsim::run::Registry::BUILT_IN).unwrap();
+    let series = alerts::Series::of(&simulate(&scenario, 1).history).unwrap();
+    let own = alerts::evaluate(&series);
+    for name in ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"] {
+        assert!(own.iter().any(|alert| alert.name == name), "{own:?}");
+    }
+
     let workdir = Workdir::new("alerts");
-    let scenario = "cluster n1 n2 n3\nstart all\nexpect all ready\ndisk n1 sync-latency=700ms\n\
-                    workload kv rate=20/s\nrun 8s\nkill n2 n3\nrun 12s\n";
-    std::fs::write(workdir.0.join("it"), scenario).unwrap();
-    let run = |path: &std::ffi::OsStr| {
-        let mut bench = workdir.detsim(&["bench", "it", "--seeds", "1..1", "--json"]);
-        let output = bench.env("PATH", path).output().unwrap();
-        assert!(output.status.success());
-        let json = output.stdout;
-        serde_json::from_slice::<serde_json::Value>(&json).unwrap()["subjects"][0]["runs"][0].take()
-    };
-    let own = run("".as_ref());
-    let installed = run(&std::env::var_os("PATH").unwrap());
-    let alerts = own["alerts"].to_string();
-    let names = ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"];
-    assert!(names.iter().all(|it| alerts.contains(it)), "{alerts}");
-    assert_eq!(installed["is_by_promtool"], true, "promtool is not installed");
-    assert_eq!(own["alerts"], installed["alerts"]);
+    workdir.write(alerts::RULES_FILE, &alerts::promtool_rules());
+    workdir.write("test.yml", &alerts::promtool_test(&series));
+    let mut promtool = std::process::Command::new("promtool");
+    let output = promtool.args(["test", "rules", "test.yml"]).current_dir(&workdir.0).output();
+    let output = output.expect("promtool is installed");
+    let printed = super::text(&[output.stdout, output.stderr].concat());
+    assert_eq!(alerts::read_promtool(&series, &printed), Some(own), "{printed}");
 }
 
 #[test]

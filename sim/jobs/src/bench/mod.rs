@@ -8,7 +8,6 @@ mod inputs;
 mod load;
 mod outages;
 mod processor;
-mod promtool;
 mod ramp;
 mod scenarios;
 mod servers;

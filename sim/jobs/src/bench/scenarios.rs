@@ -26,8 +26,8 @@ use super::load::{Load, Placed, Setup};
 use super::processor::{Fit, Processor};
 use super::ramp::{Ramp, Unconfirmed};
 use super::{
-    COMPARISON_SEEDS, Measured, Rendered, conclude, cost, inputs, note_interrupt, open, promtool,
-    subject, summary_of, usual_error, variant,
+    COMPARISON_SEEDS, Measured, Rendered, conclude, cost, inputs, note_interrupt, open, subject,
+    summary_of, usual_error, variant,
 };
 use crate::cases::own_case;
 
@@ -244,14 +244,11 @@ fn run_case(case: &Case, seed: u64) -> Done {
     let measured = measurement(history);
     let period = measured.begins..=measured.ends;
     let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
-    let series = alerts::Series::of(history);
-    let by_promtool = series.as_ref().and_then(promtool::fired);
     let mut run = Run {
         leader_zone: zone.clone(),
         performance: record.execution.performance.clone(),
-        is_by_promtool: by_promtool.is_some(),
         usual_error: usual_error(history).map(str::to_owned),
-        alerts: by_promtool.or_else(|| series.as_ref().map(alerts::evaluate)),
+        alerts: alerts::Series::of(history).as_ref().map(alerts::evaluate),
         marks: events.map(|event| Mark { at: event.at.0, what: event.what.clone() }).collect(),
         ..Run::of(seed, &measured)
     };

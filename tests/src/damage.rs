@@ -1,8 +1,5 @@
 //! Corrupts every file of a data directory, byte by byte. The member must either start with all
 //! acknowledged writes, or refuse to start and name the file and the problem.
-//!
-//! Database rows are the exception, as in etcd: bbolt has no checksum for them. A value with a
-//! flipped bit is served, but nothing else may change.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,7 +15,6 @@ use detcd::storage::disk::Disk;
 use detcd::storage::memory::MemoryDisk;
 use detcd::storage::schema::{self, DatabaseImage};
 use detcd::storage::wal::WalSettings;
-use prost::Message;
 
 use crate::driven::{Driven, Refusal};
 
@@ -299,47 +295,14 @@ fn a_truncated_database_is_refused() {
 
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
-fn a_flipped_bit_of_a_database_is_refused_or_changes_one_row_at_most() {
+fn a_flipped_bit_of_a_database_is_refused_or_changes_nothing() {
     let base = Base::new();
     let (path, bytes) = base.database();
-    let rows = Base::rows(bytes);
-    let mut differing = 0;
+    let mut refused = 0;
     for offset in places(used(bytes), 3) {
-        let damaged = flipped(bytes, offset);
-        let outcome = base.outcome(path, Some(damaged.clone()));
-        match &outcome {
-            Outcome::Whole => continue,
-            Outcome::Refused(text) if names_a_file(text) => continue,
-            _ => {}
-        }
-        let after = Base::rows(&damaged);
-        let changed: Vec<_> = rows.iter().filter(|row| after.get(row.0) != Some(row.1)).collect();
-        let [((bucket, key), value)] = changed[..] else {
-            panic!("bit flipped at {offset}: {} rows differ", changed.len());
-        };
-        match outcome {
-            Outcome::Differs(content) => {
-                assert_eq!(&bucket[..], b"key", "bit flipped at {offset}");
-                let pair = KeyValue::decode(value.clone()).unwrap();
-                let other = after.get(&(bucket.clone(), key.clone()));
-                let other = other.map(|value| KeyValue::decode(value.clone()).unwrap());
-                if other.is_some_and(|other| other.key == pair.key) {
-                    assert_one_pair_differs(&base.content, &content, &pair.key);
-                }
-            }
-            // The corrupt row's content prevents startup, with etcd's error message.
-            Outcome::Refused(_) => assert_ne!(&bucket[..], b"key", "bit flipped at {offset}"),
-            Outcome::Stalls => panic!("bit flipped at {offset}: it neither serves nor ends"),
-            Outcome::Whole => unreachable!("it was looked at before"),
-        }
-        differing += 1;
+        let outcome = base.outcome(path, Some(flipped(bytes, offset)));
+        assert_sound(&outcome, &format!("bit flipped at {offset}"));
+        refused += usize::from(outcome != Outcome::Whole);
     }
-    assert!(differing > 50, "{differing}: values are not protected, and the test would not notice");
-}
-
-fn assert_one_pair_differs(before: &Content, after: &Content, key: &Bytes) {
-    let mut before = before.clone();
-    let mut after = after.clone();
-    assert_ne!(before.pairs.remove(key), after.pairs.remove(key));
-    assert_eq!(before, after);
+    assert!(refused > 50, "only {refused} flips hit a page that is in use");
 }

@@ -13,6 +13,8 @@ pub struct Pairs {
     together: Vec<Vec<u32>>,
     /// The alternatives that the current row has so far.
     row: Vec<usize>,
+    /// The choices of [`Pairs::rotate`], in order.
+    rotated: Vec<usize>,
     /// Breaks ties.
     stream: Stream,
 }
@@ -20,7 +22,7 @@ pub struct Pairs {
 impl Pairs {
     /// Begins a series without any row.
     pub fn new(stream: Stream) -> Pairs {
-        Pairs { together: Vec::new(), row: Vec::new(), stream }
+        Pairs { together: Vec::new(), row: Vec::new(), rotated: Vec::new(), stream }
     }
 
     /// Ends the current row.
@@ -43,6 +45,26 @@ impl Pairs {
     pub fn choose(&mut self, alternatives: &[(usize, u32)]) -> usize {
         let mut shuffled = alternatives.to_vec();
         self.stream.shuffle(&mut shuffled);
+        self.add_best(&shuffled)
+    }
+
+    /// Like [`Pairs::choose`], but of equally good alternatives it takes the one that has waited
+    /// longest. So one that is seldom chosen returns at even intervals.
+    ///
+    /// # Panics
+    ///
+    /// As [`Pairs::choose`].
+    pub fn rotate(&mut self, alternatives: &[(usize, u32)]) -> usize {
+        let mut ordered = alternatives.to_vec();
+        self.stream.shuffle(&mut ordered);
+        ordered.sort_by_key(|(one, _)| self.rotated.iter().rposition(|chosen| chosen == one));
+        let chosen = self.add_best(&ordered);
+        self.rotated.push(chosen);
+        chosen
+    }
+
+    /// Adds the best of these alternatives to the current row. The earlier one wins a tie.
+    fn add_best(&mut self, alternatives: &[(usize, u32)]) -> usize {
         // Uses per turn, in thousandths so that the division keeps small differences.
         let usage = |count: u32, turns: u32| count * 1_000 / turns;
         let least = alternatives.iter().map(|&(one, turns)| usage(self.count(one), turns)).min();
@@ -58,7 +80,8 @@ impl Pairs {
             let old_pairs = pair_counts.clone().filter(|rows| *rows > 0).count();
             (count > 0, is_ahead, old_pairs, usage(pair_counts.sum::<u32>() + count, turns))
         };
-        let (chosen, _) = shuffled.into_iter().min_by_key(rank).expect("there is an alternative");
+        let (chosen, _) =
+            alternatives.iter().copied().min_by_key(rank).expect("there is an alternative");
         self.row.push(chosen);
         for &other in &self.row {
             let low = chosen.min(other);

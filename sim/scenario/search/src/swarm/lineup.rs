@@ -195,7 +195,10 @@ impl<'a> Rota<'a> {
         if part == Some(Part::Start) {
             candidates.push((self.no_start(), 1));
         }
-        let index = self.pairs.choose(&candidates);
+        let index = match part {
+            Some(_) => self.pairs.choose(&candidates),
+            None => self.pairs.rotate(&candidates),
+        };
         if index == self.no_start() {
             return;
         }

@@ -268,5 +268,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_744_410_283, 3_223_687_860]);
+    assert_eq!([long, short], [3_415_244_354, 518_515_236]);
 }

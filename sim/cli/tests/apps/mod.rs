@@ -147,7 +147,8 @@ fn two_holders_and_a_violated_assertion_are_findings() {
         let holder = "tail ---disable-inotify -f holds";
         for (scenario, expected) in [
             (scenario(holder, ""), "a2 acquires \"lock\" while a1 holds it"),
-            (scenario(holder, "kill a1\n"), " 1  passed"),
+            (scenario(holder, "kill a1\n"), "a1 never got an answer from etcd"),
+            (scenario(holder, "kill a1\n") + "expect a1 a2 log=lock\n", " 1  passed"),
             (scenario("cat always", ""), "safety app/always (it is so)"),
             (scenario("cat sometimes", ""), "never: it is so"),
         ] {

@@ -32,7 +32,7 @@ pub struct App {
     /// The operations that the sandbox has refused to this application, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub refusals: Vec<Refused>,
-    /// Whether `expect exit` or `expect log` names it, which tests it even if it calls nobody.
+    /// Whether `expect APP exits` or `expect APP log=` tests it. It then need not call etcd.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_expectation: bool,
     /// The claims that the application has printed, in order.

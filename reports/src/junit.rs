@@ -4,11 +4,11 @@
 //!
 //! Reports whose test cases are not single runs, such as the steps of a rehearsal, use [`suite`].
 
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::seconds;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 use crate::summary::by_scenario_and_world;
 
@@ -184,7 +184,7 @@ fn details(run: &RunSummary) -> String {
             diagnosis::list_consequences(&run.consequences, usize::MAX)
         ));
     }
-    lines.push(run.command.clone());
+    lines.push(run.command.to_string());
     lines.extend(run.html_report.clone());
     lines.join("\n")
 }

@@ -4,10 +4,11 @@
 //! for a terminal, and `junit` for a CI server. A report depends only on the records: this crate
 //! contacts no cluster, reads no clock and writes no file.
 
+pub mod json_line;
 pub mod junit;
 pub mod measured;
 pub mod nights;
-pub mod obligations;
+mod obligations;
 pub mod rehearsal;
 mod render;
 pub mod run_report;

@@ -1,90 +1,28 @@
 //! Reports how many cases ("obligations") each checker rule checked in a run or a sweep, how many
 //! it exempted, and why. A rule that checked no case has not passed: it is untested.
 
-use std::collections::BTreeMap;
-
 use maud::{Markup, html};
-use serde::{Deserialize, Serialize};
 
 use crate::cells;
 use crate::render::html::grouped;
 use crate::render::table::{Cell, Table};
-use detsim_record::{Obligations, RunRecord};
+use detsim_outcomes::sweep::obligations::Totals;
+use detsim_record::Obligations;
 
-/// The counts of one run. The key `checker/rule` has the number of checked cases, and the key
-/// `checker/rule exemption` has the number of cases that this exemption skipped. No name contains a
-/// space. The counts are flat pairs because they are serialized in this form, as part of each
-/// seed's result.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts(Vec<(String, u64)>);
-
-impl Counts {
-    /// The counts of a run.
-    pub fn of(run: &RunRecord) -> Counts {
-        let mut counts = Vec::new();
-        for (rule, obligations) in run.obligations() {
-            for (exemption, count) in &obligations.exempted {
-                counts.push((format!("{rule} {exemption}"), *count));
-            }
-            counts.push((rule, obligations.checked));
+/// A terminal line that says how many rules checked at least one case. It is empty if there are no
+/// rules.
+pub(crate) fn summary(totals: &Totals) -> String {
+    match totals.by_rule().len() {
+        0 => String::new(),
+        rules => {
+            format!("{} of {rules} rules checked something\n", rules - totals.untested().len())
         }
-        Counts(counts)
     }
 }
 
-/// The sums for each `checker/rule` of many runs.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Totals(BTreeMap<String, Obligations>);
-
-impl Totals {
-    /// Adds a run.
-    pub fn add(&mut self, run: &Counts) {
-        for (label, count) in &run.0 {
-            match label.split_once(' ') {
-                None => self.0.entry(label.clone()).or_default().checked += count,
-                Some((rule, exemption)) => {
-                    let exempted = &mut self.0.entry(rule.to_owned()).or_default().exempted;
-                    *exempted.entry(exemption.to_owned()).or_default() += count;
-                }
-            }
-        }
-    }
-
-    /// Returns these sums with an entry for each of `rules`, including rules that no run counted.
-    pub fn with_rules(&self, rules: &[String]) -> Totals {
-        let untested = rules.iter().map(|rule| (rule.clone(), Obligations::default()));
-        Totals(untested.chain(self.0.clone()).collect())
-    }
-
-    /// The sums by `checker/rule`.
-    pub fn by_rule(&self) -> &BTreeMap<String, Obligations> {
-        &self.0
-    }
-
-    /// The rules that checked nothing.
-    pub fn untested(&self) -> Vec<&str> {
-        self.0
-            .iter()
-            .filter(|(_, counts)| counts.checked == 0)
-            .map(|(rule, _)| rule.as_str())
-            .collect()
-    }
-
-    /// A terminal line that says how many rules checked at least one case. It is empty if there are
-    /// no rules.
-    pub fn summary(&self) -> String {
-        match self.0.len() {
-            0 => String::new(),
-            rules => {
-                format!("{} of {rules} rules checked something\n", rules - self.untested().len())
-            }
-        }
-    }
-
-    /// Renders the sums as a section of a sweep's HTML report.
-    pub fn section(&self) -> Markup {
-        section(self.0.iter().map(|(rule, counts)| (rule.as_str(), counts)))
-    }
+/// Renders the sums as a section of a sweep's HTML report.
+pub(crate) fn of_totals(totals: &Totals) -> Markup {
+    section(totals.by_rule().iter().map(|(rule, counts)| (rule.as_str(), counts)))
 }
 
 /// Renders a collapsed table with a row for each rule. Rules that checked nothing come first.
@@ -121,14 +59,16 @@ pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use detsim_record::CheckReport;
+    use detsim_outcomes::sweep::obligations::Counts;
+    use detsim_record::samples::healthy;
+    use detsim_record::{CheckReport, RunRecord};
 
     fn run(checked: u64, exempted: u64) -> Counts {
         let exempted = [("partition".to_owned(), exempted)].into();
         let obligations = [("hangs".to_owned(), Obligations { checked, exempted })].into();
         let check =
             CheckReport { checker: "responsiveness".to_owned(), obligations, ..Default::default() };
-        Counts::of(&RunRecord { checks: vec![check], ..RunRecord::of("swarm", 1) })
+        Counts::of(&RunRecord { checks: vec![check], ..healthy() })
     }
 
     fn sum(runs: &[Counts]) -> Totals {
@@ -146,8 +86,8 @@ mod tests {
             totals.by_rule()["responsiveness/hangs"].to_string(),
             "7 checked; exempted: 3 partition"
         );
-        assert_eq!(totals.summary(), "1 of 3 rules checked something\n");
-        assert!(totals.section().0.contains("never\"><td class=\"name\">watch/unique<"));
+        assert_eq!(summary(&totals), "1 of 3 rules checked something\n");
+        assert!(of_totals(&totals).0.contains("never\"><td class=\"name\">watch/unique<"));
         // A rule whose obligations were all exempted has checked nothing either.
         assert_eq!(sum(&[run(0, 9)]).untested(), ["responsiveness/hangs"]);
     }

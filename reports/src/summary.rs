@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cells;
 use crate::render::table::{Cell, Table};
+use detsim_outcomes::groups::{Group, groups};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::{Counted, Tally, remarks};
 use detsim_record::Verdict;
 use detsim_record::diagnosis;
 use detsim_record::words::{counted, seconds};
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::{Counted, Tally, remarks};
 
 /// How many reasons for skipped or undecided runs a row of a table shows.
 pub(crate) const REASONS_MAX: usize = 3;
@@ -133,7 +134,7 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let row = |run: &RunSummary| {
         let mut row = run.clone();
         for remark in &mut row.remarks {
-            *remark = format!("in {}, {remark}", run.scenario);
+            remark.text = format!("in {}, {remark}", run.scenario);
         }
         if let Some(parent) = directory(&run.scenario) {
             row.scenario = format!("{parent} ({})", counts[&parent]);
@@ -177,7 +178,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
     for line in tally.server_lines() {
         table.note(line);
     }
-    let goals = detsim_results::run_summary::app_goals(runs);
+    let goals = detsim_outcomes::run_summary::app_goals(runs);
     if !goals.is_empty() {
         let never = Vec::from_iter(goals.iter().filter(|(_, runs)| **runs == 0));
         let reached = goals.len() - never.len();
@@ -221,40 +222,6 @@ const fn colour(verdict: Verdict) -> u8 {
         Verdict::Unmet | Verdict::Liveness | Verdict::Crash | Verdict::Safety => 31,
         Verdict::Harness => 35,
     }
-}
-
-/// Runs with the same failure.
-pub struct Group<'a> {
-    /// The runs' signature, or their verdict if they have no signature.
-    pub name: &'a str,
-    /// The worst verdict among them.
-    pub verdict: Verdict,
-    /// The runs, sorted by their number of operations, so that the easiest to debug comes first.
-    /// Runs that fail because of a known bug of etcd come last, so that they cannot hide a new bug.
-    /// There is at least one run.
-    pub runs: Vec<&'a RunSummary>,
-}
-
-/// Failures grouped by signature, the worst and then the most frequent first.
-pub fn groups(runs: &[RunSummary]) -> Vec<Group<'_>> {
-    let mut groups: BTreeMap<&str, Group<'_>> = BTreeMap::new();
-    for run in runs.iter().filter(|run| run.has_failed()) {
-        let name = run.failure();
-        let group =
-            groups.entry(name).or_insert(Group { name, verdict: run.verdict, runs: Vec::new() });
-        group.verdict = group.verdict.max(run.verdict);
-        group.runs.push(run);
-    }
-    let mut groups: Vec<Group<'_>> = groups.into_values().collect();
-    for group in &mut groups {
-        group.runs.sort_by_key(|run| {
-            // An accepted bug does not fail a run, so it cannot explain this failure.
-            let fails_by_known_bug = run.defects.iter().any(|defect| !defect.is_accepted);
-            (fails_by_known_bug, run.operations, &run.scenario, run.seed)
-        });
-    }
-    groups.sort_by_key(|group| std::cmp::Reverse((group.verdict, group.runs.len())));
-    groups
 }
 
 /// Lists the failures by signature. For each, it shows the number of runs, and the explanation,
@@ -319,7 +286,7 @@ fn files_and_command(run: &RunSummary, directory: &str) -> String {
         let file = format!("{directory}/{}", small.scenario);
         text += &format!("  {} {}: {file}\n", small.verb(), small.needs);
         if small.is_unfinished {
-            let command = detsim_results::command::line(["detsim", "shrink", &file]);
+            let command = detsim_outcomes::command::line(["detsim", "shrink", &file]);
             text += &format!("  shrinking is unfinished; to continue: {command}\n");
         }
     }
@@ -389,8 +356,9 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
     fn a_remark_of_some_runs_is_shown_with_a_seed() {
         let mut runs: Vec<RunSummary> =
             (1..=2).map(|seed| run("quiet", seed, &healthy())).collect();
-        runs[0].remarks = vec!["it was late".to_owned(), "nobody judged it".to_owned()];
-        runs[1].remarks = vec!["nobody judged it".to_owned()];
+        let remark = |text| detsim_record::Remark::new(detsim_record::RemarkKind::Omission, text);
+        runs[0].remarks = vec![remark("it was late"), remark("nobody judged it")];
+        runs[1].remarks = vec![remark("nobody judged it")];
         let text = table(&runs, Colours::None);
         assert_eq!(text.lines().nth(2), Some("  passed, but nobody judged it"));
         assert!(text.contains("it was late (1 of 2 runs, first seed 1)"), "{text}");

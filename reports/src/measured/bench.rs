@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 
 use detsim_measure::benchmark::{COMPARED, Figure, Subject, Unit};
+use detsim_outcomes::tally::Tally;
 use detsim_record::PerformanceResult;
 use detsim_record::words::counted;
-use detsim_results::tally::Tally;
 use maud::html;
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -2,7 +2,7 @@
 //! and then the tables.
 
 use detsim_measure::benchmark::Subject;
-use detsim_results::tally::Tally;
+use detsim_outcomes::tally::Tally;
 use maud::{Markup, html};
 
 use super::STYLE;

@@ -7,9 +7,9 @@ use std::time::Duration;
 use detsim_measure::benchmark::{Subject, Unit};
 use detsim_measure::statistics::{Estimate, is_rarer};
 use detsim_measure::{Latencies, NEVER};
+use detsim_outcomes::tally::Tally;
 use detsim_record::words::counted;
 use detsim_record::{Call, RunRecord};
-use detsim_results::tally::Tally;
 use maud::html;
 use serde_json::json;
 

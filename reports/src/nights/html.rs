@@ -2,8 +2,8 @@
 
 use maud::{Markup, html};
 
+use detsim_outcomes::nights::{FailureHistory, failure_histories, test_title};
 use detsim_record::words::{counted, seconds};
-use detsim_results::nights::{FailureHistory, failure_histories, test_title};
 
 use super::Report;
 use super::news::{Label, explanation, title};
@@ -65,7 +65,7 @@ impl Report<'_> {
             h2 { (Label::of(history).name()) ": " span { (title(history)) } }
             p.sentence { (prose(&explanation(history))) }
             p.what { (prose(&self.status(history))) }
-            (command(&failure.command))
+            (command(&failure.command.to_string()))
             p {
                 @if let Some(path) = &failure.html_report {
                     a href=(address(path)) { "Report of the run" }

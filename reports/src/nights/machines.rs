@@ -1,7 +1,8 @@
 //! Renders a nightly run in machine-readable formats: JSON, JUnit XML, and annotations for GitHub
 //! Actions.
 
-use detsim_results::nights::{failure_histories, test_title, verdict};
+use super::news::own_problems;
+use detsim_outcomes::nights::{failure_histories, test_title, verdict};
 
 use super::Report;
 use super::news::{Label, title};
@@ -51,7 +52,7 @@ impl Report<'_> {
                 if history.is_red { Failed { message, details } } else { Skipped(details) };
             cases.push(Case { class: "failures", name: title(history), result });
         }
-        for problem in night.own_problems() {
+        for problem in own_problems(night) {
             let result = Failed { message: problem.to_owned(), details: String::new() };
             cases.push(Case { class: "failures", name: problem.to_owned(), result });
         }
@@ -60,7 +61,9 @@ impl Report<'_> {
                 .iter()
                 .find(|history| history.is_red && history.failure.test == *test)
             {
-                Some(red) => Failed { message: title(red), details: red.failure.command.clone() },
+                Some(red) => {
+                    Failed { message: title(red), details: red.failure.command.to_string() }
+                }
                 None if *runs == 0 => Skipped("no run was done".to_owned()),
                 None => Passed,
             };
@@ -83,8 +86,8 @@ impl Report<'_> {
                 escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
             text += &format!("::{kind} title={title}::{message}\n");
         }
-        for problem in self.tonight().own_problems() {
-            text += &format!("::error::{}\n", escaped(problem));
+        for problem in own_problems(self.tonight()) {
+            text += &format!("::error::{}\n", escaped(&problem));
         }
         for warning in &self.warnings {
             text += &format!("::warning::{}\n", escaped(warning));

@@ -9,8 +9,8 @@ mod tests;
 mod text;
 mod trends;
 
-use detsim_results::code::CodeCoverage;
-use detsim_results::nights::Night;
+use detsim_outcomes::code::CodeCoverage;
+use detsim_outcomes::nights::Night;
 
 pub use self::text::Format;
 pub use self::trends::{describe_change, subject};

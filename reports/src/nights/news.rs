@@ -1,11 +1,10 @@
 //! Writes the sentences that all formats of the nightly report share: the verdict, the failures,
 //! what to do about them, and what else has changed.
 
-use detsim_record::words::{and, counted, seconds};
-use detsim_results::nights::{
-    FailureHistory, FailureStatus, Lapse, Night, REGRESSION, failure_histories, failure_name,
-    test_title,
+use detsim_outcomes::nights::{
+    FailureHistory, FailureStatus, Lapse, Night, failure_histories, failure_name, test_title,
 };
+use detsim_record::words::{and, counted, seconds};
 
 use super::Report;
 use super::trends::Colour;
@@ -39,6 +38,16 @@ pub(super) enum Label {
     Worse,
     Ongoing,
     Muted,
+}
+
+/// The message for a nightly run whose self-test missed the planted bug.
+pub(super) const BLIND: &str =
+    "the harness failed its self-test: it did not find a deliberately planted bug";
+
+/// The problems of the nightly run itself. They make it red, and cannot be muted.
+pub(super) fn own_problems(night: &Night) -> Vec<String> {
+    let gaps = night.gaps.iter().map(ToString::to_string);
+    gaps.chain(night.is_blind.then(|| BLIND.to_owned())).collect()
 }
 
 impl Label {
@@ -92,7 +101,7 @@ pub(super) fn explanation(history: &FailureHistory<'_>) -> String {
     text += &failure.explanation;
     // A mute covers every failed statement, so the user must see all of them before adding it. The
     // explanation of a performance regression already names every figure that became worse.
-    if failure.expectations.len() > 1 && !history.name.starts_with(REGRESSION) {
+    if failure.expectations.len() > 1 && !history.failure.is_regression {
         let statements = failure.expectations.keys().map(|statement| format!("`{statement}`"));
         text += &format!(" These statements have failed: {}.", and(statements.collect()));
     }
@@ -117,7 +126,7 @@ impl<'a> Report<'a> {
     /// The reason for the verdict, such as `1 new failure and 2 muted failures` or `no failure`.
     pub(super) fn outcome(&self) -> String {
         let failures = self.failures();
-        let mut parts = Vec::from_iter(self.tonight().own_problems().map(str::to_owned));
+        let mut parts = own_problems(self.tonight());
         for label in Label::ALL {
             let count = failures.iter().filter(|history| Label::of(history) == label).count();
             if count > 0 {
@@ -224,7 +233,7 @@ impl<'a> Report<'a> {
     fn is_in_baseline(&self, history: &FailureHistory<'_>) -> bool {
         let measured = self.tonight().measured.get(&history.failure.test);
         let baseline = measured.map(|measured| measured.baseline);
-        history.name.starts_with(REGRESSION)
+        history.failure.is_regression
             && self.nights.iter().any(|night| {
                 Some(night.number) == baseline && night.failures.contains_key(history.name)
             })

@@ -1,8 +1,8 @@
 //! Tests of failure statuses, verdicts and reports, on handwritten nightly results.
 
+use detsim_outcomes::nights::*;
+use detsim_outcomes::tally::GENERATED;
 use detsim_record::Verdict;
-use detsim_results::nights::*;
-use detsim_results::tally::GENERATED;
 
 use super::*;
 
@@ -14,7 +14,12 @@ fn nights(failed: &[&[(&str, u64)]]) -> Vec<Night> {
     let command = "detsim replay swarm --seed 7";
     let failure = |runs| Failure {
         runs,
-        ..Failure::new(GENERATED, Verdict::Safety, explanation.to_owned(), command.to_owned())
+        ..Failure::new(
+            GENERATED,
+            Verdict::Safety,
+            explanation.to_owned(),
+            command.to_owned().try_into().unwrap(),
+        )
     };
     let night = |(number, failed): (u64, &&[(&str, u64)])| Night {
         number,
@@ -143,7 +148,7 @@ fn a_failure_is_new_once_and_resolved_by_the_rule_of_three() {
 #[test]
 fn neither_other_tests_nor_an_incomplete_night_resolve_a_failure() {
     let mut nights = nights(&[&[("bug", 500)], &[]]);
-    nights[1].gaps.push(INTERRUPTED.to_owned());
+    nights[1].gaps.push(Gap::Interrupted);
     assert_eq!(states(&nights), [("bug", FailureStatus::Silent(6))]);
     nights[1].tests = [("other.scenario".to_owned(), 1_000)].into();
     assert_eq!(
@@ -159,10 +164,14 @@ fn neither_other_tests_nor_an_incomplete_night_resolve_a_failure() {
 #[test]
 fn a_blind_or_incomplete_night_is_red_in_every_report() {
     let mut nights = nights(&[&[]]);
-    (nights[0].is_blind, nights[0].gaps) = (true, vec!["shard 2/2 is missing".to_owned()]);
+    (nights[0].is_blind, nights[0].gaps) =
+        (true, vec![Gap::Shard("shard 2/2 is missing".to_owned())]);
     let report = report(&nights);
     for text in [report.heading(), report.junit(), report.annotations(), report.html("")] {
-        assert!(text.contains(BLIND) && text.contains("shard 2/2 is missing"), "{text}");
+        assert!(
+            text.contains(super::news::BLIND) && text.contains("shard 2/2 is missing"),
+            "{text}"
+        );
     }
     assert_eq!(verdict(&nights), Verdict::Harness);
 }
@@ -207,7 +216,7 @@ fn every_report_begins_with_the_failure_and_what_to_do_and_then_shows_trends() {
 fn a_title_names_its_test_once_even_if_the_name_of_the_failure_escapes_it() {
     for test in ["plain.scenario", "my  #1.scenario"] {
         let mut nights = nights(&[&[]]);
-        let failure = Failure::new(test, Verdict::Safety, String::new(), String::new());
+        let failure = Failure::new(test, Verdict::Safety, String::new(), Default::default());
         nights[0].failures.insert(failure_name("bug", test), failure);
         let text = report(&nights).text(Format::Plain);
         assert!(text.contains(&format!("New failure: bug in {test}\n")), "{text}");

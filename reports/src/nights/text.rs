@@ -1,9 +1,9 @@
 //! Renders a nightly run as text for a terminal, or as Markdown for the summary of a CI job.
 
 use detsim_measure::benchmark::Unit;
+use detsim_outcomes::nights::test_title;
+use detsim_outcomes::tally::HEADING;
 use detsim_record::words::counted;
-use detsim_results::nights::test_title;
-use detsim_results::tally::HEADING;
 
 use super::Report;
 use super::news::{Label, explanation, title};
@@ -77,7 +77,7 @@ impl Report<'_> {
             // Every label is a word in lowercase ASCII.
             heading[..1].make_ascii_uppercase();
             text += &format.list(&heading, &[explanation(history), self.status(history)]);
-            text += &format.code(std::slice::from_ref(&history.failure.command));
+            text += &format.code(&[history.failure.command.to_string()]);
         }
         if let Some(remedy) = self.remedy() {
             text += &format!(

@@ -1,8 +1,8 @@
 //! Extracts time series of failures and measurements from the recent nightly runs.
 
 use detsim_measure::benchmark::{COMPARED, Change, Figure, Run, Subject, Unit};
+use detsim_outcomes::nights::{Measured, Night, verdict};
 use detsim_record::Verdict;
-use detsim_results::nights::{Measured, Night, verdict};
 
 use super::Report;
 use crate::measured::show;

@@ -12,9 +12,9 @@ mod text;
 
 use std::time::Duration;
 
+use detsim_outcomes::tally::Tally;
 use detsim_record::words::{counted, seconds};
 use detsim_record::{Located, Outage, OutageSummary};
-use detsim_results::tally::Tally;
 use serde::Serialize;
 
 pub use self::backup::{Content, Flaw};

@@ -1,6 +1,6 @@
 //! Renders the tally of a command's runs, which says what was tested and what was left out.
 
-use detsim_results::tally::{GENERATED, HEADING, Tally, precautions};
+use detsim_outcomes::tally::{GENERATED, HEADING, Tally, precautions};
 
 use super::html::{folded_list, list};
 

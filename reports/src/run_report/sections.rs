@@ -9,6 +9,8 @@ use crate::render::table::{Cell, Table};
 use crate::render::tally::LIMITS;
 use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
 use crate::{cells, obligations};
+use detsim_outcomes::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
+use detsim_outcomes::tally::precautions;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::words::{self, counted, seconds};
@@ -16,8 +18,6 @@ use detsim_record::{
     Call, Checker, Clock, FaultKind, Finding, OpId, Operation, Outcome, PerMember, RunRecord,
     Severity, Time,
 };
-use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
-use detsim_results::tally::precautions;
 
 /// Decimal places for times in seconds.
 const DIGITS: usize = 6;
@@ -343,7 +343,7 @@ fn describe_moment(run: &RunRecord, at: Time, story: &Story) -> String {
 
 /// Lists what the checkers did and did not check.
 pub fn checks(run: &RunRecord) -> Markup {
-    let mut not_checked = run.not_checked.clone();
+    let mut not_checked = detsim_record::words::texts(&run.not_checked);
     for check in run.checks.iter().filter(|check| check.undecided) {
         not_checked.push(format!(
             "{}: it could not explain some responses, so it neither passed nor failed",

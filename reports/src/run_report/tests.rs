@@ -9,7 +9,7 @@ use detsim_record::{
 };
 
 fn html(run: &RunRecord) -> String {
-    super::html(run, &detsim_results::command::replay(run), None)
+    super::html(run, &detsim_outcomes::command::Command::replay(run).to_string(), None)
 }
 
 /// The data embedded for the report's script.
@@ -71,9 +71,10 @@ fn a_report_links_all_evidence_and_shows_the_replay_command() {
 #[test]
 fn a_report_contains_its_plan_and_binary_digest() {
     let plan = "cluster n1\nput k \"<b> & 'c' &lt;\"\n".to_owned();
-    let run = RunRecord { plan, binary: "00c0ffee".to_owned(), ..healthy() };
+    let mut run = healthy();
+    (run.plan, run.binary) = (plan, "00c0ffee".to_owned());
     let text = html(&run);
-    assert_eq!(plan_of(&text), Some(run.plan));
+    assert_eq!(plan_of(&text), Some(run.observed.plan));
     assert!(text.contains("<dt>binary</dt><dd>00c0ffee</dd>"));
     assert_eq!(plan_of("<!doctype html>"), None);
 }
@@ -229,7 +230,7 @@ fn a_finding_lists_every_active_fault() {
     history.begins(30, (2, FaultKind::Damage), &[2], "disk n3 rot-value");
     history.begins(40, (3, FaultKind::Disk), &[1], "disk n2 syncs-lie");
     history.ends(50, &[3], "disk n2 recover");
-    run.history.nemesis_events = history.run.history.nemesis_events;
+    run.history.nemesis_events = history.run.observed.history.nemesis_events;
     assert!(html(&run).contains(
         "clock n1 freeze-wall since 0.010 s, processor n2 step=2ms since 0.020 s, \
          disk n3 rot-value since 0.030 s."
@@ -371,7 +372,7 @@ fn watch_events_belong_to_the_cluster_that_their_member_was_in() {
     let ops = [100, 3000].map(|at| history.put(0, at, "k", "v"));
     history.wrote(ops[0], 101, 2);
     history.wrote(ops[1], 3001, 2);
-    let mut history = history.run.history;
+    let mut history = history.run.observed.history;
     let entered = vec![(MemberIndex(0), ms(2000))];
     history.restored.push(Restored { saved: ops[0], founders: 1, entered, ..Restored::default() });
     for (operation, cluster) in history.operations.iter_mut().zip([7, 8]) {

@@ -3,9 +3,9 @@
 use super::moments::moments;
 use super::{Event, Story};
 use crate::render::html::grouped;
+use detsim_outcomes::run_summary::why_not_failed;
 use detsim_record::RunRecord;
 use detsim_record::words::{self, seconds};
-use detsim_results::run_summary::why_not_failed;
 
 /// Maximum numbers of rows shown from the first difference, and of later story events.
 const ROWS_MAX: usize = 10;

@@ -3,12 +3,12 @@
 
 use super::{Rule, Story, cited, rules};
 use crate::summary::CONSEQUENCES_MAX;
+use detsim_outcomes::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
+use detsim_outcomes::tally::precautions;
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
 use detsim_record::{Clock, Finding, Operation, RunRecord};
-use detsim_results::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
-use detsim_results::tally::precautions;
 
 /// The level of detail of the terminal output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ const OPERATIONS_MAX: usize = 2;
 
 /// Renders a run for the terminal.
 pub fn render(run: &RunRecord, detail: Detail) -> String {
-    let RunRecord { scenario: name, seed, world, .. } = run;
+    let detsim_record::Observed { scenario: name, seed, world, .. } = &run.observed;
     let verdict = run.verdict.name();
     let servers = tested(run).join(" and ");
     let servers = if servers.is_empty() { servers } else { format!(" with {servers}") };
@@ -123,7 +123,7 @@ fn checks(run: &RunRecord, detail: Detail) -> String {
             ("checked", &run.checked),
             ("obligations", &exempted),
             ("waived", &run.waivers()),
-            ("not checked", &run.not_checked),
+            ("not checked", &detsim_record::words::texts(&run.not_checked)),
         ];
         for (label, lines) in all {
             for line in lines {

@@ -53,8 +53,8 @@ fn events_relevant_to_the_first_finding_are_selected() {
     history.nemesis_event(60_000, &[], "heal");
     run.findings[0].at = ms(42_000);
     run.findings[0].operations.clear();
-    run.history = history.run.history;
-    run.internals = history.run.internals;
+    run.history = history.run.observed.history;
+    run.internals = history.run.observed.internals;
     let story = Story::of(&run);
     let lines: Vec<&str> = story.lines.iter().map(|event| event.text.as_str()).collect();
     assert_eq!(lines.len(), LINES_MAX);

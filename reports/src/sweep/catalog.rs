@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_results::nights::test_title;
+use detsim_outcomes::nights::test_title;
 use maud::{Markup, html};
 
 use super::STYLE;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_results::code::{CodeCoverage, Lines, Share, is_core, package};
+use detsim_outcomes::code::{CodeCoverage, Lines, Share, is_core, package};
 use maud::{Markup, html};
 
 use crate::cells;

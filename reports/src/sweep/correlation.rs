@@ -2,14 +2,14 @@
 //! features. Here, a feature is a choice of the generator, a coverage goal that a run reached, or
 //! an outcome of its requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use maud::Markup;
 
-use super::results::SeedResult;
 use crate::cells;
 use crate::render::html::grouped;
 use crate::render::table::{Cell, Table};
+use detsim_outcomes::sweep::features::FeatureCounts;
 use detsim_record::words::counted;
 
 /// Maximum number of features reported per failure.
@@ -40,41 +40,6 @@ struct Correlation<'a> {
     passed: u64,
     /// The distinguishing features, most significant first. There is at least one.
     features: Vec<CorrelatedFeature<'a>>,
-}
-
-/// A group of runs: either all passing runs, or all runs with one signature.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Group {
-    runs: u64,
-    /// How many of the runs have each feature.
-    features: BTreeMap<String, u64>,
-}
-
-/// How often each feature occurs in passing runs, and in the runs of each failure.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct FeatureCounts {
-    passed: Group,
-    /// The failing runs, by signature.
-    failed: BTreeMap<String, Group>,
-}
-
-impl FeatureCounts {
-    /// Adds a run. A skipped run neither passed nor failed, so it is ignored.
-    pub fn add(&mut self, run: &SeedResult) {
-        let summary = &run.summary;
-        let group = if summary.has_failed() {
-            self.failed.entry(summary.failure().to_owned()).or_default()
-        } else if summary.was_skipped() {
-            return;
-        } else {
-            &mut self.passed
-        };
-        group.runs += 1;
-        let names = run.features.iter().chain(&run.goals).chain(&run.requests);
-        for name in BTreeSet::from_iter(names) {
-            *group.features.entry(name.clone()).or_default() += 1;
-        }
-    }
 }
 
 /// The statistically significant features of each failure.
@@ -165,10 +130,11 @@ pub fn section(counts: &FeatureCounts) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::super::results::Results;
     use super::*;
+    use detsim_outcomes::run_summary::RunSummary;
+    use detsim_outcomes::sweep::Results;
+    use detsim_outcomes::sweep::SeedResult;
     use detsim_record::samples::{healthy, stale_read};
-    use detsim_results::run_summary::RunSummary;
 
     /// A run for each of a hundred seeds, of which every tenth fails.
     fn runs(features: impl Fn(u64) -> Vec<&'static str>) -> Vec<SeedResult> {

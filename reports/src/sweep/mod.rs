@@ -6,7 +6,6 @@ pub mod code;
 pub mod correlation;
 mod overlaps;
 pub mod requests;
-pub mod results;
 pub mod situations;
 pub mod swarm;
 
@@ -18,13 +17,14 @@ use self::catalog::Catalog;
 use crate::cells;
 use crate::render::html::{self, address, document, grouped, prose, script};
 use crate::render::table::{Cell, Table};
-use crate::summary::{Group, REASONS_MAX, Totals, by_scenario_and_world, clock, groups};
+use crate::summary::{REASONS_MAX, Totals, by_scenario_and_world, clock};
+use detsim_outcomes::command;
+use detsim_outcomes::groups::{Group, groups};
+use detsim_outcomes::nights::test_title;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::seconds;
-use detsim_results::command;
-use detsim_results::nights::test_title;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 pub(crate) const STYLE: &str = concat!(
     include_str!("../render/base.css"),
@@ -71,7 +71,7 @@ fn body(
 
 fn app_goals(runs: &[RunSummary]) -> Markup {
     let mut table = Table::new(["coverage goal"]).numbers(["runs"]);
-    for (goal, count) in detsim_results::run_summary::app_goals(runs) {
+    for (goal, count) in detsim_outcomes::run_summary::app_goals(runs) {
         table.row_with_class((count == 0).then_some("never"), cells![goal, count]);
     }
     table.section(
@@ -142,7 +142,7 @@ fn failure(group: &Group<'_>) -> Markup {
                     }
                 }
             }
-            (html::command(&example.command))
+            (html::command(&example.command.to_string()))
             (failed_runs(listed))
             @if !rest.is_empty() {
                 p.rest {
@@ -254,7 +254,7 @@ fn slowest(runs: &[RunSummary]) -> Markup {
             seconds(run.cpu_ns, 2),
             seconds(run.simulated_ns, 1),
             run.operations,
-            Cell::from(&run.command).class("v name"),
+            Cell::from(run.command.to_string()).class("v name"),
         ]);
     }
     html! { @if !table.is_empty() { section { h2 { "Slowest" } (table) } } }
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn the_command_that_continues_shrinking_is_quoted() {
-        let small = detsim_results::run_summary::ShrunkRun {
+        let small = detsim_outcomes::run_summary::ShrunkRun {
             needs: "3 members".to_owned(),
             has_untested: true,
             is_unfinished: true,
@@ -317,7 +317,7 @@ mod tests {
 
     #[test]
     fn the_table_of_scenarios_shows_the_title_of_generated_ones() {
-        let scenario = detsim_results::tally::GENERATED.to_owned();
+        let scenario = detsim_outcomes::tally::GENERATED.to_owned();
         let run = RunSummary { scenario, ..RunSummary::of(&healthy()) };
         let table = scenarios(&[run], &Catalog::default()).into_string();
         assert!(table.contains(">generated scenarios</td>"), "{table}");

@@ -3,9 +3,10 @@
 
 use maud::Markup;
 
-use super::requests::Reached;
+use super::requests::cell;
 use super::swarm::CoverageGoal;
 use crate::render::table::{Cell, Table};
+use detsim_outcomes::sweep::reached::Reached;
 
 /// The key under which runs record that two states overlapped: `first+second`. If both indices are
 /// equal, it is the name of that one state.
@@ -38,7 +39,7 @@ pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
         .numbers((1..=states.len()).map(|number| number.to_string()));
     for (row, state) in states.iter().enumerate() {
         let heading = Cell::from(format!("{}. {}", row + 1, state.name)).class("name");
-        let cells = (0..states.len()).map(|column| reached.cell(&name(states, row, column)));
+        let cells = (0..states.len()).map(|column| cell(reached, &name(states, row, column)));
         table.row([heading, state.meaning.into()].into_iter().chain(cells));
     }
     table.section(

@@ -3,8 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Situation;
-use detsim_results::run_summary::RunSummary;
 use maud::{Markup, html};
 use serde::Serialize;
 

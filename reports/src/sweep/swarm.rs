@@ -6,12 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use maud::{Markup, html};
 
-use super::results::{FeatureTally, Results};
 use super::{body, code, correlation, overlaps, requests};
 use crate::cells;
+use crate::obligations;
 use crate::render::html::{document, grouped, prose};
 use crate::render::table::{Cell, Table};
 use crate::summary::Totals;
+use detsim_outcomes::groups::groups;
+use detsim_outcomes::sweep::{FeatureTally, Results};
 use detsim_record::words::{counted, seconds};
 
 /// A condition that a sweep should reach.
@@ -65,8 +67,8 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
     let counts = seeds_per_goal(results, &coverage.goals);
     let reached = counts.iter().filter(|(_, count)| *count > 0).count();
     text += &format!("{reached} of {} coverage goals reached\n", coverage.goals.len());
-    text.push_str(&results.requests.summary(&coverage.requested));
-    text.push_str(&results.obligations.with_rules(&coverage.rules).summary());
+    text.push_str(&coverage.requested.summary(&results.requests));
+    text.push_str(&obligations::summary(&results.obligations.with_rules(&coverage.rules)));
     let last_new = results.last_new_coverage();
     let seeds = results.runs.len();
     if last_new < seeds {
@@ -141,7 +143,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "learned_until_seed_number": results.last_new_coverage(),
         "repeated": results.repeated,
         "verdicts": verdicts,
-        "tally": detsim_results::tally::Tally::of(&results.runs),
+        "tally": detsim_outcomes::tally::Tally::of(&results.runs),
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),
@@ -157,7 +159,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
     if !situations.is_empty() {
         object["app_situations"] = serde_json::json!(situations);
     }
-    let of_apps = detsim_results::run_summary::app_goals(&results.runs);
+    let of_apps = detsim_outcomes::run_summary::app_goals(&results.runs);
     if !of_apps.is_empty() {
         object["app_goals"] = serde_json::json!(of_apps);
     }
@@ -176,7 +178,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
             section {
                 h2 { "Warnings" }
                 p.rest { (prose(crate::summary::WARNINGS)) }
-                @for group in &crate::summary::groups(&results.warned) { (super::failure(group)) }
+                @for group in &groups(&results.warned) { (super::failure(group)) }
             }
         }
         (super::situations::section(&results.runs))
@@ -194,9 +196,9 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
                 (goals(results, &coverage.goals))
                 (features(results))
             }
-            (results.requests.section(&coverage.requested))
+            (coverage.requested.section(&results.requests))
         } }
-        (results.obligations.with_rules(&coverage.rules).section())
+        (obligations::of_totals(&results.obligations.with_rules(&coverage.rules)))
     };
     document(
         title,
@@ -257,10 +259,10 @@ fn features(results: &Results) -> Markup {
 
 #[cfg(test)]
 mod tests {
-    use super::super::results::SeedResult;
     use super::*;
+    use detsim_outcomes::run_summary::RunSummary;
+    use detsim_outcomes::sweep::SeedResult;
     use detsim_record::samples::{healthy, stale_read};
-    use detsim_results::run_summary::RunSummary;
 
     fn coverage() -> CoverageGoals<'static> {
         CoverageGoals {

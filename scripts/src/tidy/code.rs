@@ -98,7 +98,7 @@ const BANS: &[Ban] = &[
         words: &["nemesis_events", "fault_events"],
         within: &[
             "sim/check/judge/",
-            "sim/check/results/",
+            "sim/check/outcomes/",
             "sim/scenario/search/",
             "sim/jobs/",
             "sim/cli/src/",

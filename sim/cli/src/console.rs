@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use detsim_jobs::engine::progress::{Monitor, Progress};
 use detsim_jobs::engine::workers::lock;
-use detsim_record::RunRecord;
-use detsim_results::json_line::json_line;
+use detsim_outcomes::outcome::Details;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_reports::json_line::json_line;
 use indicatif::{ProgressBar, ProgressStyle};
 
 /// If standard error is not a terminal, the first line of progress is printed after this time. The
@@ -89,9 +90,9 @@ impl Monitor for Console {
         *self == Console::JsonLines
     }
 
-    fn run_ended(&self, record: &RunRecord, command: &str) {
+    fn run_ended(&self, run: &RunSummary, details: &Details) {
         if self.wants_runs() {
-            suspend(|| println!("{}", json_line(record, command)));
+            suspend(|| println!("{}", json_line(run, details)));
         }
     }
 }

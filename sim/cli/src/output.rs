@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::io::IsTerminal;
 
 use clap::{Args, ColorChoice};
-use detsim_jobs::cases::{failure_line, own_case};
+use detsim_jobs::cases::failure_line;
 use detsim_jobs::engine::{Conclusion, interrupt, shown};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_reports::junit;
 use detsim_reports::summary::Colours;
-use detsim_results::run_summary::RunSummary;
 
 /// What the summary of an interrupted command says.
 pub const INTERRUPTED: &str = "interrupted: only the runs that had ended are reported";
@@ -56,11 +56,11 @@ pub fn overruled(runs: &[RunSummary]) -> String {
     lines
 }
 
-/// Renders a command's runs, and its verdicts about the whole job ([`own_case`]), as JUnit XML. A
+/// Renders a command's runs, and its verdicts about the whole job ([`RunSummary::of_job`]), as JUnit XML. A
 /// CI server may read nothing else, so an interrupted command gets an extra case that fails.
 pub fn junit(runs: &[RunSummary], own: &[RunSummary]) -> String {
     let interrupted = interrupt::is_requested()
-        .then(|| own_case("interrupted", Verdict::Undecided, INTERRUPTED.to_owned()));
+        .then(|| RunSummary::of_job("interrupted", Verdict::Undecided, INTERRUPTED.to_owned()));
     junit::xml(&[runs, own, interrupted.as_slice()].concat())
 }
 

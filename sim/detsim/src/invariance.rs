@@ -1,9 +1,9 @@
 //! Metamorphic testing of the checkers (Chen, Cheung and Yiu 1998): the record of a failing run
 //! must still fail after something unrelated is added to it.
 
-use detsim_json::Json;
 use detsim_judge::check::Checker;
 use detsim_judge::judge;
+use detsim_outcomes::formats::Json;
 use detsim_record::{
     Body, Call, ClientId, Effect, Ending, Fault, FaultEvent, FaultKind, Header, History,
     MemberIndex, NemesisEvent, Outcome, Policy, ProcessExit, Reply, RunRecord, Time,
@@ -34,7 +34,11 @@ pub fn hidden_by(run: &RunRecord) -> Vec<&'static str> {
     for (name, change) in CHANGES {
         let mut changed = run.clone();
         change(&mut changed);
-        if !judge(changed, &[]).findings.iter().any(|finding| finding.is_named(&run.signature)) {
+        if !judge(changed.observed, &[])
+            .findings
+            .iter()
+            .any(|finding| finding.is_named(&run.signature))
+        {
             hiding.push(name);
         }
     }

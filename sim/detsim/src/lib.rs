@@ -38,14 +38,14 @@ pub use detcd::planted::IS_BUILT_IN as HAS_PLANTED_DEFECTS;
 pub use detsim_client::{self as client, app, convert, requests};
 pub use detsim_harness::workload;
 pub use detsim_hosts::{self as hosts, backup, disk};
-pub use detsim_json::Json;
-pub use detsim_judge::{check, defects, judge};
+pub use detsim_judge::{check, defects, judge, judge_against, judge_imported};
 pub use detsim_kernel::{seed, trace};
 pub use detsim_language::{self as language, capability, fault};
 #[cfg(feature = "allocator")]
 pub use detsim_loop::allocator;
 pub use detsim_loop::{self as loop_world, bench, loop_world};
 pub use detsim_measure as measure;
+pub use detsim_outcomes::formats::Json;
 pub use detsim_record as record;
 pub use detsim_search::{certainty, shrink, swarm, timeline};
 pub use detsim_spec::{self as spec, model};

@@ -3,7 +3,7 @@
 
 pub use detsim_harness::run::*;
 use detsim_judge::check::attribute_entries;
-use detsim_record::RunRecord;
+use detsim_record::{Observed, RunRecord};
 use detsim_world::World;
 
 use crate::situations::note_situations;
@@ -19,24 +19,24 @@ pub fn run_with(registry: &Registry, setup: &Setup<'_>, world: &mut dyn World) -
     judge(registry, record(registry, setup, world, &mut |world, until| world.advance(until)))
 }
 
-/// Executes a scenario, and returns a record that the checkers have not examined yet.
+/// Executes a scenario, and returns what happened.
 ///
-/// This replaces the runner's function of the same name, and adds two things to its record: the
+/// This replaces the runner's function of the same name, and adds two things to its result: the
 /// client request behind each entry of the Raft log, and the situations that applications have met.
 pub fn record(
     registry: &Registry,
     setup: &Setup<'_>,
     world: &mut dyn World,
     advance: &mut Advance<'_>,
-) -> RunRecord {
+) -> Observed {
     let mut record = detsim_harness::run::record(registry, setup, world, advance);
     attribute_entries(&record.history, &mut record.internals);
     note_situations(&mut record);
     record
 }
 
-/// Runs the built-in checkers and those of `registry` on a record, and sets its verdict.
+/// Runs the built-in checkers and those of `registry` on a run, and gives it its verdict.
 #[must_use]
-pub fn judge(registry: &Registry, record: RunRecord) -> RunRecord {
-    detsim_judge::judge(record, registry.own_checks())
+pub fn judge(registry: &Registry, observed: Observed) -> RunRecord {
+    detsim_judge::judge(observed, registry.own_checks())
 }

@@ -10,8 +10,8 @@ use std::ops::Bound::{Excluded, Unbounded};
 use std::time::Duration;
 
 use detsim_record::{
-    App, Call, FaultKind, History, Internals, LastingFault, MemberIndex, Operation, Outcome,
-    RunRecord, Situation, Time,
+    App, Call, FaultKind, History, Internals, LastingFault, MemberIndex, Observed, Operation,
+    Outcome, Situation, Time,
 };
 use detsim_spec::errors::error_of;
 use detsim_spec::outcomes::INVALID_TOKEN;
@@ -22,8 +22,8 @@ const STALE_AFTER: Duration = Duration::from_secs(1);
 
 /// Records the situations that some application of a run has met, and the applications that
 /// have met none besides `AnyFault`. An application without a host, or that never ran, is skipped.
-pub(crate) fn note_situations(record: &mut RunRecord) {
-    let RunRecord { history, internals, .. } = &*record;
+pub(crate) fn note_situations(record: &mut Observed) {
+    let Observed { history, internals, .. } = &*record;
     if history.apps.is_empty() {
         return;
     }

@@ -7,7 +7,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::criteria::FINDINGS;
-use crate::engine::{About, Choice, Context, Goal, Loaded, Seeds, Usage, header, run_in};
+use crate::engine::{About, Case, Choice, Context, Goal, Loaded, Seeds, Usage, header};
+use detsim_record::Observed;
 use detsim_record::words::counted;
 use detsim_record::{Finding, Release, RunRecord, Verdict};
 use serde::Serialize;
@@ -87,7 +88,7 @@ impl Build {
             self.findings.entry(signature).or_default().insert(record.seed);
         }
         self.avoided.extend(record.avoided.iter().cloned());
-        let RunRecord { seed, verdict, signature, reason, .. } = record;
+        let RunRecord { observed: Observed { seed, .. }, verdict, signature, reason, .. } = record;
         let why = match verdict {
             Verdict::Passed | Verdict::Accepted if !record.is_vacuous => {
                 self.passed += 1;
@@ -203,7 +204,7 @@ impl<'a> Tester<'a> {
         }
         let mut pool = workers.begin(Goal::default());
         pool.progress.status = Some(format!("testing {}", build.name));
-        let run = |seed| run_in(choice, &self.scenario, seed);
+        let run = |seed| Case { scenario: &self.scenario, seed, choice }.run();
         for record in pool.map(seeds.into_iter(), run, |_| false) {
             build.add(&record);
         }

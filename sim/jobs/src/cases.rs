@@ -1,16 +1,8 @@
-//! The test cases that jobs return: a summary of each run, and of each verdict about a whole job.
+//! What the reports of several jobs have in common.
 
 use detsim::requests;
-use detsim_record::{RunRecord, Verdict};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_reports::sweep::requests::RequestTable;
-use detsim_results::run_summary::RunSummary;
-
-/// Creates a test case for a verdict about the whole job, such as a missing shard, that belongs to
-/// no single run.
-pub fn own_case(name: &str, verdict: Verdict, explanation: String) -> RunSummary {
-    let empty = RunSummary::of(&RunRecord::of(name, 0));
-    RunSummary { verdict, explanation, command: String::new(), ..empty }
-}
 
 /// One line that says how a run has failed.
 pub fn failure_line(summary: &RunSummary) -> String {

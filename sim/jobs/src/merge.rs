@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use crate::engine::files::copy_tree;
-use crate::engine::{About, Campaign, Context, Demands, Gate, Usage, shown};
+use crate::engine::{About, Campaign, Context, Usage, shown};
+use detsim_outcomes::policy::UserPolicy;
 
 use crate::nightly::{self, ArchiveOptions, Nights};
 use crate::sweep::{self, Swept};
@@ -39,10 +40,17 @@ pub fn merge(
     let directories = shards.as_ref().map_or(directories, |shards| &shards.directories);
     let directory = context.open_directory("sweep")?;
     let mut recorder = sweep::SweepRecorder::merged(directories, directory)?;
-    let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &run.scenario));
-    let own = Demands::new(&context.criteria, scenarios)?;
-    recorder.head.demands.require_applicable(&own)?;
-    recorder.head.demands.add(own);
+    let scenarios = BTreeSet::from_iter(recorder.results.runs.iter().map(|run| &*run.scenario));
+    let mut own = context.criteria.policy(scenarios)?;
+    // The records of passed runs are not kept, so the runs cannot be judged again.
+    if let Some(option) = own.judged_with.difference(&recorder.head.policy.judged_with).next() {
+        return Err(Usage(format!(
+            "the shards ran without `{option}`, and it cannot be applied to their results \
+             afterwards. Run the shards again with that option, or merge without it"
+        )));
+    }
+    let muted = own.muted.take().filter(|_| shards.is_none());
+    recorder.head.policy.add(own);
     // The merge writes these files anew. All other files belong to failed runs, and are copied.
     let rewritten = [&sweep::OWN_FILES[..], &nightly::OWN_FILES].concat();
     let into = recorder.directory.path();
@@ -58,8 +66,8 @@ pub fn merge(
         }
         copy_tree(&from, &into, &rewritten).about(&action)?;
     }
-    let gate = Gate::new(recorder.head.demands.clone(), &context.criteria);
-    let campaign = Campaign::new(context.workers(), recorder.directory.clone(), gate);
+    let policy = UserPolicy { muted, ..recorder.head.policy.clone() };
+    let campaign = Campaign::new(context.workers(), recorder.directory.clone(), policy);
     if let Some(shards) = shards {
         let nights = nightly::merge(context, shards, recorder, archive, &campaign)?;
         return Ok(Merged::Night(Box::new(nights)));

@@ -5,53 +5,50 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-use crate::engine::job::run_one;
-use crate::engine::{Choice, Context, Job, Keep, interrupt};
+use crate::engine::{Case, Choice, Context, Probe, interrupt};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_process::Scratch;
-use detsim_results::json_line;
-use detsim_results::run_summary::RunSummary;
 
-/// Does a run again. Returns its summary, and its trace if `keep` asks for that.
+/// Does a run again. Returns its summary as the judge has left it, and its trace if `keeps_trace`.
 ///
 /// # Errors
 ///
 /// If the fresh process fails or reports no trace hash. The error is a sentence for the user.
 pub fn repeat(
     context: &Context,
-    job: &Job<'_>,
-    choice: &Choice,
-    keep: Keep,
+    case: &Case<'_>,
+    keeps_trace: bool,
 ) -> Result<(RunSummary, Vec<String>), String> {
     let Some(program) = &context.executable else {
-        let (record, trace) = run_one(job, choice, keep);
-        return Ok((RunSummary::of(&record), trace));
+        let mut trace = Vec::new();
+        let probe = Probe { trace: keeps_trace.then_some(&mut trace), ..Probe::default() };
+        return Ok((RunSummary::of(&case.run_with(probe)), trace));
     };
-    in_fresh_process(program, job, choice, keep).map_err(|error| error.to_string())
+    in_fresh_process(program, case, keeps_trace).map_err(|error| error.to_string())
 }
 
 fn in_fresh_process(
     program: &Path,
-    job: &Job<'_>,
-    choice: &Choice,
-    keep: Keep,
+    case: &Case<'_>,
+    keeps_trace: bool,
 ) -> io::Result<(RunSummary, Vec<String>)> {
     let scratch = Scratch::create()?;
     let mut command = Command::new(program);
     // In its own process group, the child does not get Ctrl-C, which would look like a failed run.
     command.process_group(0).arg("run");
-    if job.scenario.is_drawn() {
+    if case.scenario.is_drawn() {
         let file = scratch.join("again.scenario");
-        fs::write(&file, job.scenario.text())?;
+        fs::write(&file, case.scenario.text())?;
         command.arg(file);
     } else {
-        command.arg(&job.scenario.name);
+        command.arg(&case.scenario.name);
     }
-    command.args(["--seed", &job.seed.to_string(), "--json", "--jobs", "1", "--out"]);
-    command.arg(scratch.join("out"));
+    let summary = scratch.join("summary");
+    command.args(["--seed", &case.seed.to_string(), "--judged"]).arg(&summary);
     // The arguments already contain all criteria, so the file of muted failures must not add any.
-    command.args(local_arguments(choice.of(&job.scenario.name))).arg("--muted=/dev/null");
+    command.args(local_arguments(case.world())).arg("--muted=/dev/null");
     let trace = scratch.join("trace");
-    if keep == Keep::Trace {
+    if keeps_trace {
         command.arg("--trace").arg(&trace);
     }
     let output = command.output()?;
@@ -59,14 +56,14 @@ fn in_fresh_process(
         // A signal to the whole job may have ended the child, and this process gets it next.
         interrupt::wait_for_own_signal();
     }
-    let text = String::from_utf8_lossy(&output.stdout);
-    let run = text.lines().last().and_then(json_line::parse);
-    let Some(run) = run.filter(|run| run.trace_hash.is_some() || run.was_skipped()) else {
+    let run = fs::read(summary).ok().and_then(|json| serde_json::from_slice(&json).ok());
+    let Some(run) = run.filter(|run: &RunSummary| run.trace_hash.is_some() || run.was_skipped())
+    else {
         let why = String::from_utf8_lossy(&output.stderr);
         let what = format!("a run in a fresh process reported no trace hash: {}", why.trim());
         return Err(io::Error::other(what));
     };
-    let trace = if keep == Keep::Trace { fs::read_to_string(trace)? } else { String::new() };
+    let trace = if keeps_trace { fs::read_to_string(trace)? } else { String::new() };
     Ok((run, trace.lines().map(str::to_owned).collect()))
 }
 

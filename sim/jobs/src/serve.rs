@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
-use crate::engine::evidence::keep_run;
-use crate::engine::job::draw;
+use crate::engine::case::draw;
 use crate::engine::worlds::Audience;
-use crate::engine::{Context, Gate, Loaded, Usage, interrupt, run_in};
+use crate::engine::{Case, Context, Files, Keep, Loaded, Usage, interrupt};
 use detsim::language::ast::Statement;
 use detsim::language::value::Value;
-use detsim_record::{RunRecord, Time, Verdict};
-use detsim_results::run_summary::RunSummary;
+use detsim_outcomes::outcome::Outcome;
+use detsim_record::Time;
 
 /// How long the cluster keeps running after the scenario's last line, unless a signal arrives.
 const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
@@ -17,10 +16,8 @@ const FOREVER: Duration = Duration::from_secs(365 * 24 * 3600);
 /// The result of [`serve`].
 #[derive(Debug)]
 pub struct Served {
-    /// The record of everything that happened.
-    pub record: RunRecord,
-    /// The run's summary, with the verdict that the context's criteria give it.
-    pub summary: RunSummary,
+    /// Everything that happened, with its verdict.
+    pub outcome: Outcome,
     /// The path of the HTML report, or `None` if the scenario was skipped.
     pub report: Option<String>,
 }
@@ -41,7 +38,7 @@ pub fn serve(
     let scenario = context.library().one(scenario)?;
     let choice = context.choose(&scenario)?;
     let scenario = endless(draw(&choice, &scenario, seed)?.into_owned());
-    let gate = Gate::of(&context.criteria, Some(&scenario))?;
+    let policy = context.criteria.policy([&*scenario.name])?;
     let directory = context.open_directory("serve")?;
     interrupt::defer();
     let name = &scenario.name;
@@ -49,18 +46,19 @@ pub fn serve(
         .monitor
         .note(&format!("serving {name} with seed {seed}; Ctrl-C stops it and checks the history"));
     let watched = choice.watched_by(Audience { announce, interrupt: interrupt::flag() });
-    let record = run_in(&watched, &scenario, seed);
+    let record = Case { scenario: &scenario, seed, choice: &watched }.run();
     // `detsim serve` has no `--world` option, so the printed command must not contain one.
     let arguments = choice.arguments();
     let implied = ["--world", choice.kind().name].map(str::to_owned);
     let arguments = arguments.strip_prefix(&implied).unwrap_or(&arguments);
     let command = context.command_on_run("serve", &scenario, seed, arguments);
-    let mut summary = RunSummary { command, ..RunSummary::of(&record) };
-    let has_run = record.verdict != Verdict::Skipped;
-    let report = if has_run { Some(keep_run(&directory, &record, &mut summary)?) } else { None };
-    context.monitor.run_ended(&gate.as_demanded(&record, &choice), &summary.command);
-    gate.judge(std::slice::from_mut(&mut summary), &choice);
-    Ok(Served { record, summary, report })
+    let mut outcome = Outcome::of(record, command, &policy).alone(&policy, choice.test(name));
+    if !outcome.summary().was_skipped() {
+        directory.save(&mut outcome, &Keep::always(Files::All))?;
+    }
+    context.monitor.run_ended(outcome.summary(), &outcome.details());
+    let report = outcome.summary().html_report.as_ref().map(|file| directory.shown_file(file));
+    Ok(Served { outcome, report })
 }
 
 /// Makes a scenario wait at its end, and adds `check all` unless it has a `check` line.

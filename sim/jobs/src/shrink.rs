@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use crate::engine::files::write;
 use crate::engine::shrink::{scenario_text, shrink_run};
-use crate::engine::{Campaign, Choice, Context, Loaded, Named, Usage, interrupt, run_in};
+use crate::engine::{Artifact, Campaign, Case, Choice, Context, Loaded, Named, Usage, interrupt};
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
+use detsim_outcomes::command::Command;
+use detsim_outcomes::groups::groups;
+use detsim_outcomes::run_summary::{self, RunSummary, ShrunkRun};
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::summary;
-use detsim_results::command;
-use detsim_results::run_summary::{self, RunSummary, ShrunkRun};
 
 use crate::source::{Source, find};
 
@@ -62,7 +62,7 @@ pub(crate) fn shrink_failures(
     let is_selected = |run: &&RunSummary| {
         run.verdict >= Verdict::Unmet && choice.of(&run.scenario).is_deterministic()
     };
-    let groups = summary::groups(&failed);
+    let groups = groups(&failed);
     let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
     for run in shortest.filter(is_selected).take(KINDS_MAX) {
         if interrupt::is_requested() {
@@ -92,12 +92,12 @@ fn shrink_one(
     budget: Duration,
 ) -> Result<ShrunkRun, Usage> {
     let directory = &campaign.directory;
-    let name = run.html_report.as_ref().and_then(|report| report.strip_suffix(".html"));
-    let name = name.ok_or_else(|| Usage("the run was not saved".to_owned()))?;
-    let plan = directory.path().join(format!("{name}.plan"));
+    let report =
+        run.html_report.as_ref().ok_or_else(|| Usage("the run was not saved".to_owned()))?;
+    let plan = directory.path().join(Artifact::Plan.beside(report));
     let plan = context.library().one(&plan.to_string_lossy())?;
     let loaded = Loaded { name: run.scenario.clone(), ..plan };
-    let record = run_in(choice, &loaded, run.seed);
+    let record = Case { scenario: &loaded, seed: run.seed, choice }.run();
     if run_summary::signature(&record) != run.signature {
         return Err(Usage("replaying the run did not reproduce the failure".to_owned()));
     }
@@ -110,10 +110,10 @@ fn shrink_one(
         failing_seeds: shrunk.failing_seeds.unwrap_or(0),
         explanation,
         consequences,
-        scenario: format!("{name}-small.scenario"),
-        html_report: format!("{name}-small.html"),
+        scenario: Artifact::Scenario.of_shrunk(report),
+        html_report: Artifact::Report.of_shrunk(report),
     };
-    let command = command::line(["detsim", "replay", &small.scenario]);
+    let command = Command::new(["detsim", "replay", &small.scenario]);
     directory.put(&small.scenario, scenario_text(&loaded, &shrunk))?;
     directory.put_run(&small.html_report, &shrunk.record, &command)?;
     Ok(small)
@@ -132,7 +132,7 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
         pin(&mut loaded, text)?;
     }
     let record = failing_run(&loaded, seed, &choice)?;
-    let RunRecord { seed, ref signature, .. } = record;
+    let (seed, signature) = (record.seed, &record.signature);
     context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
     interrupt::defer();
     let budget = options.budget.saturating_sub(Duration::from_nanos(record.cpu_ns));
@@ -145,8 +145,8 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
         }
         None => {
             let directory = context.open_directory("shrink")?;
-            let name = directory.reserve_for(&RunRecord::of(&loaded.name, seed));
-            directory.put(&format!("{name}.scenario"), &text)?
+            let name = directory.reserve_for(&loaded.name, seed);
+            directory.put(&Artifact::Scenario.of(&name), &text)?
         }
     };
     Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished })
@@ -156,13 +156,14 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
 fn failing_run(loaded: &Loaded, seed: Option<u64>, choice: &Choice) -> Result<RunRecord, Usage> {
     let name = &loaded.name;
     let has_failed = |record: &RunRecord| record.verdict >= Verdict::Unmet;
+    let run = |seed| Case { scenario: loaded, seed, choice }.run();
     let Some(seed) = seed else {
-        let found = (1..=SEARCHED_SEEDS).map(|seed| run_in(choice, loaded, seed)).find(has_failed);
+        let found = (1..=SEARCHED_SEEDS).map(run).find(has_failed);
         return found.ok_or_else(|| {
             Usage(format!("{name} does not fail with any of the seeds 1..{SEARCHED_SEEDS}"))
         });
     };
-    let record = run_in(choice, loaded, seed);
+    let record = run(seed);
     if has_failed(&record) {
         return Ok(record);
     }

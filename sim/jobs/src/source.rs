@@ -4,8 +4,8 @@ use std::path::Path;
 
 use crate::engine::bundle::Bundle;
 use crate::engine::paths::is_bundle;
-use crate::engine::{About, Context, Named, OutputDirectory, Usage};
-use detsim::Json;
+pub(crate) use crate::engine::store::read_record;
+use crate::engine::{Context, Generation, Named, Store, Usage};
 use detsim_record::RunRecord;
 
 /// Names one run.
@@ -15,6 +15,8 @@ pub struct Source {
     pub name: String,
     /// The seed. It overrides the one that the file names.
     pub seed: Option<u64>,
+    /// The options with which a sweep has generated the scenario.
+    pub generation: Generation,
     /// Whether the programs of a bundle may run without the monitor's confirmation.
     pub is_trusted: bool,
 }
@@ -28,21 +30,29 @@ pub(crate) fn find(
     if is_bundle(path) {
         let bundle = Bundle::read(path, context.registry)?;
         confirm(context, source, &bundle.programs())?;
-        let directory = OutputDirectory::open(None, "replay")?;
+        let directory = Store::open(None, "replay")?;
         let plan = directory.shown_file(Bundle::PLAN);
         context.monitor.note(&format!("the bundle's plan is {plan}"));
         let named = bundle.unpack(&directory, context)?;
         context.warn(&named.choice);
         return Ok((Named { seed: source.seed.or(named.seed), ..named }, Some(bundle.record)));
     }
-    let named = Named::find(&source.name, source.seed, context)?;
+    let named = Named::find(&source.name, source.seed, &source.generation, context)?;
     if is_record(path) {
         return Ok((named, Some(read_record(path)?)));
     }
     // A report directory has the record beside the plan. The record is used only if the plan still
-    // has the same statements, because an edited plan is a different run. A file that is missing or
-    // is no record belongs to something else.
-    let beside = read_record(&path.with_extension("json")).ok();
+    // has the same statements, because an edited plan is a different run.
+    let file = path.with_extension("json");
+    let beside = match is_record(&file).then(|| read_record(&file)).transpose() {
+        Ok(beside) => beside,
+        // Beside a scenario, the file may belong to something else.
+        Err(_) if named.loaded.recorded_by.is_none() => None,
+        Err(Usage(why)) => {
+            context.monitor.note(&format!("the replay is not compared with its record: {why}"));
+            None
+        }
+    };
     let statements =
         |plan: &str| String::from_iter(plan.lines().filter(|line| !line.starts_with('#')));
     let beside =
@@ -53,11 +63,6 @@ pub(crate) fn find(
 /// Whether a path names a run's record, which is a JSON file.
 pub(crate) fn is_record(path: &Path) -> bool {
     path.extension().is_some_and(|extension| extension == "json") && path.is_file()
-}
-
-pub(crate) fn read_record(path: &Path) -> Result<RunRecord, Usage> {
-    let text = std::fs::read_to_string(path).in_file(path)?;
-    RunRecord::from_json(&text).about("cannot be read as a run record").in_file(path)
 }
 
 /// Lists the programs that a bundle would run. Unless the bundle is trusted, asks the user for

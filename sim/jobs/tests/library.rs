@@ -124,13 +124,13 @@ fn the_shards_of_a_night_are_merged_and_the_next_night_takes_fresh_seeds() {
 fn a_failure_is_replayed_explained_compared_and_shrunk() {
     let files = Files::new();
     let name = files.write("bad", BAD);
-    let source = Source { name: name.clone(), seed: Some(1), is_trusted: false };
+    let source = Source { name: name.clone(), seed: Some(1), ..Source::default() };
     let context = Context::default();
     let replayed = replay::replay(&context, &source, &replay::Options::default()).unwrap();
-    assert_eq!(replayed.record.signature, "expect/answer");
+    assert_eq!(replayed.outcome.record().signature, "expect/answer");
 
     let explained = replay::explain(&files.context("report"), &source, None, None).unwrap();
-    assert_eq!(explained.record.trace_hash, replayed.record.trace_hash);
+    assert_eq!(explained.record.trace_hash, replayed.outcome.record().trace_hash);
     assert!(explained.file.starts_with(files.path("report")) && explained.file.is_file());
 
     let difference = replay::diff(&context, &source, None, &["value=w".to_owned()]).unwrap();
@@ -156,7 +156,7 @@ fn a_failure_under_workloads_becomes_a_few_requests() {
     let files = Files::new();
     let run = files.write("wiped", WIPED);
     let options = shrink::Options {
-        source: Source { name: run, seed: Some(1), is_trusted: false },
+        source: Source { name: run, seed: Some(1), ..Source::default() },
         budget: Duration::from_secs(600),
         ..Default::default()
     };
@@ -170,7 +170,7 @@ fn a_failure_under_workloads_becomes_a_few_requests() {
 fn a_bug_report_has_a_script_only_if_that_can_take_each_step() {
     let files = Files::new();
     let export = |text: &str, directory| {
-        let source = Source { name: files.write("it", text), seed: Some(1), is_trusted: false };
+        let source = Source { name: files.write("it", text), seed: Some(1), ..Source::default() };
         replay::export(&Context::default(), &source, &files.path(directory))
     };
     let wiped = "cluster n1\nstart n1\nput k v\nkill n1\nstart n1 wipe\nget k\ncheck all\n";
@@ -202,9 +202,9 @@ fn a_bug_report_has_a_script_only_if_that_can_take_each_step() {
 fn a_recorded_run_is_checked_by_the_criteria_of_the_context() {
     let files = Files::new();
     let name = "bootstrap/token-collision-peer-hidden".to_owned();
-    let source = Source { name, seed: Some(1), is_trusted: false };
+    let source = Source { name, seed: Some(1), ..Source::default() };
     let replayed = replay::replay(&Context::default(), &source, &Default::default()).unwrap();
-    let record = files.write("run.json", &replayed.record.to_json());
+    let record = files.write("run.json", &replayed.outcome.record().to_json());
     let options = check::Options { files: vec![record.into()], initial: None };
     assert_eq!(check::check(&files.context("plain"), &options).unwrap().exit_code, 0);
     let criteria = Criteria::new(&[], &["findings".to_owned()], None).unwrap();

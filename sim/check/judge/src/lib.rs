@@ -6,4 +6,4 @@ pub mod defects;
 mod refusals;
 mod verdict;
 
-pub use verdict::judge;
+pub use verdict::{judge, judge_against, judge_imported};

@@ -10,7 +10,7 @@
 //! in a remark.
 
 use detsim_record::{
-    App, Claim, Deviation, Finding, History, Observed, Refused, Rule, RunRecord, Time, words,
+    App, Claim, Deviation, DeviationKind, Finding, History, Refused, Rule, RunRecord, Time, words,
 };
 
 /// The first failure of a run that a refusal may have caused.
@@ -38,8 +38,7 @@ impl Excuse {
     /// Whether a failed expectation may follow from the failure: the expectation is about an
     /// application, or about data that an application may have had to write.
     pub fn covers(&self, deviation: &Deviation) -> bool {
-        let is_answer =
-            matches!(&deviation.event, Observed::Unmet(kind) if kind == Rule::ExpectAnswer.name());
+        let is_answer = matches!(&deviation.event, DeviationKind::Unmet(kind) if kind == Rule::ExpectAnswer.name());
         self.since <= deviation.at && (!deviation.apps.is_empty() || is_answer)
     }
 }
@@ -168,7 +167,7 @@ mod tests {
         history.apps.push(App { host: Some(APP), line: 2, refusals, ..App::default() });
         history.exits.push(ProcessExit { at: us(20), member: APP, code, ..Default::default() });
         change(&mut script);
-        let mut run = RunRecord { history: script.history, ..RunRecord::of("it", 1) };
+        let mut run = detsim_record::Observed { history: script.history, ..Default::default() };
         run.policy.checkers.push("linearizability".to_owned());
         judge(run, &[])
     }
@@ -186,7 +185,7 @@ mod tests {
     fn a_program_that_does_without_passes() {
         let run = judged(0, |_| {});
         assert_eq!(run.verdict, Verdict::Passed);
-        assert!(run.not_checked.iter().any(|it| it.ends_with("the sandbox cannot fly")));
+        assert!(run.not_checked.iter().any(|it| it.text.ends_with("the sandbox cannot fly")));
     }
 
     #[test]
@@ -201,7 +200,7 @@ mod tests {
         for run in [judged(1, works), judged(1, probes)] {
             assert_eq!(run.signature, "app/exit");
             assert!(
-                run.remarks[0].starts_with("before a failed, it had kept running"),
+                run.remarks[0].text.starts_with("before a failed, it had kept running"),
                 "{:?}",
                 run.remarks
             );

@@ -7,83 +7,132 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Policy, Rule, RunRecord,
-    Time, Verdict, diagnosis,
+    Caveat, Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Observed, Policy,
+    Reason, Remark, RemarkKind, Rule, RunRecord, Time, Unchecked, Verdict, diagnosis,
 };
 
-use crate::check::{self, Checker, Exemption, Selection};
+use crate::check::{self, Checker, Exemption, Selection, Uninterrupted};
 use crate::defects::{self, Cache};
 use crate::refusals::{self, Excuse};
 
 /// How many accepted findings of one known bug a record keeps.
 const ACCEPTED_KEPT_MAX: usize = 5;
 
-/// Returns the record with its findings, labels, reports and verdict. These depend only on the
-/// record's `policy`, `environment`, `execution`, `history` and `internals`, and replace any
-/// earlier results. `custom` has the checkers that a library user has added, each with its name.
+/// Checks a run, and gives it its verdict. The result depends only on the run's `policy`,
+/// `environment`, `execution`, `history` and `internals`. `custom` has the checkers that a library
+/// user has added, each with its name.
 #[must_use]
-pub fn judge(mut run: RunRecord, custom: &[(&str, Check)]) -> RunRecord {
+pub fn judge(mut observed: Observed, custom: &[(&str, Check)]) -> RunRecord {
     // The calls between applications are judged as operations too.
-    if run.history.between_apps.is_some() {
-        run.history.append_served();
-        run.operations = run.history.operations.len() as u64;
+    if observed.history.between_apps.is_some() {
+        observed.history.append_served();
+        observed.operations = observed.history.operations.len() as u64;
     }
-    let has_begun = !matches!(run.execution.ending, Ending::NotBegun(_));
-    let mut checks = if has_begun { run_checkers(&run, custom) } else { Vec::new() };
+    let mut run = RunRecord::new(observed, Verdict::Undecided);
+    match run.execution.ending.clone() {
+        Ending::NotBegun(why) => (run.verdict, run.reason) = (Verdict::Skipped, why),
+        Ending::Abandoned(why) => run.reason = why,
+        Ending::Broken(what) => {
+            run.findings.push(Finding::of(Rule::HarnessBroken, what, Time::ZERO));
+            diagnosis::rank(&mut run);
+        }
+        Ending::Completed | Ending::CutShort(_) | Ending::HarnessError(_) => {
+            check_history(&mut run, custom);
+        }
+    }
+    (run.checked, run.not_checked) = coverage(&run);
+    let substitutions = run.observed.execution.substitutions.iter();
+    run.remarks.extend(substitutions.map(|text| Remark::new(RemarkKind::Setup, text)));
+    run
+}
+
+/// Gives a history of another tool its verdict, from the reports of the checkers that understand
+/// it. `doubt` says why an undecided report could not decide.
+#[must_use]
+pub fn judge_imported(observed: Observed, checks: Vec<CheckReport>, doubt: String) -> RunRecord {
+    let mut run = RunRecord { checks, ..RunRecord::new(observed, Verdict::Passed) };
+    if run.checks.iter().any(|report| report.undecided) {
+        (run.verdict, run.reason) = (Verdict::Undecided, doubt);
+    }
+    run.findings = run.checks.iter().flat_map(|report| report.findings.clone()).collect();
+    (run.checked, run.not_checked) = coverage(&run);
+    diagnosis::rank(&mut run);
+    run
+}
+
+/// Also judges a run by comparing it with the same run without a crash. The two must be alike until
+/// the time of the `crash`.
+#[must_use]
+pub fn judge_against(mut run: RunRecord, reference: &Uninterrupted<'_>, crash: Time) -> RunRecord {
+    if matches!(run.execution.ending, Ending::Completed | Ending::CutShort(_)) {
+        let found = reference.compare(&run, crash);
+        // The comparison counts as a check, even if the script has no `check` line.
+        run.is_vacuous = false;
+        run.findings.extend(found);
+        diagnosis::rank(&mut run);
+    }
+    run
+}
+
+/// Runs the checkers, and decides which of their findings count.
+fn check_history(run: &mut RunRecord, custom: &[(&str, Check)]) {
+    let mut checks = run_checkers(run, custom);
 
     // Set aside what does not count: the findings that an accepted bug of etcd explains, and the
     // failures that a refusal of the sandbox may have caused.
     let cache = Cache::default();
-    let excuse = Excuse::of(&run);
+    let excuse = Excuse::of(run);
     let is_unexcused =
         |deviation: &&Deviation| !excuse.as_ref().is_some_and(|excuse| excuse.covers(deviation));
     let observed = run.execution.deviations.iter().filter(is_unexcused).map(Deviation::finding);
     let mut observed = Vec::from_iter(observed);
     let lists = checks.iter_mut().map(|report| &mut report.findings).chain([&mut observed]);
-    run.labels = take_accepted(&run, &cache, lists);
+    run.labels = take_accepted(run, &cache, lists);
     for report in &mut checks {
         report.findings.retain(|it| !excuse.as_ref().is_some_and(|excuse| excuse.covers_exit(it)));
     }
     let accepted_unknowns = accept_unknown(&run.policy, &mut checks);
     run.checks = checks;
     run.checks.iter_mut().for_each(CheckReport::abridge);
-    (run.checked, run.not_checked) = coverage(&run);
+    (run.checked, _) = coverage(run);
 
     // Separate the findings that the scenario expects or only warns of, and decide the verdict.
     observed.extend(run.checks.iter().flat_map(|report| report.findings.iter().cloned()));
     (run.expected, run.findings) =
         observed.into_iter().partition(|it| is_expected_or_allowed(&run.policy, it));
-    take_consequences(&mut run);
-    let warnings = take_warnings(&mut run);
-    let of_ending = findings_of_ending(&run, excuse.as_ref());
+    take_consequences(run);
+    let warnings = take_warnings(run);
+    let of_ending = findings_of_ending(run, excuse.as_ref());
     run.findings.extend(of_ending);
-    (run.verdict, run.reason) = verdict_before_findings(&run, excuse);
-    diagnosis::rank(&mut run);
+    (run.verdict, run.reason) = verdict_before_findings(run, excuse);
+    diagnosis::rank(run);
 
     // Label the remaining findings. They fail the run, so none of these labels counts as accepted.
-    let labels = run.findings.iter().flat_map(|it| defects::labels(&run, &cache, it));
+    let labels = run.findings.iter().flat_map(|it| defects::labels(run, &cache, it));
     let labels: Vec<Label> = labels.map(|it| Label { is_accepted: false, ..it }).collect();
     // These labels go before the accepted ones.
     run.labels.splice(..0, labels);
 
     run.remarks = warnings;
-    add_remarks(&mut run, accepted_unknowns);
-    run
+    add_remarks(run, accepted_unknowns);
 }
 
 /// Adds the remarks that follow the warnings, and decides whether the run is vacuous. Remarks on
 /// what was left untested, such as `accepted_unknowns`, matter only if the run passes.
 fn add_remarks(run: &mut RunRecord, accepted_unknowns: Vec<String>) {
-    run.is_vacuous = false;
+    let mut texts = Vec::new();
     if run.verdict.is_green() {
         let vacuity = unconnected_app(run).or_else(|| vacuity(run));
         run.is_vacuous = vacuity.is_some();
-        run.remarks.extend_from_slice(&run.execution.omissions);
-        run.remarks.extend(vacuity.or(unchecked_history(run)));
-        run.remarks.extend(accepted_unknowns);
+        texts.push((RemarkKind::Omission, run.execution.omissions.clone()));
+        texts.push((RemarkKind::Untested, Vec::from_iter(vacuity.or(unchecked_history(run)))));
+        texts.push((RemarkKind::Accepted, accepted_unknowns));
     }
-    run.remarks.extend(run.checks.iter().flat_map(|report| report.remarks.iter().cloned()));
-    run.remarks.extend(refusals::remark(run));
+    let observations = run.checks.iter().flat_map(|report| report.remarks.iter().cloned());
+    texts.push((RemarkKind::Observation, observations.chain(refusals::remark(run)).collect()));
+    for (kind, texts) in texts {
+        run.remarks.extend(texts.into_iter().map(|text| Remark::new(kind, text)));
+    }
 }
 
 /// Counts the consequences of an expected finding as expected too. A consequence is a finding about
@@ -92,7 +141,9 @@ fn add_remarks(run: &mut RunRecord, accepted_unknowns: Vec<String>) {
 /// only the findings of its own checker.
 fn take_consequences(run: &mut RunRecord) {
     use Checker::{Headers, Linearizability, Raft, Replicas};
-    let RunRecord { policy, history, internals, expected, findings, .. } = run;
+    let RunRecord {
+        observed: Observed { policy, history, internals, .. }, expected, findings, ..
+    } = run;
     let owners = check::Owners::of(history, Some(internals));
     // A restored cluster inherits the damage of its source, but an independent one does not. So
     // hosts are compared by the store of generation 0, which they had before any restore.
@@ -141,16 +192,17 @@ fn built_in(finding: &Finding) -> Option<(Rule, Checker)> {
 }
 
 /// Removes the findings that the scenario only warns of. Returns a remark for each of their rules.
-fn take_warnings(run: &mut RunRecord) -> Vec<String> {
+fn take_warnings(run: &mut RunRecord) -> Vec<Remark> {
     let is_warning = |finding: &mut Finding| {
-        finding.checker == Checker::App.name() && run.policy.warned.contains(&finding.rule)
+        finding.checker == Checker::App.name() && run.observed.policy.warned.contains(&finding.rule)
     };
     let mut first = BTreeMap::new();
     for finding in run.findings.extract_if(.., is_warning) {
         first.entry(finding.signature()).or_insert(finding.explanation);
     }
     run.warnings = first.keys().cloned().collect();
-    first.iter().map(|(rule, what)| format!("with the warning {rule}: {what}")).collect()
+    let texts = first.iter().map(|(rule, what)| format!("with the warning {rule}: {what}"));
+    texts.map(|text| Remark::new(RemarkKind::Warning, text)).collect()
 }
 
 /// Runs the scenario's checkers. Exits and the claims of applications are checked in every run.
@@ -173,8 +225,8 @@ fn run_checkers(run: &RunRecord, custom: &[(&str, Check)]) -> Vec<CheckReport> {
     // A saved record may come from a program with other checkers of its own.
     for name in names.iter().filter(|it| *it != Policy::ALL && it.parse::<Checker>().is_err()) {
         if reports.iter().all(|it| it.checker != *name) {
-            let not_checked =
-                vec!["all rules: this program does not include that checker".to_owned()];
+            let why = "all rules: this program does not include that checker";
+            let not_checked = vec![Unchecked::new(Reason::NotSpecified, why)];
             reports.push(CheckReport { not_checked, undecided: true, ..named(name) });
         }
     }
@@ -219,14 +271,15 @@ fn is_expected_or_allowed(policy: &Policy, finding: &Finding) -> bool {
     policy.expected.iter().chain(&policy.allowed).any(|name| finding.is_named(name))
 }
 
-/// The findings for an error of the harness, and for each `expect finding` or `expect checked` that
+/// The findings for a fault of the harness, and for each `expect finding` or `expect checked` that
 /// failed in a completed scenario. No scenario can allow these findings. If a refusal of the
 /// sandbox is an `excuse` for a failure, the expectations are not checked, and the run cannot pass.
 fn findings_of_ending(run: &RunRecord, excuse: Option<&Excuse>) -> Vec<Finding> {
     let at = run.history.ended;
-    let mut findings = Vec::new();
+    let differs = |how| Finding::of(Rule::TraceHash, how, Time(run.simulated_ns));
+    let mut findings = Vec::from_iter(run.execution.nondeterminism.clone().map(differs));
     match &run.execution.ending {
-        Ending::NotBegun(_) | Ending::CutShort(_) => {}
+        Ending::NotBegun(_) | Ending::Broken(_) | Ending::Abandoned(_) | Ending::CutShort(_) => {}
         Ending::HarnessError(what) => {
             findings.push(Finding::of(Rule::HarnessScript, what.clone(), at));
         }
@@ -254,7 +307,7 @@ fn findings_of_ending(run: &RunRecord, excuse: Option<&Excuse>) -> Vec<Finding> 
 }
 
 /// The verdict before `diagnosis::rank` has weighed the findings, and the reason if a run without
-/// findings is skipped or undecided. A run with findings is undecided for now.
+/// findings is undecided. A run with findings is undecided for now.
 fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict, String) {
     if !run.findings.is_empty() {
         // `diagnosis::rank` raises this to the verdict of the worst finding.
@@ -269,10 +322,16 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
         |label: &Label| label.finding.is(Rule::DoesNotStop) || label.finding.is(Rule::Stuck);
     let is_known_hang = run.labels.iter().any(is_hang);
     match (&run.execution.ending, run.checks.iter().find(|report| report.undecided)) {
-        (Ending::NotBegun(why), _) => (Verdict::Skipped, why.clone()),
         (Ending::CutShort(why), _) if !is_known_hang => (Verdict::Undecided, why.clone()),
         (_, Some(report)) => (Verdict::Undecided, why_undecided(&run.policy, report)),
         _ if !run.labels.is_empty() => (Verdict::Accepted, String::new()),
+        _ if run.policy.caveat == Some(Caveat::MayBeTruncated)
+            && run.policy.checkers.is_empty() =>
+        {
+            let why = "this plan has no `check` line, and its format is too old to show whether \
+                       the file was truncated. If the file is complete, add `check all`";
+            (Verdict::Undecided, why.to_owned())
+        }
         _ => (Verdict::Passed, String::new()),
     }
 }
@@ -300,26 +359,34 @@ fn why_undecided(policy: &Policy, report: &CheckReport) -> String {
     }
 }
 
-/// What was checked and what was not, in words.
-fn coverage(run: &RunRecord) -> (Vec<String>, Vec<String>) {
+/// What was checked, and what was not.
+fn coverage(run: &RunRecord) -> (Vec<String>, Vec<Unchecked>) {
     let mut checked = run.execution.met.clone();
     let mut not_checked = run.execution.limits.clone();
-    if let Ending::CutShort(why) = &run.execution.ending {
-        not_checked.push(format!("the rest of the scenario: {why}"));
+    let mut add = |reason, text: String| not_checked.push(Unchecked::new(reason, text));
+    match &run.execution.ending {
+        Ending::Completed | Ending::HarnessError(_) | Ending::NotBegun(_) => {}
+        Ending::CutShort(why) => {
+            add(Reason::NotReached, format!("the rest of the scenario: {why}"))
+        }
+        Ending::Broken(why) | Ending::Abandoned(why) => {
+            add(Reason::NotReached, format!("the history: {why}"));
+            return (checked, not_checked);
+        }
     }
-    if run.policy.checkers.is_empty() {
-        not_checked.push("the history: the scenario has no `check` statement".to_owned());
+    if run.policy.checkers.is_empty() && run.source.is_none() {
+        add(Reason::NotAsked, "the history: the scenario has no `check` statement".to_owned());
     }
     for report in &run.checks {
         checked.extend(report.checked.iter().map(|what| report.named(what)));
-        not_checked.extend(report.not_checked.iter().map(|what| report.named(what)));
+        report.not_checked.iter().for_each(|it| add(it.reason, report.named(&it.text)));
     }
     (checked, not_checked)
 }
 
 /// Why a run that passed has tested nothing. `None` if it has tested something.
 fn vacuity(run: &RunRecord) -> Option<String> {
-    let RunRecord { policy, execution, history, checks, .. } = run;
+    let RunRecord { observed: Observed { policy, execution, history, .. }, checks, .. } = run;
     let has_checked = |name: &str| {
         let mut reports = checks.iter().filter(|it| name == Policy::ALL || it.checker == name);
         reports.any(|it| !it.checked.is_empty() || !it.findings.is_empty())
@@ -340,17 +407,25 @@ fn vacuity(run: &RunRecord) -> Option<String> {
     {
         "no request succeeded"
     } else {
-        let idle = policy.checkers.iter().find(is_idle)?;
+        let idle = match &policy.caveat {
+            Some(Caveat::IdleChecker(name)) => name,
+            _ => policy.checkers.iter().find(is_idle)?,
+        };
         return Some(format!("`check {idle}` checked nothing"));
     };
     Some(why.to_owned())
 }
 
 /// Why the run is no test, if one of its applications has never reached etcd. That is no flaw if
-/// the scenario expects a finding.
+/// the scenario expects a finding about that application.
 fn unconnected_app(run: &RunRecord) -> Option<String> {
     let history = &run.history;
-    let app = history.unconnected_app().filter(|_| run.policy.expected.is_empty())?;
+    let app = history.unconnected_app()?;
+    let is_about_it = |it: &Finding| app.host.is_some_and(|host| it.members.contains(&host));
+    let is_expected = |it: &&Finding| run.policy.expected.iter().any(|name| it.is_named(name));
+    if run.expected.iter().filter(is_expected).any(is_about_it) {
+        return None;
+    }
     let why = match history.api_server() {
         Some(_) => "had no successful request to the API server: it may not use `KUBECONFIG`",
         None => "never got an answer from etcd: its command may lack `${endpoints}`",

@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
-use crate::Severity;
+use crate::{Severity, Unchecked};
 
 /// One violation of a rule, with its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -167,7 +167,7 @@ pub struct CheckReport {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub waived: Vec<Waived>,
     /// What it could not check, and why.
-    pub not_checked: Vec<String>,
+    pub not_checked: Vec<Unchecked>,
     /// For each [`Unknown`](crate::Unknown) cause by name, the first responses that could not be
     /// checked because of it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]

@@ -3,7 +3,7 @@
 //!
 //! A record holds raw events. [`Facts`] derives intervals from them, such as when a member ran, and
 //! [`Rule`] lists the guarantees that a run can violate. `diagnosis` picks a run's primary finding
-//! and describes it, using `names` and `words`. `formats` upgrades the files of earlier versions.
+//! and describes it, using `names` and `words`.
 
 mod api;
 mod blob;
@@ -12,7 +12,6 @@ mod check;
 pub mod diagnosis;
 mod environment;
 mod evidence;
-pub mod formats;
 mod history;
 mod internal;
 mod located;

@@ -3,8 +3,8 @@
 use crate::{
     Applied, Blob, Body, Call, CheckReport, ClientId, Command, Committed, DeleteRange, Effect,
     Fault, FaultEvent, FaultKind, Finding, Header, History, KeyValue, MemberIndex, MemberName,
-    NemesisEvent, OpId, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reply, Rule,
-    RunRecord, Time, Verdict,
+    NemesisEvent, Observed, OpId, Outcome, Put, RaftRole, RaftState, Range, RangeReply, Reason,
+    Reply, Rule, RunRecord, Time, Unchecked, Verdict,
 };
 
 /// The cluster ID in all samples.
@@ -21,6 +21,11 @@ pub struct RecordBuilder {
     pub run: RunRecord,
 }
 
+/// The record of a run that has passed without any check.
+pub fn passed(observed: Observed) -> RunRecord {
+    RunRecord::new(observed, Verdict::Passed)
+}
+
 /// The members with these numbers.
 pub fn indices(members: &[usize]) -> Vec<MemberIndex> {
     members.iter().copied().map(MemberIndex).collect()
@@ -31,13 +36,13 @@ impl RecordBuilder {
     pub fn new(members: usize) -> RecordBuilder {
         let members = (1..=members).map(|number| MemberName(format!("n{number}"))).collect();
         let history = History { members, ..Default::default() };
-        let run = RunRecord {
+        let run = Observed {
             world: "loop".to_owned(),
             trace_hash: Some(0xdead_beef),
             history,
-            ..RunRecord::of("operations/quiet", 1)
+            ..Observed::of("operations/quiet", 1)
         };
-        RecordBuilder { run }
+        RecordBuilder { run: passed(run) }
     }
 
     /// Invokes a call on the given member, and leaves it pending.
@@ -285,7 +290,7 @@ pub fn stale_read() -> RunRecord {
         ..Finding::of(Rule::StaleRead, explanation.to_owned(), ms(6_004))
     }];
     run.checked = vec!["linearizability: 6 operations by search".to_owned()];
-    run.not_checked = vec!["watch: the history holds no watch".to_owned()];
+    run.not_checked = vec![Unchecked::new(Reason::NotReached, "watch: the history holds no watch")];
     run.checks = vec![CheckReport { checker: "linearizability".to_owned(), ..Default::default() }];
     run.plan = "seed 7\ncluster n1 n2 n3\nstart all\n".to_owned();
     run

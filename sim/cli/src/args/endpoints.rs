@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use clap::Args;
 use detsim_jobs::engine::{Context, Usage};
+use detsim_outcomes::command::Command;
 use detsim_process::external::Cluster;
 use detsim_servers::tls::{ClientFiles, Tls};
 
@@ -141,10 +142,10 @@ impl EndpointArgs {
 
 /// A command line with all passwords hidden, for use in reports. `words` begins with the program's
 /// name.
-pub fn own_command(words: &[OsString]) -> String {
+pub fn own_command(words: &[OsString]) -> Command {
     let words = Vec::from_iter(words.iter().skip(1).map(|word| word.display().to_string()));
     let shown = without_passwords(&words);
-    detsim_results::command::line(["detsim"].into_iter().chain(shown.iter().map(String::as_str)))
+    Command::new(["detsim"]).with(shown)
 }
 
 /// Hides the values of `--password`, and what follows the colon in those of `--user`.
@@ -203,6 +204,6 @@ mod tests {
         use std::os::unix::ffi::OsStringExt;
 
         let words = ["detsim".into(), "check".into(), OsString::from_vec(b"a\xff.json".to_vec())];
-        assert!(own_command(&words).contains("a\u{fffd}.json"));
+        assert!(own_command(&words).to_string().contains("a\u{fffd}.json"));
     }
 }

@@ -2,10 +2,9 @@
 
 use clap::Args;
 use detsim_jobs::bisect::{self, Options, Tested};
-use detsim_jobs::cases::own_case;
 use detsim_jobs::engine::{Context, Seeds, Usage, seeds};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
-use detsim_results::run_summary::RunSummary;
 use serde_json::json;
 
 use crate::args::{CriteriaArgs, FormatArgs, WorkerArgs, configured, share};
@@ -81,7 +80,8 @@ pub fn bisect(context: &Context, command: Bisect) -> Result<u8, Usage> {
         // not pass before the failure has been seen.
         let why = "No build has shown the failure so far.".to_owned();
         let awaits_failure = !cases.iter().any(RunSummary::has_failed);
-        let undecided = awaits_failure.then(|| own_case("bisect", Verdict::Undecided, why));
+        let undecided =
+            awaits_failure.then(|| RunSummary::of_job("bisect", Verdict::Undecided, why));
         format.write_junit(|| junit(&cases, undecided.as_slice()))
     })?;
     let Some(change) = change else {
@@ -115,5 +115,5 @@ fn print_build(tested: &Tested, format: &FormatArgs) -> RunSummary {
         Some(false) => Verdict::Passed,
         None => Verdict::Undecided,
     };
-    own_case(&tested.build, verdict, tested.text.clone())
+    RunSummary::of_job(&tested.build, verdict, tested.text.clone())
 }

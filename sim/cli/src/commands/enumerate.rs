@@ -6,10 +6,10 @@ use std::time::Duration;
 use clap::Args;
 use detsim_jobs::engine::{Context, Usage, interrupt, shown};
 use detsim_jobs::enumerate::{self, CrashKind, Enumerated, Operations, Options};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 use crate::args::{JobArgs, WorldArgs, configured, time_or_zero};
 use crate::output::{junit, overruled};

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use clap::{ArgGroup, Args};
 use detsim_jobs::engine::files::write;
-use detsim_jobs::engine::{About, Context, OutputDirectory, Usage, inside, interrupt, shown};
+use detsim_jobs::engine::{About, Context, Generation, Store, Usage, inside, interrupt, shown};
 use detsim_jobs::replay::{self, Difference, Options, Replayed, Source};
 use detsim_record::Time;
 use detsim_record::words::{counted, seconds};
+use detsim_reports::json_line::json_line;
 use detsim_reports::story;
-use detsim_results::json_line::json_line;
-use detsim_results::run_summary::RunSummary;
 
 use crate::args::{CriteriaArgs, FormatArgs, WorldArgs, configured, time};
 use crate::output;
@@ -40,6 +39,12 @@ pub struct Replay {
     /// The seed. It overrides the one that the file names.
     #[arg(long)]
     seed: Option<u64>,
+    /// For a generated scenario: the `--faults` of its sweep.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    faults: Option<Duration>,
+    /// For a generated scenario: the `--reproduce` of its sweep.
+    #[arg(long, value_name = "DEFECTS")]
+    reproduce: Option<String>,
     /// Write an HTML report, and print only its path.
     ///
     /// The report shows the timeline and the findings. If you name a record (`.json`), it is read
@@ -138,7 +143,8 @@ pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
              `{example}`"
         )));
     };
-    let source = &Source { name, seed: command.seed, is_trusted: command.yes };
+    let generation = Generation { faults: command.faults, reproduce: command.reproduce.clone() };
+    let source = &Source { name, seed: command.seed, generation, is_trusted: command.yes };
     if command.diff || !command.without.is_empty() {
         let other = command.other.as_deref();
         print_difference(&replay::diff(context, source, other, &command.without)?);
@@ -179,12 +185,12 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
         format.write_junit(|| output::junit(&[], &[]))?;
     }
     let replayed = &replayed?;
-    let Replayed { record, trace, command: replay_command, comparison, .. } = replayed;
+    let Replayed { outcome, trace, comparison, .. } = replayed;
+    let (record, summary) = (outcome.record(), outcome.summary());
     if let Some(file) = &command.trace {
         write(file, trace.join("\n") + "\n")?;
     }
-    let summary = || RunSummary { command: replay_command.clone(), ..RunSummary::of(record) };
-    format.write_junit(|| output::junit(&[summary()], &[]))?;
+    format.write_junit(|| output::junit(std::slice::from_ref(summary), &[]))?;
     if !format.json {
         let detail = if command.verbose { story::Detail::Verbose } else { story::Detail::Brief };
         print!("{}", story::render(record, detail));
@@ -194,8 +200,8 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
     }
     match command.stop_at {
         Some(moment) => inspect(command, moment, replayed)?,
-        None if format.json => println!("{}", json_line(record, replay_command)),
-        None if summary().has_failed() => println!("{replay_command}"),
+        None if format.json => println!("{}", json_line(summary, &outcome.details())),
+        None if summary.has_failed() => println!("{}", summary.command),
         None if !record.expected.is_empty() => {
             println!("With `--fail-on findings`, the expected violation fails the run.");
         }
@@ -206,26 +212,25 @@ fn replay_and_print(context: &Context, source: &Source, command: &Replay) -> Res
 
 /// Prints the hosts' goroutines and saves their disks, or starts gdb.
 fn inspect(command: &Replay, moment: Moment, replayed: &Replayed) -> Result<(), Usage> {
-    let job = &replayed.named.job()?;
-    let choice = &replayed.named.choice;
+    let case = &replayed.named.case()?;
     let at = match moment {
         Moment::At(time) => time,
-        Moment::Finding => inside::time_of_finding(&replayed.record)
+        Moment::Finding => inside::time_of_finding(replayed.outcome.record())
             .ok_or("the run has no finding; name a time instead, such as `2.5s`")
             .about("--stop-at")?,
     };
     if let Some(host) = &command.gdb {
-        return inside::debug(job, choice, at, host);
+        return inside::debug(case, at, host);
     }
-    let hosts = inside::hosts_at(job, choice, at)?;
-    let directory = OutputDirectory::open(None, "replay")?;
+    let hosts = inside::hosts_at(case, at)?;
+    let directory = Store::open(None, "replay")?;
     let stacks_max = if command.verbose { usize::MAX } else { STACKS_MAX };
     for host in &hosts {
         host.save(&directory)?;
         println!("\n{} at {} s", host.name.0, seconds(at.0, 6));
         print_host(host, &directory.shown_file(&host.stem), stacks_max);
     }
-    if !choice.servers().is_empty()
+    if !case.choice.servers().is_empty()
         && let Some(host) = hosts.first()
     {
         println!("\nTo debug a member from this moment on, add `--gdb {}`.", host.name.0);

@@ -9,11 +9,12 @@ use detsim_jobs::engine::files::write;
 use detsim_jobs::engine::{Conclusion, Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::planted;
 use detsim_jobs::run::{self, Compared, Demonstration, Options, Repeated, Runs};
+use detsim_outcomes::groups::groups;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 use detsim_reports::summary;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 use serde_json::json;
 
 use super::tour;
@@ -66,6 +67,10 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE", hide = true)]
     #[arg(conflicts_with_all = ["junit", "check_determinism"])]
     trace: Option<PathBuf>,
+    /// Write the judge's summary of a single run to this file. Checks of determinism read it.
+    #[arg(long, value_name = "FILE", hide = true)]
+    #[arg(conflicts_with_all = ["junit", "check_determinism"])]
+    judged: Option<PathBuf>,
     #[command(flatten)]
     cluster: EndpointArgs,
 }
@@ -110,10 +115,17 @@ pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usag
 fn execute(context: &Context, run_args: &RunArgs, options: &Options) -> Result<u8, Usage> {
     let context = &configured(context, &[&run_args.world, &run_args.job, &run_args.cluster])?;
     let format = run_args.job.format();
-    if let Some(file) = &run_args.trace {
-        let (record, trace) = run::trace(context, options)?;
-        write(file, trace.join("\n") + "\n")?;
-        return Ok(record.verdict.exit_code());
+    if run_args.trace.is_some() || run_args.judged.is_some() {
+        let mut trace = Vec::new();
+        let lines = run_args.trace.is_some().then_some(&mut trace);
+        let (judged, outcome) = run::only_run(context, options, lines)?;
+        if let Some(file) = &run_args.trace {
+            write(file, trace.join("\n") + "\n")?;
+        }
+        if let Some(file) = &run_args.judged {
+            write(file, json!(judged).to_string())?;
+        }
+        return Ok(outcome.summary().verdict.exit_code());
     }
     if run_args.check_determinism {
         return check_determinism(context, options, format);
@@ -142,7 +154,7 @@ fn print_runs(done: &Runs, run_args: &RunArgs) {
     } else {
         summary::renamed_table(&summary::by_directory(runs), &Tally::of(runs), colours)
     };
-    print!("{rows}{}", done.requested.summary(&done.requests()));
+    print!("{rows}{}", done.requests().summary(&done.requested));
     if done.is_long()
         && !run_args.verbose
         && let Some(line) = skipped_line(runs)
@@ -170,7 +182,7 @@ fn print_runs(done: &Runs, run_args: &RunArgs) {
     let directory = shown(&done.conclusion.directory);
     print_demonstrations(done, &directory);
     let report = output::main_report(&done.conclusion).unwrap_or_default();
-    match summary::groups(runs).first().and_then(|group| group.runs.first()) {
+    match groups(runs).first().and_then(|group| group.runs.first()) {
         // The command that replays the worst failure comes last, for easy copying.
         Some(worst) => {
             println!("\n{}\n{report}\n{}", summary::failures(runs, &directory), worst.command);
@@ -250,7 +262,7 @@ fn print_compared(run: &RunSummary, compared: &Compared, format: &FormatArgs) {
     match compared {
         Compared::Equal(hash) if format.json => {
             let line = json!({
-                "scenario": scenario, "seed": seed, "servers": run.servers,
+                "scenario": scenario, "seed": seed, "servers": run.tested(),
                 "deterministic": (!run.was_skipped()).then_some(true),
                 "trace_hash": hash, "verdict": run.verdict, "explanation": explanation
             });
@@ -277,7 +289,6 @@ fn print_compared(run: &RunSummary, compared: &Compared, format: &FormatArgs) {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::RunRecord;
 
     use super::*;
 
@@ -286,7 +297,7 @@ mod tests {
         let runs = ["no clocks", "no disks"].map(|reason| RunSummary {
             verdict: Verdict::Skipped,
             explanation: reason.to_owned(),
-            ..RunSummary::of(&RunRecord::of("a/b", 1))
+            ..RunSummary::of_job("a/b", Verdict::Passed, String::new())
         });
         let line = skipped_line(&runs).unwrap();
         assert!(line.starts_with("skipped 1 scenario: "), "{line}");

@@ -8,7 +8,6 @@ use detsim_record::words::seconds;
 use detsim_reports::{junit, story};
 
 use crate::args::{CriteriaArgs, ReportArgs, configured};
-use crate::output::overruled;
 
 #[derive(Args, Debug)]
 pub struct Serve {
@@ -40,14 +39,12 @@ pub fn serve(context: &Context, command: Serve) -> Result<u8, Usage> {
     } else {
         |at, what| println!("{}", event_line(at, what))
     };
-    let Served { record, summary, report: report_path } =
-        serve::serve(context, &scenario, seed, announce)?;
-    format.say(&format!("\n{}", story::render(&record, story::Detail::Brief).trim_end()));
+    let Served { outcome, report: report_path } = serve::serve(context, &scenario, seed, announce)?;
+    format.say(&format!("\n{}", story::render(outcome.record(), story::Detail::Brief).trim_end()));
     if let Some(path) = report_path {
         format.say(&path);
     }
-    let runs = &[summary];
-    overruled(runs).lines().for_each(|line| format.say(line));
+    let runs = &[outcome.into_summary()];
     // Ctrl-C is the normal end of this command, so the report gets no case for an interrupt.
     format.write_junit(|| junit::xml(runs))?;
     Ok(runs[0].verdict.exit_code())

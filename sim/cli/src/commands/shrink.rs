@@ -51,7 +51,7 @@ pub struct Shrink {
 pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.workers, &command.criteria])?;
     let Shrink { run: name, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
-    let source = Source { name, seed, is_trusted };
+    let source = Source { name, seed, is_trusted, ..Source::default() };
     let shrunk = shrink::shrink(context, &Options { source, budget, pin, file })?;
     let on_result = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
     println!("{}", shrunk.text);

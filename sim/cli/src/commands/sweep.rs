@@ -12,6 +12,7 @@ use detsim_jobs::engine::{Context, Seeds, Usage, interrupt, shown};
 use detsim_jobs::merge::{self, Merged};
 use detsim_jobs::nightly::{self, ArchiveOptions, Nights};
 use detsim_jobs::sweep::{self, Apps, CodeOptions, Options, Swept};
+use detsim_outcomes::groups::groups;
 use detsim_reports::nights::Format;
 use detsim_reports::summary;
 use detsim_reports::sweep::{situations, swarm};
@@ -349,7 +350,7 @@ fn print_sweep(swept: &Swept, format: &FormatArgs, colour_args: ColourArgs) -> u
     }
     print!("{}{}", situations::text(runs), swarm::caveats_and_line_coverage(results, goals));
     println!("\n{}", output::main_report(conclusion).unwrap_or_default());
-    if let Some(worst) = summary::groups(runs).first().and_then(|group| group.runs.first()) {
+    if let Some(worst) = groups(runs).first().and_then(|group| group.runs.first()) {
         println!("{}", worst.command);
     }
     code

@@ -254,7 +254,8 @@ fn the_writes_of_an_application_are_in_the_history_of_every_world() {
             continue;
         };
         let record = std::fs::read_to_string(workdir.0.join("out/it-1.json")).expect(&printed);
-        let RunRecord { history, findings, .. } = RunRecord::from_json(&record).unwrap();
+        let RunRecord { observed: detsim_record::Observed { history, .. }, findings, .. } =
+            RunRecord::from_json(&record).unwrap();
         let rules: Vec<String> = findings.iter().map(|it| it.signature()).collect();
         assert_eq!(rules, ["expect/answer"], "{printed}");
         let mut theirs = history.operations.iter().filter(|it| history.app_of(it.client).is_some());
@@ -341,7 +342,7 @@ fn a_served_cluster_records_a_stranger_until_it_is_interrupted() {
     let rest: Vec<String> = lines.collect();
     assert_eq!(child.wait().unwrap().code(), Some(0), "{rest:?}");
     let record = std::fs::read_to_string(workdir.0.join("out/it-1.json")).unwrap();
-    let history = RunRecord::from_json(&record).unwrap().history;
+    let history = RunRecord::from_json(&record).unwrap().observed.history;
     let last = history.operations.last().unwrap();
     assert!(history.client_name(last.client).starts_with("app/"), "{last:?}");
     assert!(matches!(last.outcome, Some(Outcome::Ok(_))), "{last:?}");

@@ -143,12 +143,12 @@ fn a_baseline_notices_a_disk_that_is_a_fifth_slower_but_not_other_seeds() {
 #[ignore = "needs promtool: .ci/full alerts"]
 fn promtool_and_detsim_find_the_same_alerts() {
     use detsim::measure::alerts;
-    use detsim_jobs::engine::{job::simulate, library::Loaded};
+    use detsim_jobs::engine::{Case, Loaded};
 
     let text = "option benchmark\ncluster n1 n2 n3\nstart all\nexpect all ready\n\
                 disk n1 sync-latency=700ms\nworkload kv rate=20/s\nrun 8s\nkill n2 n3\nrun 12s\n";
     let scenario = Loaded::read("alerts", text, detsim::run::Registry::BUILT_IN).unwrap();
-    let series = alerts::Series::of(&simulate(&scenario, 1).history).unwrap();
+    let series = alerts::Series::of(&Case::in_loop(&scenario, 1).run().history).unwrap();
     let own = alerts::evaluate(&series);
     for name in ["etcdNoLeader", "etcdInsufficientMembers", "etcdMembersDown"] {
         assert!(own.iter().any(|alert| alert.name == name), "{own:?}");

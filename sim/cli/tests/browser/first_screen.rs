@@ -1,10 +1,10 @@
 //! Tests that the first screen of a report shows its title and its finding.
 
 use detsim::Json;
-use detsim_record::{Label, RunRecord, Verdict};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_record::{Label, Observed, Remark, RemarkKind, RunRecord, Verdict};
 use detsim_reports::sweep::catalog::Catalog;
 use detsim_reports::{Markup, run_report, sweep};
-use detsim_results::run_summary::RunSummary;
 
 use super::Browser;
 
@@ -74,10 +74,10 @@ fn crowded(run: &RunRecord) -> RunRecord {
     };
     let mut run = RunRecord {
         labels: notes.iter().enumerate().map(label).collect(),
-        avoided: notes.clone(),
-        remarks: notes.clone(),
+        remarks: notes.iter().map(|note| Remark::new(RemarkKind::Omission, note)).collect(),
         ..run.clone()
     };
+    run.avoided.clone_from(&notes);
     run.policy.accepted = run.labels.iter().map(|label| label.defect.clone()).collect();
     run
 }
@@ -90,7 +90,11 @@ fn nothing_long_or_numerous_displaces_the_finding() {
     let plain = RunRecord::from_json(&browser.workdir.read("out/wipe-1.json")).unwrap();
     let path = "a-directory/".repeat(100);
     let command = format!("detsim replay wipe.scenario {}", "--server etcd=3.7 ".repeat(100));
-    let named = RunRecord { scenario: path.clone(), ..plain.clone() };
+    let renamed = |scenario| RunRecord {
+        observed: Observed { scenario, ..plain.observed.clone() },
+        ..plain.clone()
+    };
+    let named = renamed(path.clone());
     let mut servers = plain.clone();
     servers.evidence.servers = (0..200).map(|patch| format!("etcd 3.7.{patch}")).collect();
     let undecided = RunRecord {
@@ -101,7 +105,7 @@ fn nothing_long_or_numerous_displaces_the_finding() {
     };
     for (name, run, command) in [
         ("name", &named, "detsim"),
-        ("word", &RunRecord { scenario: "x".repeat(1_000), ..plain.clone() }, "detsim"),
+        ("word", &renamed("x".repeat(1_000)), "detsim"),
         ("command", &plain, &command),
         ("servers", &servers, "detsim"),
         ("notes", &crowded(&plain), "detsim"),

@@ -1,25 +1,26 @@
 //! Tests of how each report format shows findings that match a known bug of etcd.
 
 use detsim_jobs::engine::criteria::{CAVEATS, Criteria};
-use detsim_jobs::engine::demands::Gate;
 use detsim_jobs::engine::worlds::Choice;
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::samples::stale_read;
 use detsim_record::{Label, RunRecord, Verdict};
+use detsim_reports::json_line::json_line;
 use detsim_reports::nights::{Format, Report};
 use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::Catalog;
 use detsim_reports::{Markup, junit, run_report, story, sweep};
-use detsim_results::json_line::json_line;
-use detsim_results::nights::Night;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 /// What every format must name: the server, the bug, the release with its fix, and the avoided
 /// requests.
 const FACTS: [&str; 4] = ["etcd 3.6.0", "20418", "3.6.9", "Odd ranges were left out"];
 
 fn labelled(seed: u64, is_accepted: bool) -> RunRecord {
-    let mut run = RunRecord { seed, avoided: vec![FACTS[3].to_owned()], ..stale_read() };
+    let mut run = stale_read();
+    (run.seed, run.avoided) = (seed, vec![FACTS[3].to_owned()]);
     run.evidence.servers = vec![FACTS[0].to_owned()];
     run.labels.push(Label {
         defect: FACTS[1].to_owned(),
@@ -44,7 +45,13 @@ fn assert_has(text: &str, parts: &[&str]) {
 fn a_run_names_its_defect_and_the_release_with_the_fix() {
     for (run, word) in [(labelled(1, false), "failed because of"), (labelled(1, true), "accepted")]
     {
-        assert_has(&json_line(&run, ""), &FACTS);
+        assert_has(
+            &{
+                let outcome = Outcome::of(run.clone(), Default::default(), &Default::default());
+                json_line(outcome.summary(), &outcome.details())
+            },
+            &FACTS,
+        );
         for text in [story::render(&run, story::Detail::Brief), run_report::html(&run, "", None)] {
             assert_has(&text, &FACTS);
             assert_has(&text, &[&format!("{word} known bug 20418")]);
@@ -76,8 +83,11 @@ fn every_summary_counts_accepted_runs_by_defect() {
     assert_has(&night.json(), &[&FACTS[..], &["\"accepted\": 2", "\"seed\": 3"]].concat());
     for (strict, verdict) in [(false, Verdict::Accepted), (true, Verdict::Undecided)] {
         let fail_on = strict.then(|| CAVEATS.to_owned());
-        let gate = Gate::of(&Criteria::new(&[], fail_on.as_slice(), None).unwrap(), None).unwrap();
-        assert_eq!(gate.judge(&mut runs.clone(), &Choice::default()), verdict);
+        let policy = Criteria::new(&[], fail_on.as_slice(), None).unwrap().policy([]).unwrap();
+        assert_eq!(
+            policy.fold(&mut runs.clone(), |run| Choice::default().test(&run.scenario)),
+            verdict
+        );
     }
 }
 

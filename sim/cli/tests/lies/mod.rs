@@ -7,8 +7,8 @@ mod legal;
 mod score;
 
 use detsim::run::{Registry, judge};
+use detsim_jobs::engine::Case;
 use detsim_jobs::engine::Context;
-use detsim_jobs::engine::job::run_in;
 use detsim_jobs::engine::library::{Library, Loaded};
 use detsim_jobs::engine::worlds::Choice;
 use detsim_record::{AuthCall, Body, Call, ConcurrencyCall, RunRecord};
@@ -28,8 +28,14 @@ fn variants<T: std::fmt::Debug>(read: fn(Value) -> serde_json::Result<T>) -> Vec
 
 /// Runs a scenario, which must pass. Falsifying a run that fails anyway would prove nothing.
 fn green_run(choice: &Choice, scenario: &Loaded, seed: u64) -> RunRecord {
-    let run = judge(&scenario.registry, run_in(choice, scenario, seed));
-    let RunRecord { scenario, verdict, reason, findings, .. } = &run;
+    let run = judge(&scenario.registry, Case { scenario, seed, choice }.run().observed);
+    let RunRecord {
+        observed: detsim_record::Observed { scenario, .. },
+        verdict,
+        reason,
+        findings,
+        ..
+    } = &run;
     assert!(verdict.is_green(), "{scenario} with seed {seed} is {verdict:?}: {reason}{findings:?}");
     run
 }

@@ -76,7 +76,7 @@ impl Score {
             Call::Concurrency(call) => variant(call),
             call => variant(call),
         });
-        let verdict = judge(registry, falsified).verdict;
+        let verdict = judge(registry, falsified.observed).verdict;
         let is_caught = verdict > Verdict::Undecided;
         let (caught, all) = self.kinds.entry(lie.kind.clone()).or_default();
         *caught += usize::from(is_caught);

@@ -14,11 +14,11 @@ mod sequences;
 
 use std::fs;
 
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::{GENERATED, Tally};
 use detsim_record::samples::healthy;
 use detsim_reports::nights::{Format, Report};
-use detsim_results::nights::Night;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::{GENERATED, Tally};
 
 use super::{Workdir, text};
 
@@ -179,7 +179,7 @@ fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
 fn a_night_prints_the_remarks_of_its_readers_scenarios_and_counts_the_others() {
     let runs = [(GENERATED, "by chance"), ("own", "by mistake")].map(|(name, remark)| RunSummary {
         scenario: name.to_owned(),
-        remarks: vec![remark.to_owned()],
+        remarks: vec![detsim_record::Remark::new(detsim_record::RemarkKind::Omission, remark)],
         ..RunSummary::of(&healthy())
     });
     let limits = vec!["not drawn".to_owned()];

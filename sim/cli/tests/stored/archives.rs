@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use detsim_jobs::engine::criteria::Criteria;
-use detsim_reports::sweep::results::SeedResult;
-use detsim_results::nights::Night;
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::sweep::SeedResult;
 use serde_json::{Value, json};
 
 use super::losses::{Dropped, Losses};

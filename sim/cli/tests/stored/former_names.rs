@@ -1,7 +1,7 @@
 //! Tests that plans and records with former names of checkers and rules keep their verdicts. Each
 //! exit code here is the one that 0.3.0 gave.
 
-use detsim_record::formats::StoredScript;
+use detsim_outcomes::formats::StoredScript;
 use detsim_record::{Build, Finding, Severity, Time};
 use serde_json::json;
 

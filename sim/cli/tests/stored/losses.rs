@@ -42,6 +42,11 @@ impl Losses {
                 }
             }
             _ if stored == loaded => {}
+            // A sentence of an older format is loaded with a kind or a reason that it did not state.
+            (Value::String(_), _)
+                if ["kind", "reason"]
+                    .iter()
+                    .any(|key| *loaded == json!({*key: "unstated", "text": stored})) => {}
             _ => {
                 let [stored, loaded] = [stored, loaded].map(Value::to_string);
                 let example = format!("{source} has {stored:.200}, loaded as {loaded:.200}");

@@ -1,7 +1,7 @@
 //! Tests that forking a real etcd from checkpoints, as shrinking does, changes no run.
 
+use detsim_jobs::engine::Case;
 use detsim_jobs::engine::Context;
-use detsim_jobs::engine::job::run_in;
 use detsim_jobs::engine::library::Loaded;
 use detsim_jobs::engine::worlds::Choice;
 
@@ -20,7 +20,8 @@ fn branches_have_the_same_events_and_memory_with_and_without_checkpoints() {
              expect all ready\nworkload register\nrun 2s\ncheck linearizability\n"
         );
         let scenario = Loaded::read("branch", &text, context.registry).unwrap();
-        let [one, other] = [&plain, &shared].map(|choice| run_in(choice, &scenario, 1));
+        let [one, other] =
+            [&plain, &shared].map(|choice| Case { scenario: &scenario, seed: 1, choice }.run());
         assert!(one.operations > 20 && one.findings.is_empty(), "{:?}", one.findings);
         assert_eq!(one.trace_hash, other.trace_hash, "{branch}");
     }

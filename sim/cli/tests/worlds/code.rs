@@ -153,7 +153,7 @@ fn a_stalled_read_is_overtaken_by_a_write_and_its_place_can_be_named() {
     assert!(all.iter().filter(|it| it.call.is_write()).any(overtakes));
     let place = &run.evidence.stalls[0].place;
     assert!(place.starts_with("v3rpc/key.go:"), "{place}");
-    let again = record(&format!("places={place}")).evidence.stalls;
+    let again = record(&format!("places={place}")).observed.evidence.stalls;
     assert!(!again.is_empty() && again.iter().all(|it| it.place == *place));
     write(&workdir, "it", &format!("{START}stall n1 places=key.go:1 longest=1ms\n"));
     assert_prints(&workdir, &format!("run it --seed 1 {world}"), "cannot stall at `key.go:1`");

@@ -71,7 +71,7 @@ fn a_plan_chooses_its_world_and_says_when_its_binary_is_another() {
     assert_prints(&workdir, "replay --diff out/wrong-1.plan --without put", "is internal event");
     assert_prints(&workdir, "shrink out/wrong-1.plan --budget 1s", "\n# World: sandbox cpu=");
 
-    let sha256 = record.environment.unwrap().servers.remove(0).sha256.unwrap();
+    let sha256 = record.environment.clone().unwrap().servers.remove(0).sha256.unwrap();
     std::fs::write(workdir.0.join("old.plan"), record.plan.replace(&sha256, "0123")).unwrap();
     assert_prints(&workdir, "replay old.plan", &format!("was 0123, and is {sha256}"));
     assert!(!printed(&workdir, "replay out/wrong-1.plan").contains("differ"));

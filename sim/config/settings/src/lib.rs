@@ -30,10 +30,28 @@ pub fn go_duration(text: &str) -> Option<Duration> {
     Some(Duration::from_nanos(nanos.try_into().ok()?))
 }
 
+/// Reads an integer in Go's syntax, such as `0x10` or `1_000`. `None` if it is malformed.
+pub fn go_integer(text: &str) -> Option<i128> {
+    let signed = detcd_config::value::parse_int(text).map(i128::from);
+    signed.or_else(|_| detcd_config::value::parse_uint(text).map(i128::from)).ok()
+}
+
 /// The path of the configuration file that flags or variables name.
 pub fn file_of(given: &[(String, String)]) -> Option<&str> {
     let named = [CONFIG_FILE, "ETCD_CONFIG_FILE"].map(|name| value_of(given, name));
     named.into_iter().flatten().find(|path| !path.is_empty())
+}
+
+/// The path of the configuration file, if one is named but is missing or malformed.
+pub fn unread_file<'a>(
+    given: &'a [(String, String)],
+    files: &BTreeMap<String, String>,
+) -> Option<&'a str> {
+    file_of(given).filter(|path| read_file(path, files).is_none())
+}
+
+fn read_file(path: &str, files: &BTreeMap<String, String>) -> Option<Value> {
+    yaml(files.get(&format!("/{}", path.trim_start_matches('/')))?).ok()
 }
 
 /// The settings of a server as flags. `files` are the texts of its host's files, by path.
@@ -54,11 +72,8 @@ pub fn effective(
         return None;
     }
     let mut settings = Flags::new();
-    // A server exits if its file is missing or malformed, so such a file sets nothing.
-    if let Some(path) = path
-        && let Some(text) = files.get(&format!("/{}", path.trim_start_matches('/')))
-        && let Ok(file) = yaml(text)
-    {
+    // The caller learns from `unread_file` that a file has set nothing.
+    if let Some(file) = path.and_then(|path| read_file(path, files)) {
         settings.extend(keys_of(&file).into_iter().map(|(key, value)| (flag_of_key(&key), value)));
     }
     for (name, value) in given {

@@ -22,7 +22,7 @@ pub fn passing(lines: &str) -> RunRecord {
 /// Edits the history and checks it twice: with the Raft log, and without it.
 pub fn judged(run: &RunRecord, edit: impl Fn(&mut History)) -> [RunRecord; 2] {
     [run.internals.clone(), Internals::default()].map(|internals| {
-        let mut run = RunRecord { internals, ..run.clone() };
+        let mut run = detsim_record::Observed { internals, ..run.observed.clone() };
         edit(&mut run.history);
         detsim::run::judge(&Registry::BUILT_IN, run)
     })
@@ -149,7 +149,7 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
     });
     assert_eq!(run.verdict, Verdict::Passed);
     assert!(
-        run.remarks[0].starts_with("1 request failed for no known reason"),
+        run.remarks[0].text.starts_with("1 request failed for no known reason"),
         "{:?}",
         run.remarks
     );
@@ -158,7 +158,7 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
         history.watched.truncate(1)
     });
     assert!(run.reason.contains("--accept no-answers"), "{}", run.reason);
-    assert!(run.remarks[0].starts_with("1 watch got no response"), "{:?}", run.remarks);
+    assert!(run.remarks[0].text.starts_with("1 watch got no response"), "{:?}", run.remarks);
 }
 
 const RESTORES: &str = "lease-grant 7 ttl=2s\nput e v lease=7\nput k a\nsave b\nput k b\nstop n1\n\
@@ -201,10 +201,10 @@ fn a_workload_makes_its_requests_or_says_that_it_did_not() {
     let run = passing("expect n1 ready\nworkload register clients=200 rate=10/s\nrun 10s");
     assert!(run.operations > 80 && run.remarks.is_empty(), "{}", run.operations);
     let run = passing("expect n1 ready\nworkload register clients=1 rate=100000/s\nrun 100ms");
-    assert!(run.remarks[0].contains("of 10000 requests"), "{:?}", run.remarks);
+    assert!(run.remarks[0].text.contains("of 10000 requests"), "{:?}", run.remarks);
     let run =
         passing("disk n1 sync-latency=200ms usual\nworkload register clients=1 rate=100/s\nrun 5s");
-    assert!(run.remarks[0].contains("of 500 requests"), "{:?}", run.remarks);
+    assert!(run.remarks[0].text.contains("of 500 requests"), "{:?}", run.remarks);
 }
 
 #[test]

@@ -86,8 +86,8 @@ fn wrong_record(checker: Checker) -> (&'static str, fn(&mut RunRecord)) {
 }
 
 fn add_panic(run: &mut RunRecord) {
-    run.history.exits.push(ProcessExit {
-        at: run.history.ended,
+    run.observed.history.exits.push(ProcessExit {
+        at: run.observed.history.ended,
         member: MemberIndex(0),
         code: 2,
         reason: "index out of range".to_owned(),
@@ -105,7 +105,7 @@ fn add_failed_assertion(run: &mut RunRecord) {
         details: String::new(),
     }));
     let claims = vec![TimedClaim { earliest: Time::ZERO, latest: Time::ZERO, claim }];
-    run.history.apps.push(App { claims, ..App::default() });
+    run.observed.history.apps.push(App { claims, ..App::default() });
 }
 
 #[test]
@@ -115,7 +115,7 @@ fn each_checker_catches_a_wrong_record_that_no_other_does() {
         let (statements, falsify) = wrong_record(checker);
         let mut run = passing(statements);
         falsify(&mut run);
-        let findings = judge(&Registry::BUILT_IN, run).findings;
+        let findings = judge(&Registry::BUILT_IN, run.observed).findings;
         let catchers = BTreeSet::from_iter(findings.iter().map(|finding| finding.checker.as_str()));
         if catchers != BTreeSet::from([checker.name()]) {
             problems.push(format!("the record for {checker:?} has the findings {findings:?}"));

@@ -160,10 +160,10 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
         Exemption::ForcedNewCluster => record.internals.discarded = None,
         // The clock is wrong only after the process has started.
         Exemption::RepeatedWallTime => {
-            let events = &mut record.history.nemesis_events;
+            let events = &mut record.observed.history.nemesis_events;
             let at = events.iter().position(|it| it.faults().any(|it| it.kind == FaultKind::Clock));
             let mut freeze = events.remove(at.expect("the scenario has one"));
-            freeze.at = record.history.ended;
+            freeze.at = record.observed.history.ended;
             events.push(freeze);
         }
         Exemption::Quota => {
@@ -181,9 +181,9 @@ fn change_cause(exemption: Exemption, record: &mut RunRecord) {
             }
         }
         Exemption::ExpiryInFlight => {
-            let mut log = record.internals.committed.iter_mut();
+            let mut log = record.observed.internals.committed.iter_mut();
             let expiry = log.find(|it| matches!(it.command, Command::LeaseExpired { .. }));
-            expiry.expect("the lease expires").at = record.history.ended;
+            expiry.expect("the lease expires").at = record.observed.history.ended;
             record
                 .history
                 .nemesis_events

@@ -16,7 +16,10 @@ fn an_expected_finding_covers_its_consequences_and_no_earlier_violation() {
     assert!(run.expected.iter().any(|finding| finding.checker != "linearizability"));
     let Some(Outcome::Ok(first)) = &mut run.history.operations[0].outcome else { panic!() };
     first.header.raft_term = 0;
-    assert_eq!(detsim::run::judge(&Registry::BUILT_IN, run).signature, "answers/wrong-field");
+    assert_eq!(
+        detsim::run::judge(&Registry::BUILT_IN, run.observed).signature,
+        "answers/wrong-field"
+    );
 }
 
 #[test]
@@ -31,6 +34,6 @@ fn the_loss_of_one_cluster_excuses_nothing_in_an_independent_one() {
     let mut run = simulate(&text, 1);
     assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
     spoil_value(&mut run.history);
-    let run = detsim::run::judge(&Registry::BUILT_IN, run);
+    let run = detsim::run::judge(&Registry::BUILT_IN, run.observed);
     assert_eq!(run.signature, "linearizability/unwritten-value");
 }

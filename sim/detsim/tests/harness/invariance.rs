@@ -40,10 +40,13 @@ fn nothing_unrelated_hides_a_failure() {
         let mut record =
             run(&Setup { scenario: name, script, seed: 1 }, &mut loop_world(script, 1));
         let saved = RunRecord::from_json(&record.to_json()).expect("it was just written");
-        assert!(judge(saved, &[]).to_json() == record.to_json(), "{name} is judged anew otherwise");
+        assert!(
+            judge(saved.observed, &[]).to_json() == record.to_json(),
+            "{name} is judged anew otherwise"
+        );
         (record.policy.expected, record.policy.allowed) = Default::default();
         record.policy.withheld.extend(exemption.map(|it| it.name().to_owned()));
-        let record = judge(record, &[]);
+        let record = judge(record.observed, &[]);
         failures += usize::from(record.primary().is_some());
         hidden.extend(hidden_by(&record).iter().map(|change| format!("{name}: {change}")));
     }

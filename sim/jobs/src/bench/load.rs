@@ -1,5 +1,6 @@
 //! The loads that a benchmark runs without a scenario file.
 
+use std::path::Path;
 use std::time::Duration;
 
 use crate::engine::{Loaded, Usage};
@@ -97,6 +98,16 @@ fn read_rate(text: &str) -> Result<Value, Usage> {
 pub(super) struct Placed {
     pub zone: Option<String>,
     pub scenario: Loaded,
+    /// The base name of the scenario's files.
+    pub stem: String,
+}
+
+impl Placed {
+    /// A scenario of the user's, which places no leader.
+    pub fn of_file(scenario: Loaded) -> Placed {
+        let stem = Path::new(&scenario.name).file_stem().unwrap_or_default().display().to_string();
+        Placed { zone: None, scenario, stem }
+    }
 }
 
 impl Load {
@@ -274,6 +285,7 @@ impl Setup {
             Some(clients) => format!("load of {}", counted(clients as usize, "clients")),
             None => format!("load {}", load.name),
         };
+        let stem = name.replace("/s", "").replace(' ', "-");
         let placed = |zone: Option<&Zone>| {
             let mut lines = Vec::from_iter(load.options());
             lines.extend(cluster.statements(""));
@@ -286,7 +298,7 @@ impl Setup {
             lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
             lines.extend(load.expectations());
             let scenario = Loaded::composed(&name, &lines.join("\n"), registry)?;
-            Ok(Placed { zone: zone.map(|zone| zone.name.clone()), scenario })
+            Ok(Placed { zone: zone.map(|zone| zone.name.clone()), scenario, stem: stem.clone() })
         };
         zones.into_iter().map(placed).collect()
     }

@@ -15,12 +15,12 @@ pub(crate) mod variant;
 
 use std::collections::BTreeMap;
 
-use crate::engine::job::remarks_on_setup;
-use crate::engine::{Campaign, Choice, Conclusion, Context, Gate, Loaded, Usage, interrupt};
+use crate::engine::{Campaign, Choice, Conclusion, Context, Usage, interrupt};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::Subject;
-use detsim_record::{Call, History, Outcome, RunRecord, ServerBinary, Verdict};
-use detsim_results::run_summary::RunSummary;
+use detsim_outcomes::policy::{Purpose, UserPolicy, worst};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_record::{Call, History, Outcome, ServerBinary};
 
 pub use self::cluster::{ClusterOptions, Distance, Preload};
 pub use self::load::Setup;
@@ -66,8 +66,7 @@ fn conclude<R>(
 ) -> Measured<R> {
     campaign.directory.put_or_defer("index.html", html_report);
     campaign.directory.put_or_defer("figures.json", &rendered.json);
-    let worst = cases.iter().map(|case| case.verdict).max();
-    let conclusion = campaign.finish(worst.map_or(0, Verdict::exit_code));
+    let conclusion = campaign.finish(worst(&cases).exit_code());
     Measured { report, rendered, cases, conclusion }
 }
 
@@ -82,23 +81,13 @@ fn note_interrupt(subjects: &mut [Subject]) {
     }
 }
 
-/// Summarizes a run of a benchmark. Such a run exists to measure, so it gets no remark for checking
-/// nothing.
-fn summary_of(scenario: &Loaded, choice: &Choice, record: &RunRecord) -> RunSummary {
-    let mut summary = RunSummary { is_vacuous: false, ..RunSummary::of(record) };
-    if record.policy.checkers.is_empty() && record.verdict.is_green() {
-        summary.remarks.clone_from(&record.execution.omissions);
-        summary.remarks.extend(remarks_on_setup(scenario, choice, record));
-    }
-    summary
-}
-
 /// Begins a campaign. Runs in real time would disturb each other, so by default only one of them
 /// runs at a time.
-fn open(context: &Context, gate: Gate, is_deterministic: bool) -> Result<Campaign, Usage> {
+fn open(context: &Context, policy: UserPolicy, is_deterministic: bool) -> Result<Campaign, Usage> {
     let default = if is_deterministic { None } else { Some(1) };
     let threads = context.threads.or(default);
-    Campaign::open(&Context { threads, ..context.clone() }, "bench", gate)
+    let policy = UserPolicy { purpose: Purpose::Measuring, ..policy };
+    Campaign::open(&Context { threads, ..context.clone() }, "bench", policy)
 }
 
 /// Creates a subject, which is one measured combination of scenario, variant and server. It has no
@@ -145,22 +134,4 @@ fn usual_error(history: &History) -> Option<&str> {
     }
     let (error, count) = counts.into_iter().max_by_key(|(_, count)| *count)?;
     (100 * count > history.operations.len()).then_some(error)
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::engine::job::simulate;
-
-    use super::*;
-
-    #[test]
-    fn a_measurement_need_check_nothing_but_says_that_files_have_changed() {
-        let text = "# Files read: 1 sha256=aa\ncluster n1\nstart all\n";
-        let scenario = Loaded::read("plan", text, Context::default().registry).unwrap();
-        let mut record = simulate(&scenario, 1);
-        assert!(record.is_vacuous);
-        record.evidence.files = Some("1 sha256=bb".to_owned());
-        let remarks = summary_of(&scenario, &Choice::default(), &record).remarks;
-        assert!(matches!(&remarks[..], [only] if only.contains("differ from")), "{remarks:?}");
-    }
 }

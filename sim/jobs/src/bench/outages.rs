@@ -4,25 +4,22 @@
 use std::time::Duration;
 
 use crate::engine::{
-    Campaign, Choice, Context, Gate, Loaded, Seeds, Series, Usage, interrupt, run_in,
+    self, Artifact, Campaign, Choice, Context, Keep, Loaded, Seeds, Series, Usage, interrupt,
 };
 use detsim::language::Script;
 use detsim::language::value::show_duration;
 use detsim::measure::Requests;
 use detsim::measure::benchmark::Run;
 use detsim::run::measure::measurement;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::csv;
 use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 use super::cluster::{Cluster, ClusterOptions};
 use super::load::Load;
-use super::{
-    Measured, Rendered, conclude, inputs, note_interrupt, open, subject, summary_of, variant,
-};
-use crate::cases::own_case;
+use super::{Measured, Rendered, conclude, inputs, note_interrupt, open, subject, variant};
 
 /// For how long a run without a fault is measured.
 const FAULT_FREE: Duration = Duration::from_secs(20);
@@ -224,17 +221,19 @@ impl Experiment<'_> {
                 .scenario(settings[case.setting], script, seed)
                 .and_then(|scenario| variant::with_usual_disk(&scenario, choice))
                 .expect("a seed changes only a duration");
-            let record = run_in(choice, &scenario, seed);
-            // No file holds this scenario, so only the whole command repeats the run.
+            let run = engine::Case { scenario: &scenario, seed, choice };
+            let record = run.run();
+            let sample = Sample::of(&record, seed, case.fault.map(|fault| &faults[fault]));
+            // No file holds this scenario, so only the whole command repeats a run that passes.
             let command = plan.context.command_line.clone();
-            let summary = RunSummary { command, ..summary_of(&scenario, choice, &record) };
-            (summary, Sample::of(&record, seed, case.fault.map(|fault| &faults[fault])))
+            let keep = Keep { replay_from: Some(Artifact::Plan), ..Keep::default() };
+            (campaign.add(&run, record, command, &keep).into_summary(), sample)
         };
         let series = Vec::from_iter(cases.iter().map(|&case| Series { case, seeds }));
         campaign.run(&series, None, work, |case, (summary, Sample { run, requests })| {
             let subject = &mut report.subjects[case.setting];
             let verdict = summary.verdict;
-            match verdict {
+            match summary.judged_verdict() {
                 Verdict::Passed | Verdict::Accepted => subject.add(run, &requests),
                 _ => subject.note(format!("A run measured nothing: {}", summary.explanation)),
             }
@@ -268,7 +267,7 @@ impl Experiment<'_> {
     /// Judges the runs and writes the reports. `given` is a script for [`inputs::notes`].
     fn finish(self, given: &Script) -> Measured<Report> {
         let Experiment { plan, choice, campaign, mut report, mut summaries, .. } = self;
-        campaign.gate.judge(&mut summaries, &choice);
+        campaign.fold(&mut summaries, |run| choice.test(&run.scenario));
         let notes = inputs::notes(&report.subjects[0], given, &choice);
         report.subjects[0].notes.extend(notes);
         note_interrupt(&mut report.subjects);
@@ -276,9 +275,9 @@ impl Experiment<'_> {
         for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some())
         {
             let why = "The cluster does not keep up with the load.".to_owned();
-            summaries.push(own_case(&subject.title(), Verdict::Unmet, why));
+            summaries.push(RunSummary::of_job(&subject.title(), Verdict::Unmet, why));
         }
-        let html_report = report.html(&plan.context.command_line);
+        let html_report = report.html(&plan.context.command_line.to_string());
         let rendered =
             Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
         conclude(&campaign, report, html_report, rendered, summaries)
@@ -302,7 +301,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     for setting in &settings {
         plan.scenario(*setting, Some(&scripts[0]), 0)?;
     }
-    let campaign = open(context, Gate::of(&context.criteria, None)?, choice.is_deterministic())?;
+    let campaign = open(context, context.criteria.policy([])?, choice.is_deterministic())?;
     let mut cases = Vec::new();
     for setting in 0..settings.len() {
         cases.push(Case { setting, fault: None });

@@ -4,7 +4,7 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::engine::{About, Context, Usage, run_in};
+use crate::engine::{About, Case, Context, Usage};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::{Run, Subject};
 use detsim::run::measure::measurement;
@@ -170,7 +170,8 @@ fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Us
     if !choice.is_deterministic() || !choice.kind().has(Capability::Cores) {
         return Err(Usage(FIT_REQUIREMENTS.to_owned()));
     }
-    let record = run_in(&choice, &variant::with_usual_disk(scenario, &choice)?, 1);
+    let scenario = &variant::with_usual_disk(scenario, &choice)?;
+    let record = Case { scenario, seed: 1, choice: &choice }.run();
     let figures = Run::of(1, &measurement(&record.history)).figures;
     let rate = figures.get(FIGURES[0].key).copied().flatten().filter(|rate| *rate > 0.0);
     rate.ok_or_else(|| {

@@ -4,15 +4,15 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::engine::{Choice, Loaded, run_in};
+use crate::engine::{Case, Choice, Loaded};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
 use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
 use detsim::run::measure::{backlog, idle_latency, measurement, period};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Ending, RunRecord, Verdict};
-use detsim_results::run_summary::RunSummary;
 
 use super::usual_error;
 
@@ -151,7 +151,8 @@ impl Ramp {
                 // Free the previous record before the next one grows, because each can be large.
                 last_trial = None;
                 let trial = self.setup.with_script(self.constant(rate, time));
-                let record = last_trial.insert(run_in(choice, &trial, ramp_record.seed));
+                let record = last_trial
+                    .insert(Case { scenario: &trial, seed: ramp_record.seed, choice }.run());
                 self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {
                     verdict,
                     why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),

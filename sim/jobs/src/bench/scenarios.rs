@@ -3,11 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::engine::job::draw;
+use crate::engine::case::draw;
 use crate::engine::library::parse;
 use crate::engine::{
-    About, Campaign, Choice, Context, Demands, Gate, Loaded, OutputDirectory, Seeds, Series, Usage,
-    run_in, shown,
+    self, About, Campaign, Choice, Context, Files, Keep, Loaded, Seeds, Series, Store, Usage, shown,
 };
 use detsim::capability::Capability;
 use detsim::language::Script;
@@ -15,21 +14,21 @@ use detsim::language::flags::SERVER;
 use detsim::measure::benchmark::{Mark, Run, Subject};
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::{Comparison, Report};
 use detsim_reports::summary;
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 use super::load::{Load, Placed, Setup};
 use super::processor::{Fit, Processor};
 use super::ramp::{Ramp, Unconfirmed};
 use super::{
     COMPARISON_SEEDS, Measured, Rendered, conclude, cost, inputs, note_interrupt, open, subject,
-    summary_of, usual_error, variant,
+    usual_error, variant,
 };
-use crate::cases::own_case;
 
 /// A run with more operations gets no HTML report, because a browser could not display it.
 const REPORT_OPERATIONS_MAX: u64 = 50_000;
@@ -104,7 +103,7 @@ impl Options {
             )),
             named => context.library().select(named),
         };
-        Ok(files?.into_iter().map(|scenario| vec![Placed { zone: None, scenario }]).collect())
+        Ok(files?.into_iter().map(|scenario| vec![Placed::of_file(scenario)]).collect())
     }
 
     /// One case for each scenario, variant and server, and the subject at the same index.
@@ -205,9 +204,8 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, String> 
     subjects.iter().map(counterpart).collect()
 }
 
-/// One run, and what it has measured.
+/// What one run has measured.
 struct Done {
-    record: RunRecord,
     run: Run,
     requests: Vec<(&'static str, Requests)>,
     /// Set if the run has a ramp whose saturation point was not found.
@@ -216,9 +214,9 @@ struct Done {
 
 impl Done {
     /// Adds the run's figures to its subject, with the reasons to doubt them.
-    fn add_to(&self, subject: &mut Subject, summary: &RunSummary, choice: &Choice) {
-        let record = &self.record;
-        if matches!(record.verdict, Verdict::Skipped | Verdict::Harness) {
+    fn add_to(&self, subject: &mut Subject, outcome: &Outcome, choice: &Choice) {
+        let (record, summary) = (outcome.record(), outcome.summary());
+        if matches!(summary.judged_verdict(), Verdict::Skipped | Verdict::Harness) {
             subject.note(format!("A run measured nothing: {}", summary.explanation));
         } else {
             subject.add(self.run.clone(), &self.requests);
@@ -234,80 +232,66 @@ impl Done {
             subject.problem.get_or_insert(format!("A run has failed. {}", summary.headline()));
         }
     }
-}
 
-/// Runs and measures a case with one seed. A ramp causes further runs, which confirm its result.
-fn run_case(case: &Case, seed: u64) -> Done {
-    let Placed { zone, scenario } = &case.placed[case.placement_of(seed)];
-    let record = run_in(&case.choice, scenario, seed);
-    let history = &record.history;
-    let measured = measurement(history);
-    let period = measured.begins..=measured.ends;
-    let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
-    let mut run = Run {
-        leader_zone: zone.clone(),
-        performance: record.execution.performance.clone(),
-        usual_error: usual_error(history).map(str::to_owned),
-        alerts: alerts::Series::of(history).as_ref().map(alerts::evaluate),
-        marks: events.map(|event| Mark { at: event.at.0, what: event.what.clone() }).collect(),
-        ..Run::of(seed, &measured)
-    };
-    let mut unconfirmed = None;
-    if history.load.ramp.is_some() {
-        let drawn = draw(&case.choice, scenario, seed).expect("it was run");
-        unconfirmed = match Ramp::of(&drawn) {
-            Some(ramp) => ramp.confirm(&case.choice, &record, &mut run).err(),
-            None => Some(Unconfirmed {
-                verdict: Verdict::Undecided,
-                why: "The saturation point is unknown, because the ramp is inside a `repeat`. \
-                      Move it outside."
-                    .to_owned(),
-            }),
+    /// Measures a run that had its leader in `zone`. A ramp causes further runs, which confirm its
+    /// result.
+    fn of(
+        &engine::Case { scenario, seed, choice }: &engine::Case<'_>,
+        zone: Option<String>,
+        record: &RunRecord,
+    ) -> Done {
+        let history = &record.history;
+        let measured = measurement(history);
+        let period = measured.begins..=measured.ends;
+        let events = history.nemesis_events.iter().filter(|event| period.contains(&event.at.0));
+        let mut run = Run {
+            leader_zone: zone,
+            performance: record.execution.performance.clone(),
+            usual_error: usual_error(history).map(str::to_owned),
+            alerts: alerts::Series::of(history).as_ref().map(alerts::evaluate),
+            marks: events.map(|event| Mark { at: event.at.0, what: event.what.clone() }).collect(),
+            ..Run::of(seed, &measured)
         };
-    }
-    Done { record, run, requests: measured.requests, unconfirmed }
-}
-
-/// The base name of a scenario's files: `load-200` for `load 200/s`.
-fn stem(scenario: &str) -> String {
-    match scenario.strip_prefix("load ") {
-        Some(load) => format!("load-{}", load.replace("/s", "").replace(' ', "-")),
-        None => Path::new(scenario).file_stem().unwrap_or_default().display().to_string(),
-    }
-}
-
-/// Saves a failed run, or only the HTML report of any other. Returns the report's file name, if one
-/// was written. Of a failed run that is too large for a report, only the plan is saved. The
-/// directory remembers a write error.
-fn save_run(
-    directory: &OutputDirectory,
-    record: &RunRecord,
-    summary: &mut RunSummary,
-) -> Option<String> {
-    let name = directory.reserve(format!("{}-{}", stem(&record.scenario), record.seed));
-    if record.operations > REPORT_OPERATIONS_MAX {
-        if summary.has_failed() {
-            directory.put_or_defer(&format!("{name}.plan"), &record.plan);
+        let mut unconfirmed = None;
+        if history.load.ramp.is_some() {
+            let drawn = draw(choice, scenario, seed).expect("it was run");
+            unconfirmed = match Ramp::of(&drawn) {
+                Some(ramp) => ramp.confirm(choice, record, &mut run).err(),
+                None => Some(Unconfirmed {
+                    verdict: Verdict::Undecided,
+                    why: "The saturation point is unknown, because the ramp is inside a `repeat`. \
+                      Move it outside."
+                        .to_owned(),
+                }),
+            };
         }
-        return None;
+        Done { run, requests: measured.requests, unconfirmed }
     }
-    if summary.has_failed() {
-        directory.defer_error(directory.keep(&name, record, summary))?;
-        return summary.html_report.clone();
+}
+
+/// What is kept of a run. The first seed's run is the subject's example. Of a failed run that is too
+/// large for a report, only the plan is kept.
+fn keep(record: &RunRecord, stem: &str, is_example: bool) -> Keep<'static> {
+    let name = Some(format!("{stem}-{}", record.seed));
+    if record.operations > REPORT_OPERATIONS_MAX {
+        return Keep { name, if_failed: Files::Plan, ..Keep::default() };
     }
-    let html_report = format!("{name}.html");
-    directory.defer_error(directory.put_run(&html_report, record, &summary.command))?;
-    Some(html_report)
+    let has_report = is_example && record.verdict != Verdict::Skipped;
+    Keep {
+        name,
+        otherwise: if has_report { Files::Report } else { Files::None },
+        ..Keep::default()
+    }
 }
 
 /// Writes a scenario to a file, exactly as it is run. Returns it under that file's name, which
 /// replay commands use.
 fn write_scenario(
-    directory: &OutputDirectory,
-    Placed { zone, scenario }: &Placed,
+    directory: &Store,
+    Placed { zone, scenario, stem }: &Placed,
 ) -> Result<Loaded, Usage> {
     let place = zone.as_ref().map(|zone| format!("-leader-in-{}", zone.replace('/', "-")));
-    let file = directory.reserve(stem(&scenario.name) + &place.unwrap_or_default()) + ".scenario";
+    let file = directory.reserve(stem.clone() + &place.unwrap_or_default()) + ".scenario";
     let path = directory.put(&file, scenario.text())?;
     Ok(Loaded { name: shown(&path), ..scenario.clone() })
 }
@@ -351,13 +335,12 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let scenarios = options.selected(context)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
-    let demands = Demands::of_selection(&context.criteria, &scenarios, &options.scenarios)?;
+    let policy = context.criteria.policy_of_selection(&scenarios, &options.scenarios)?;
     let stored = match &options.baseline {
         Some(file) => baselines(file, &subjects).in_file(file).about("--baseline")?,
         None => Vec::new(),
     };
-    let gate = Gate::new(demands, &context.criteria);
-    let campaign = open(context, gate, cases.iter().all(|case| case.choice.is_deterministic()))?;
+    let campaign = open(context, policy, cases.iter().all(|case| case.choice.is_deterministic()))?;
     let seeds = options.seeds(context, &cases);
     if let Some(warning) = cost_warning(&cases, seeds) {
         context.monitor.note(&warning);
@@ -378,7 +361,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     }
     runs.extend(unconfirmed);
     runs.extend(cases_of_figures(&report));
-    let html_report = report.html(&context.command_line);
+    let html_report = report.html(&context.command_line.to_string());
     let rendered = Rendered { text, json: report.json(), csv: report::csv(&report.subjects) };
     Ok(conclude(&campaign, report, html_report, rendered, runs))
 }
@@ -389,11 +372,15 @@ fn cases_of_figures(report: &Report) -> Vec<RunSummary> {
     let mut cases = Vec::new();
     for subject in &report.subjects {
         if subject.requests_of("all").is_some_and(|requests| requests.served == 0) {
-            cases.push(own_case(&subject.title(), Verdict::Unmet, "No request was served.".into()));
+            cases.push(RunSummary::of_job(
+                &subject.title(),
+                Verdict::Unmet,
+                "No request was served.".into(),
+            ));
         }
     }
     for comparison in &report.comparisons {
-        let case = |verdict| own_case("baseline", verdict, comparison.conclusion());
+        let case = |verdict| RunSummary::of_job("baseline", verdict, comparison.conclusion());
         cases.extend(comparison.verdict().map(case));
     }
     cases
@@ -433,31 +420,35 @@ fn measure(
     let mut unconfirmed_cases = Vec::new();
     let mut summaries = vec![Vec::new(); cases.len()];
     let series = Vec::from_iter((0..cases.len()).map(|case| Series { case, seeds }));
-    let work = |index: &usize, seed| run_case(&cases[*index], seed);
-    campaign.run(&series, None, work, |&index, done: Done| {
-        let record = &done.record;
+    let work = |&index: &usize, seed| {
+        let placement = cases[index].placement_of(seed);
         let Case { placed, choice, .. } = &cases[index];
-        let placement = cases[index].placement_of(record.seed);
-        let scenario = &placed[placement].scenario;
+        let Placed { scenario, stem, zone } = &placed[placement];
+        let case = engine::Case { scenario, seed, choice };
+        let record = case.run();
+        let done = Done::of(&case, zone.clone(), &record);
+        let replay =
+            context.replay_command(&engine::Case { scenario: &files[index][placement], ..case });
+        let keep = keep(&record, stem, seed == seeds.first);
+        (campaign.add(&case, record, replay, &keep), done)
+    };
+    campaign.run(&series, None, work, |&index, (outcome, done)| {
         let subject = &mut subjects[index];
-        let command = context.replay_command(&files[index][placement], record, choice);
-        let mut summary = RunSummary { command, ..summary_of(scenario, choice, record) };
-        done.add_to(subject, &summary, choice);
+        done.add_to(subject, &outcome, &cases[index].choice);
         if let Some(Unconfirmed { verdict, why }) = done.unconfirmed {
             subject.problem.get_or_insert(why.clone());
-            unconfirmed_cases.push(own_case("saturation", verdict, why));
+            unconfirmed_cases.push(RunSummary::of_job("saturation", verdict, why));
         }
-        // The first seed's run is the subject's example. Other runs are saved only if they fail.
-        if record.seed == seeds.first && record.verdict != Verdict::Skipped {
-            subject.html_report = save_run(directory, record, &mut summary);
-        } else if summary.has_failed() {
-            save_run(directory, record, &mut summary);
+        let summary = outcome.into_summary();
+        if summary.seed == seeds.first {
+            subject.html_report.clone_from(&summary.html_report);
         }
+        let verdict = summary.verdict;
         summaries[index].push(summary);
-        record.verdict
+        verdict
     });
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
-        campaign.gate.judge(runs, &case.choice);
+        campaign.fold(runs, |run| case.choice.test(&run.scenario));
         let zones = case.placed.len();
         if (1..zones).contains(&runs.len()) {
             subject.note(format!(
@@ -467,29 +458,4 @@ fn measure(
         }
     }
     Ok(Outcomes { runs: summaries.concat(), unconfirmed: unconfirmed_cases })
-}
-
-#[cfg(test)]
-mod tests {
-    use detsim_process::Scratch;
-    use detsim_record::Verdict;
-
-    use super::*;
-
-    #[test]
-    fn a_failed_run_that_is_too_large_for_a_report_keeps_its_plan() {
-        let scratch = Scratch::create().unwrap();
-        let directory = OutputDirectory::open(Some(&scratch.join("out")), "bench").unwrap();
-        for (seed, verdict, is_kept) in [(1, Verdict::Passed, false), (2, Verdict::Safety, true)] {
-            let record = RunRecord {
-                verdict,
-                plan: "cluster n1\n".to_owned(),
-                operations: REPORT_OPERATIONS_MAX + 1,
-                ..RunRecord::of("large", seed)
-            };
-            assert_eq!(save_run(&directory, &record, &mut RunSummary::of(&record)), None);
-            let plan = directory.read(&format!("large-{seed}.plan"));
-            assert_eq!(plan, is_kept.then_some(record.plan));
-        }
-    }
 }

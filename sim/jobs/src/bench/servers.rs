@@ -8,24 +8,24 @@ use std::time::Duration;
 
 use crate::engine::progress::Silent;
 use crate::engine::worlds::named;
-use crate::engine::{About, Campaign, Context, Gate, Seeds, Series, Usage};
+use crate::engine::{About, Campaign, Context, Seeds, Series, Usage};
 use detcd::config::url::strip_scheme;
 use detcd_os::usage::{anonymous_bytes, cpu_time, resident_bytes, thread_cpu_time};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::Latencies;
 use detsim::world::{Hosts, Launch, World};
+use detsim_outcomes::policy::UserPolicy;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_process::ProcessWorld;
 use detsim_process::load::kubernetes::{ApiServer, Phase};
 use detsim_process::load::{Clients, Load, Pace, RequestKind, VALUE};
 use detsim_record::{MemberIndex, MemberName, PerMember, Verdict};
 use detsim_reports::measured::servers as report;
 use detsim_reports::measured::servers::{Report, Round as Sample};
-use detsim_results::run_summary::RunSummary;
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
 use super::{Measured, Rendered, conclude};
-use crate::cases::own_case;
 use crate::settings::{self, Legal};
 
 /// The time limit for electing the first leader.
@@ -308,7 +308,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
     // Only one cluster runs at a time. Each load prints its own progress, so the campaign shows
     // none.
     let alone = Context { threads: Some(1), monitor: &Silent, ..context.clone() };
-    let campaign = Campaign::open(&alone, "bench", Gate::default())?;
+    let campaign = Campaign::open(&alone, "bench", UserPolicy::default())?;
     let names = servers.iter().map(|server| server.version.clone()).collect();
     let mut report = Report { servers: names, loads: Vec::new() };
     let mut cases = Vec::new();
@@ -317,7 +317,7 @@ pub fn servers(context: &Context, options: &ServerOptions) -> Result<Measured<Re
         report.loads.extend(loads);
         cases.extend(of_size);
     }
-    let html_report = report.html(&context.command_line);
+    let html_report = report.html(&context.command_line.to_string());
     let rendered = Rendered { text: report.text(), json: report.json(), csv: report.csv() };
     Ok(conclude(&campaign, report, html_report, rendered, cases))
 }
@@ -359,11 +359,11 @@ fn measure_in_turn(
                 for (load, sample) in loads.iter_mut().zip(measured) {
                     load.rounds[server].push(sample);
                 }
-                own_case(&name, Verdict::Passed, String::new())
+                RunSummary::of_job(&name, Verdict::Passed, String::new())
             }
             Err(why) => {
                 monitor.note(&format!("{name}: {why}"));
-                own_case(&name, Verdict::Harness, why)
+                RunSummary::of_job(&name, Verdict::Harness, why)
             }
         };
         let verdict = case.verdict;

@@ -8,16 +8,20 @@ use std::path::{Path, PathBuf};
 
 use crate::engine::bundle::Bundle;
 use crate::engine::criteria::FIELD;
-use crate::engine::{Choice, Context, Gate, OutputDirectory, USAGE, Usage, binary, shown};
+use crate::engine::{Choice, Context, Files, Keep, Store, USAGE, Usage, binary, shown};
 use detsim::check::{self, Checker, Selection};
 use detsim_foreign::import::{self, Assumptions, Convention, Dissent, Evidence, Imported, Part};
 use detsim_foreign::objects::{self, End, Judgement};
+use detsim_outcomes::command::Command;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::policy::{UserPolicy, worst};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::words::counted;
-use detsim_record::{CheckReport, Internals, RunRecord, Verdict, diagnosis};
-use detsim_reports::run_report;
+use detsim_record::{
+    CheckReport, Ending, Internals, Observed, Reason, RunRecord, Unchecked, Verdict,
+};
 use detsim_reports::story::{self, Detail};
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
 use self::convert::{as_shown, finding, locate};
 
@@ -46,8 +50,8 @@ pub struct Checked {
 ///
 /// If the context's criteria are invalid, or the report of a violation cannot be written.
 pub fn check(context: &Context, options: &Options) -> Result<Checked, Usage> {
-    let gate = Gate::of(&context.criteria, None)?;
-    let mut results = Results { context, options, gate, directory: None, cases: Vec::new() };
+    let policy = context.criteria.policy([])?;
+    let mut results = Results { context, options, policy, directory: None, cases: Vec::new() };
     let assumptions = Assumptions {
         ignored_fields: context.criteria.accepted(FIELD).map(str::to_owned).collect(),
         initial: options.initial.clone(),
@@ -83,17 +87,13 @@ fn read(context: &Context, path: &Path, assumptions: &Assumptions) -> Result<Imp
     })
 }
 
-fn worst(cases: &[RunSummary]) -> Verdict {
-    cases.iter().map(|case| case.verdict).fold(Verdict::Passed, Verdict::max)
-}
-
 /// The results so far.
 struct Results<'a> {
     context: &'a Context,
     options: &'a Options,
-    gate: Gate,
+    policy: UserPolicy,
     /// The output directory, which is created only when a failure needs an HTML report.
-    directory: Option<OutputDirectory>,
+    directory: Option<Store>,
     /// One test case for each part of each file, or for the file if nothing in it was checked.
     cases: Vec<RunSummary>,
 }
@@ -122,23 +122,22 @@ impl Results<'_> {
         let keys = parts.len();
         let mut failed = 0;
         for part in parts {
-            let (mut record, note) = check_part(context, path, format, part, &conventions);
-            self.gate.judge_one(&mut record, &Choice::default());
-            if keys == 1 || record.verdict != Verdict::Passed {
-                result_lines(&record).into_iter().for_each(say);
+            let (record, note) = check_part(context, path, format, part, &conventions);
+            let mut outcome = self.outcome(path, record);
+            let verdict = outcome.summary().verdict;
+            if keys == 1 || verdict != Verdict::Passed {
+                result_lines(outcome.record()).into_iter().for_each(say);
             }
-            if !record.verdict.is_green() {
+            if !verdict.is_green() {
                 if let Some(note) = note {
                     say(format!("note         {note}"));
                 }
                 failed += 1;
-                binary::digest().clone_into(&mut record.binary);
-                let report = self.write_report(&record, path)?;
-                say(shown(&report));
+                say(self.save_report(&mut outcome)?);
             }
             // A file with nothing to check must not get a passed test case.
-            if is_checkable || !record.verdict.is_green() {
-                self.add(path, &record);
+            if is_checkable || !verdict.is_green() {
+                self.add(outcome);
             }
         }
         if keys > 1 {
@@ -153,26 +152,37 @@ impl Results<'_> {
         Ok(())
     }
 
-    fn add(&mut self, path: &Path, record: &RunRecord) {
+    fn outcome(&self, path: &Path, mut record: RunRecord) -> Outcome {
+        // The report names the build that has checked the history. Its digest takes time to compute.
+        if !record.verdict.is_green() {
+            binary::digest().clone_into(&mut record.binary);
+        }
+        let test = Choice::default().test(&record.scenario);
         let command = repeat_command(self.context, self.options, path);
-        self.context.monitor.run_ended(record, &command);
-        self.cases.push(RunSummary { command, ..RunSummary::of(record) });
+        Outcome::of(record, command, &self.policy).alone(&self.policy, test)
+    }
+
+    fn add(&mut self, outcome: Outcome) {
+        if self.context.monitor.wants_runs() {
+            self.context.monitor.run_ended(outcome.summary(), &outcome.details());
+        }
+        self.cases.push(outcome.into_summary());
     }
 
     fn add_undecided(&mut self, path: &Path, reason: String) {
-        let empty = RunRecord::of(&shown(path), 0);
-        self.add(path, &RunRecord { verdict: Verdict::Undecided, reason, ..empty });
+        let unchecked = Observed::of(&shown(path), 0).ended(Ending::Abandoned(reason));
+        self.add(self.outcome(path, detsim::judge(unchecked, &[])));
     }
 
-    /// Writes the HTML report of a failed check of `file`, and returns the report's path.
-    fn write_report(&mut self, record: &RunRecord, file: &Path) -> Result<PathBuf, Usage> {
-        let command = repeat_command(self.context, self.options, file);
-        let directory = match &mut self.directory {
+    /// Saves the HTML report of a failed check, and returns its path.
+    fn save_report(&mut self, outcome: &mut Outcome) -> Result<String, Usage> {
+        let store = match &mut self.directory {
             Some(directory) => directory,
             none => none.insert(self.context.open_directory("check")?),
         };
-        let name = format!("{}.html", directory.reserve(report_name(record)));
-        directory.put(&name, run_report::html(record, &command, None))
+        let name = Some(report_name(outcome.record()));
+        store.save(outcome, &Keep { name, ..Keep::always(Files::Report) })?;
+        Ok(store.shown_file(outcome.summary().html_report.as_ref().expect("it was saved")))
     }
 }
 
@@ -208,7 +218,7 @@ fn check_part(
     let (history, internals, checks, source) = match evidence {
         Evidence::Run(mut run) => {
             context.criteria.amend(&mut run.policy);
-            return (detsim::run::judge(&context.registry, *run), None);
+            return (detsim::run::judge(&context.registry, run.observed), None);
         }
         Evidence::Recorded { history, internals, checkers, locations } => {
             let mut checks = check::all(&history, internals.as_deref(), &Selection::of(checkers));
@@ -234,33 +244,18 @@ fn check_part(
             (history, None, vec![report], source)
         }
     };
-    let is_undecided = checks.iter().any(|report| report.undecided);
     let name = path.file_name().map_or_else(|| shown(path), |name| name.to_string_lossy().into());
     let name = if of.is_empty() { name } else { format!("{name} key {of}") };
-    let mut record = RunRecord {
+    let observed = Observed {
         world: format.to_owned(),
-        verdict: if is_undecided { Verdict::Undecided } else { Verdict::Passed },
-        reason: if is_undecided { undecided_reason } else { String::new() },
         simulated_ns: history.ended.0,
         operations: history.operations.len() as u64,
         source: Some(source),
         history,
         internals: internals.map_or_else(Internals::default, |internals| *internals),
-        ..RunRecord::of(&name, 0)
+        ..Observed::of(&name, 0)
     };
-    add_checks(&mut record, checks);
-    (record, note)
-}
-
-/// Adds the checkers' reports to a record, and raises its verdict if they have findings.
-fn add_checks(record: &mut RunRecord, checks: Vec<CheckReport>) {
-    for report in &checks {
-        record.findings.extend_from_slice(&report.findings);
-        record.checked.extend(report.checked.iter().map(|line| report.named(line)));
-        record.not_checked.extend(report.not_checked.iter().map(|line| report.named(line)));
-    }
-    record.checks = checks;
-    diagnosis::rank(record);
+    (detsim::judge_imported(observed, checks, undecided_reason), note)
 }
 
 /// Checks another database's history for linearizability.
@@ -277,11 +272,11 @@ fn check_linearizability(history: &objects::History) -> CheckReport {
         Judgement::Linearizable => report.checked.push(format!("{operations} linearizable")),
         Judgement::Undecided => {
             report.undecided = true;
-            report.not_checked.push(format!(
+            report.not_checked.push(Unchecked::new(Reason::Undecidable, format!(
                 "whether {count} operations are linearizable: {} search steps were not enough to \
                  decide",
                 objects::STEPS_MAX
-            ));
+            )));
         }
         Judgement::NotLinearizable(violations) => {
             report.checked.push(format!("{operations} checked for linearizability"));
@@ -301,7 +296,7 @@ fn report_name(record: &RunRecord) -> String {
 }
 
 /// The command that repeats the check of one file.
-fn repeat_command(context: &Context, options: &Options, path: &Path) -> String {
+fn repeat_command(context: &Context, options: &Options, path: &Path) -> Command {
     let mut arguments = context.criteria.arguments();
     // Without the `=`, a negative value would be read as a flag.
     arguments.extend(options.initial.iter().map(|value| format!("--initial={value}")));
@@ -316,6 +311,6 @@ mod tests {
     fn the_command_that_repeats_a_check_has_its_initial_value() {
         let options = Options { initial: Some("-1".to_owned()), ..Options::default() };
         let command = repeat_command(&Context::default(), &options, Path::new("history.edn"));
-        assert!(command.contains("--initial=-1"), "{command}");
+        assert!(command.to_string().contains("--initial=-1"), "{command}");
     }
 }

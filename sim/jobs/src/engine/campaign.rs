@@ -1,20 +1,23 @@
 //! Drives every command that does many runs: it hands the runs to worker threads, shows progress,
 //! stops at the time budget or on a signal, and decides the exit code.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use detsim_outcomes::command::Command;
+use detsim_outcomes::outcome::{Details, Outcome};
+use detsim_outcomes::policy::{Test, UserPolicy};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{RunRecord, Verdict};
 use serde::{Deserialize, Serialize};
 
-use crate::engine::demands::Gate;
-use crate::engine::output_directory::OutputDirectory;
 use crate::engine::progress::Goal;
 use crate::engine::seeds::Seeds;
-use crate::engine::workers::Workers;
-use crate::engine::worlds::Choice;
-use crate::engine::{About, Context, Usage, interrupt};
+use crate::engine::store::{Files, Keep, Store};
+use crate::engine::workers::{Workers, lock};
+use crate::engine::{About, Case, Context, Usage, inside, interrupt};
 
 /// A case and the seeds with which it runs. The command decides what a case is, for example a
 /// scenario, a crash point or a step of a rehearsal.
@@ -32,12 +35,22 @@ pub struct Campaign {
     /// The threads that do the runs.
     pub workers: Workers,
     /// Where the reports go.
-    pub directory: Arc<OutputDirectory>,
-    /// Changes the verdict of runs that tested less than the user demands.
-    pub gate: Gate,
+    pub directory: Arc<Store>,
+    /// What the user demands of the runs.
+    pub policy: UserPolicy,
+    shown: Mutex<Shown>,
     /// The saved state at the time when this process began. `None` if the campaign cannot be
     /// resumed.
     unfinished: Option<Unfinished>,
+}
+
+/// What the monitor has seen of the runs.
+#[derive(Debug, Default)]
+struct Shown {
+    /// The scenarios that have tested something.
+    tested: BTreeSet<String>,
+    /// The runs of other scenarios, by seed and scenario. Their verdicts depend on later runs.
+    waiting: BTreeMap<(u64, String), Details>,
 }
 
 /// How a job has ended.
@@ -64,12 +77,14 @@ impl Campaign {
     pub const UNFINISHED: &str = crate::engine::paths::UNFINISHED;
 
     /// A campaign that has run nothing yet.
-    pub fn new(
-        workers: Workers,
-        directory: impl Into<Arc<OutputDirectory>>,
-        gate: Gate,
-    ) -> Campaign {
-        Campaign { workers, directory: directory.into(), gate, unfinished: None }
+    pub fn new(workers: Workers, directory: impl Into<Arc<Store>>, policy: UserPolicy) -> Campaign {
+        Campaign {
+            workers,
+            directory: directory.into(),
+            policy,
+            shown: Mutex::default(),
+            unfinished: None,
+        }
     }
 
     /// Begins a campaign in the context's output directory, or else in a new directory that is
@@ -77,20 +92,76 @@ impl Campaign {
     ///
     /// # Errors
     ///
-    /// As [`OutputDirectory::open`].
-    pub fn open(context: &Context, job: &str, gate: Gate) -> Result<Campaign, Usage> {
-        Ok(Campaign::new(context.workers(), context.open_directory(job)?, gate))
+    /// As [`Store::open`].
+    pub fn open(context: &Context, job: &str, policy: UserPolicy) -> Result<Campaign, Usage> {
+        Ok(Campaign::new(context.workers(), context.open_directory(job)?, policy))
     }
 
-    /// Passes a finished run to the monitor, after applying `--fail-on` to its verdict.
-    pub fn show_run(&self, record: &RunRecord, choice: &Choice, command: &str) {
+    /// Applies the policy to a run, and saves the files that `keep` asks for. `replay` repeats the
+    /// run.
+    pub fn keep(
+        &self,
+        case: &Case<'_>,
+        mut record: RunRecord,
+        replay: Command,
+        keep: &Keep<'_>,
+    ) -> Outcome {
+        if keep.if_failed == Files::All {
+            inside::explain_hang(case, &mut record);
+        }
+        let mut outcome = Outcome::of(record, replay, &self.policy);
+        self.directory.defer_error(self.directory.save(&mut outcome, keep));
+        outcome
+    }
+
+    /// Like [`Campaign::keep`], for one of the runs that the job will fold. It is also shown to the
+    /// monitor. Call this in the `work` of [`Campaign::run`]. After a signal it saves and shows
+    /// nothing, because the result of that work is dropped.
+    pub fn add(
+        &self,
+        case: &Case<'_>,
+        record: RunRecord,
+        replay: Command,
+        keep: &Keep<'_>,
+    ) -> Outcome {
+        if interrupt::is_requested() {
+            return Outcome::of(record, replay, &self.policy);
+        }
+        let outcome = self.keep(case, record, replay, keep);
         if self.workers.monitor.wants_runs() {
-            self.workers.monitor.run_ended(&self.gate.as_demanded(record, choice), command);
+            self.show(&outcome);
+        }
+        outcome
+    }
+
+    /// Shows a run, unless the fold may still change its verdict.
+    fn show(&self, outcome: &Outcome) {
+        let run = outcome.summary();
+        let mut shown = lock(&self.shown);
+        if !run.has_tested_nothing() {
+            shown.tested.insert(run.scenario.clone());
+        }
+        if run.has_failed() || shown.tested.contains(&run.scenario) {
+            self.workers.monitor.run_ended(run, &outcome.details());
+        } else {
+            shown.waiting.insert((run.seed, run.scenario.clone()), outcome.details());
         }
     }
 
+    /// Folds the job's runs, as [`UserPolicy::fold`] does, and shows those that waited for that.
+    pub fn fold(&self, runs: &mut [RunSummary], test_of: impl Fn(&RunSummary) -> Test) -> Verdict {
+        let verdict = self.policy.fold(runs, test_of);
+        let waiting = &mut lock(&self.shown).waiting;
+        for run in runs.iter().filter(|run| run.has_tested_nothing()) {
+            if let Some(details) = waiting.remove(&(run.seed, run.scenario.clone())) {
+                self.workers.monitor.run_ended(run, &details);
+            }
+        }
+        verdict
+    }
+
     /// Lets a later command with the same `key` continue this campaign if it is interrupted. The
-    /// key is any text that identifies the seeds, the budget and the demands. `spent` is the part
+    /// key is any text that identifies the seeds, the budget and the policy. `spent` is the part
     /// of the budget that earlier commands have used.
     ///
     /// Only the time is saved here. The caller must log its results, and skip the logged runs when
@@ -202,7 +273,7 @@ mod tests {
     fn campaign(name: &str) -> Campaign {
         let out = std::env::temp_dir().join(format!("detsim-{name}-{}", std::process::id()));
         let context = Context { out: Some(out), threads: Some(1), ..Context::default() };
-        Campaign::open(&context, name, Gate::default()).unwrap()
+        Campaign::open(&context, name, UserPolicy::default()).unwrap()
     }
 
     fn runs(campaign: &Campaign, budget: Duration) -> String {

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use detsim::language::Script;
 use detsim::run::Registry;
 use detsim::world::World;
+use detsim_outcomes::command::Command;
 use detsim_process::external::Cluster;
-use detsim_results::command;
 
 use crate::engine::Usage;
 use crate::engine::criteria::Criteria;
@@ -52,7 +52,7 @@ pub struct Context {
     /// The program's name in the commands that reports suggest.
     pub program: String,
     /// The command that repeats the whole job, for reports.
-    pub command_line: String,
+    pub command_line: Command,
     /// The path of a program with detsim's command line and the same registry. Determinism checks
     /// repeat a run in a fresh process of that program. If this is `None`, they repeat the run in
     /// the current process.
@@ -74,7 +74,7 @@ impl Default for Context {
             monitor: &Silent,
             out: None,
             program: "detsim".to_owned(),
-            command_line: String::new(),
+            command_line: Command::default(),
             executable: None,
         }
     }
@@ -91,9 +91,8 @@ impl Context {
         Workers::new(self.threads, self.monitor)
     }
 
-    /// A command line of this program, quoted for a shell: `words`, and then `options`.
-    pub fn command(&self, words: &[&str], options: &[String]) -> String {
-        let words = [self.program.as_str()].into_iter().chain(words.iter().copied());
-        command::line(words.chain(options.iter().map(String::as_str)))
+    /// A command line of this program: `words`, and then `options`.
+    pub fn command(&self, words: &[&str], options: &[String]) -> Command {
+        Command::new([&self.program]).with(words.iter().copied()).with(options)
     }
 }

@@ -13,7 +13,7 @@
 //! ```
 
 use detsim::language::Script;
-use detsim_record::formats::{END, RECORDER, build_in};
+use detsim_outcomes::formats::{END, INHERITED, RECORDER, build_in, caveat_comment};
 use detsim_record::{Environment, RunRecord, ServerBinary};
 
 const WORLD: &str = "World: ";
@@ -22,7 +22,7 @@ const FILES: &str = "Files read: ";
 
 /// Whether a comment is one of the header lines that this module writes.
 pub(crate) fn is_header_line(comment: &str) -> bool {
-    [WORLD, SERVER, FILES].iter().any(|prefix| comment.starts_with(prefix))
+    [WORLD, SERVER, FILES, INHERITED].iter().any(|prefix| comment.starts_with(prefix))
         || build_in(comment).is_some()
 }
 
@@ -43,7 +43,9 @@ pub(crate) fn files(story: &[String]) -> Option<&str> {
 pub fn of_run(script: &str, run: &RunRecord) -> String {
     let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
-    let header = run.environment.iter().flat_map(header_lines).chain(files).chain(recorder);
+    let caveat = run.policy.caveat.iter().map(caveat_comment);
+    let header =
+        run.environment.iter().flat_map(header_lines).chain(files).chain(caveat).chain(recorder);
     let mut text = with_comments(script, header);
     if run.recorded_by.is_some() {
         text += &format!("{END}\n");

@@ -5,12 +5,14 @@
 //! the finished ones. A second signal ends the process in any case.
 #![allow(clippy::disallowed_methods, reason = "it waits for signals, outside of the runs")]
 
+use std::os::fd::AsFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 use std::{fs, io, panic, process, thread};
 
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Ending, RunRecord, Verdict};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::process::{Pid, Signal, getpid, kill_process};
 use signal_hook::consts::{SIGINT, SIGPIPE, SIGTERM};
 use signal_hook::iterator::Signals;
@@ -38,15 +40,20 @@ pub fn handle_signals() -> io::Result<()> {
     // SIGPIPE itself stays ignored, since the pipe to a guest that was killed raises it too.
     let previous = panic::take_hook();
     panic::set_hook(Box::new(move |info| {
-        // `println!` panics with a plain string, so only its text identifies the error.
-        let text = info.payload_as_str().unwrap_or_default();
-        if text.starts_with("failed printing") && text.contains("Broken pipe") {
+        if has_lost_reader(io::stdout()) || has_lost_reader(io::stderr()) {
             process::exit(128 + SIGPIPE);
         }
         previous(info);
     }));
     let signals = Signals::new([SIGINT, SIGTERM])?;
     thread::Builder::new().name("signals".to_owned()).spawn(|| wait_for(signals)).map(drop)
+}
+
+/// Whether a stream is a pipe that nobody reads any more.
+fn has_lost_reader(stream: impl AsFd) -> bool {
+    let mut polled = [PollFd::new(&stream, PollFlags::OUT)];
+    poll(&mut polled, Some(&Timespec::default())).is_ok()
+        && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
 }
 
 /// Reacts to each signal, for as long as the process lives.
@@ -92,10 +99,12 @@ pub fn wait_for_own_signal() {
     thread::sleep(SAME_SIGNAL);
 }
 
-/// Calls [`wait_for_own_signal`] if SIGTERM has ended a server or an application of this run. The
-/// record names the signal only in its reason. A false match costs a pause and changes no verdict.
+/// Calls [`wait_for_own_signal`] if a signal to a server or an application may have cut this run
+/// short. A wrong guess costs a pause and changes no verdict.
 pub(crate) fn wait_if_signalled(record: &RunRecord) {
-    if record.verdict == Verdict::Undecided && record.reason.contains("SIGTERM") {
+    let has_children = record.environment.is_some() || !record.history.apps.is_empty();
+    let is_cut_short = matches!(record.execution.ending, Ending::CutShort(_));
+    if has_children && is_cut_short && record.verdict == Verdict::Undecided {
         wait_for_own_signal();
     }
 }

@@ -1,11 +1,11 @@
 //! Finds the runs that a user names, with their worlds, and writes the commands that name them.
 
-use detsim_record::RunRecord;
-use detsim_results::tally::GENERATED;
+use detsim_outcomes::command::Command;
+use detsim_outcomes::tally::GENERATED;
 
-use crate::engine::job::{Job, draw};
+use crate::engine::case::{Case, draw};
 use crate::engine::library::Loaded;
-use crate::engine::worlds::Choice;
+use crate::engine::worlds::{Choice, Generation};
 use crate::engine::{Context, Usage};
 
 /// One run that a command line names.
@@ -27,16 +27,21 @@ impl Named {
     ///
     /// If there is no such script or world, the script cannot be read, an application is missing,
     /// or a scenario must be generated and there is no seed.
-    pub fn find(named: &str, seed: Option<u64>, context: &Context) -> Result<Named, Usage> {
+    pub fn find(
+        named: &str,
+        seed: Option<u64>,
+        generation: &Generation,
+        context: &Context,
+    ) -> Result<Named, Usage> {
         if named == GENERATED {
             let given = seed.ok_or_else(|| without_seed(named))?;
-            let choice = Choice::new(context)?;
+            let choice = Choice::new(context)?.generating(generation);
             let script = choice.swarm()?.draw(given).script;
             return Ok(Named { loaded: Loaded::generated(script, context.registry), seed, choice });
         }
         let loaded = context.library().one(named)?;
         let seed = seed.or(loaded.planned_seed());
-        let choice = context.choose(&loaded)?;
+        let choice = context.choose(&loaded)?.generating(generation);
         let loaded = match seed {
             Some(seed) => draw(&choice, &loaded, seed)?.into_owned(),
             None if loaded.template().is_some() || loaded.is_generator() => {
@@ -53,9 +58,9 @@ impl Named {
     /// # Errors
     ///
     /// If neither the command line nor the script names a seed.
-    pub fn job(&self) -> Result<Job<'_>, Usage> {
+    pub fn case(&self) -> Result<Case<'_>, Usage> {
         let seed = self.seed.ok_or_else(|| without_seed(&self.loaded.name))?;
-        Ok(Job { scenario: &self.loaded, seed })
+        Ok(Case { scenario: &self.loaded, seed, choice: &self.choice })
     }
 }
 
@@ -100,13 +105,13 @@ impl Context {
     }
 
     /// The command that replays a run.
-    pub fn replay_command(&self, scenario: &Loaded, record: &RunRecord, choice: &Choice) -> String {
+    pub fn replay_command(&self, &Case { scenario, seed, choice }: &Case<'_>) -> Command {
         if self.cluster.is_some() {
             // A run on an external cluster cannot be replayed. The user can only repeat the
             // command.
             return self.command_line.clone();
         }
-        self.command_on_run("replay", scenario, record.seed, &choice.arguments_for(scenario))
+        self.command_on_run("replay", scenario, seed, &choice.arguments_for(scenario))
     }
 
     /// Builds the command line `detsim NAME SCENARIO --seed SEED OPTIONS`. The seed is left out if
@@ -117,7 +122,7 @@ impl Context {
         scenario: &Loaded,
         seed: u64,
         options: &[String],
-    ) -> String {
+    ) -> Command {
         if scenario.own_seed() != Some(seed) {
             return self.command(&[name, &scenario.name, "--seed", &seed.to_string()], options);
         }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use detsim_record::RunRecord;
+use detsim_outcomes::outcome::Details;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::words::counted;
 
 /// Shows a user what a job is doing. Each method does nothing by default.
@@ -20,13 +21,12 @@ pub trait Monitor: fmt::Debug + Sync {
     fn confirm(&self, _question: &str) -> bool {
         false
     }
-    /// Whether the monitor wants calls of [`Monitor::run_ended`]. If not, a job need not keep the
-    /// records of passed runs.
+    /// Whether the monitor wants calls of [`Monitor::run_ended`].
     fn wants_runs(&self) -> bool {
         false
     }
-    /// Gets the record of each run, and the command that repeats it.
-    fn run_ended(&self, _record: &RunRecord, _command: &str) {}
+    /// Gets each run as soon as its verdict is final.
+    fn run_ended(&self, _run: &RunSummary, _details: &Details) {}
 }
 
 /// The monitor that shows nothing.

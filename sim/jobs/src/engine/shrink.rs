@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use detsim::language::ast::Line;
 use detsim::shrink::{self, Attempt, Cause, Judge, SAMPLE, Shrunk, Wanted};
+use detsim_outcomes::run_summary;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Severity, Verdict};
-use detsim_results::run_summary;
 
-use crate::engine::job::{Job, run_within};
+use crate::engine::case::{Case, Probe};
 use crate::engine::library::Loaded;
 use crate::engine::progress::Goal;
 use crate::engine::workers::{Pool, Workers, lock};
@@ -190,8 +190,8 @@ impl Judge for Runs<'_> {
                 return None;
             }
             let scenario = &self.scenario.with_script(attempt.script.clone());
-            let job = Job { scenario, seed: attempt.seed };
-            let record = run_within(&job, self.choice, None, cpu_time);
+            let case = Case { scenario, seed: attempt.seed, choice: self.choice };
+            let record = case.run_with(Probe { cpu_time: Some(cpu_time), ..Probe::default() });
             let mut left = lock(&left);
             *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
             // The other workers need not wait while this run is judged.

@@ -14,21 +14,22 @@ mod scripts;
 use std::num::NonZeroU32;
 use std::time::{Duration, Instant};
 
-use crate::engine::job::{draw, inspect};
+use crate::engine::case::draw;
 use crate::engine::{
-    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Usage,
-    run_in,
+    Artifact, Campaign, Case, Choice, Conclusion, Context, Goal, Keep, Loaded, Probe, Usage,
 };
 use detsim::check::{self, Uninterrupted};
 use detsim::fault::{CrashPoint, CrashTrigger, Side};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Statement, Target};
 use detsim::language::value::{Settings, show_duration};
+use detsim::world::World;
+use detsim_outcomes::command::Command;
+use detsim_outcomes::policy::worst;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{FaultKind, LastingFault, MemberIndex, PerMember, RunRecord, Time, Verdict};
-use detsim_results::run_summary::RunSummary;
 
 use self::scripts::ScriptOperations;
-use crate::cases::own_case;
 
 /// What to enumerate.
 #[derive(Clone, Debug)]
@@ -152,7 +153,7 @@ struct Point<'a> {
 
 impl Point<'_> {
     /// The command that runs only this point.
-    fn command(&self, context: &Context, options: &Options, choice: &Choice) -> String {
+    fn command(&self, context: &Context, options: &Options, choice: &Choice) -> Command {
         let settings = [
             ("--seed", options.seed.to_string()),
             ("--members", self.member.to_owned()),
@@ -179,7 +180,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     choice.require_deterministic("enumerate")?;
     let choice = choice.of(&scenario.name).with_checkpoints();
     let scenario = draw(&choice, &scenario, seed)?.into_owned();
-    let gate = Gate::of(&context.criteria, Some(&scenario))?;
+    let policy = context.criteria.policy([&*scenario.name])?;
     let crash_free = run_crash_free(&scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
     let operations = count_operations(&scenario, options, &choice)?;
@@ -187,29 +188,29 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let scripted = ScriptOperations::of(&crash_free);
     points.sort_by_key(|point| scripted.rank(point.member, point.at));
 
-    let campaign = Campaign::open(context, "enumerate", gate)?;
+    let campaign = Campaign::open(context, "enumerate", policy)?;
     let mut done = Enumerated { points: points.len(), ..Enumerated::default() };
     let began = Instant::now();
     let reference = Uninterrupted::new(&crash_free);
-    let run_and_compare = |point: &Point<'_>| {
-        let mut record = run_in(&choice, &point.scenario, seed);
-        compare(&reference, &mut record, point.member);
-        record
-    };
     let goal = Goal { runs: Some(points.len() as u64), time: options.budget, runs_min: 1 };
-    let work = |point| (point, run_and_compare(point));
-    campaign.run_each(points.iter(), goal, work, |(point, record)| {
+    let work = |point: &Point<'_>| {
+        let case = Case { scenario: &point.scenario, seed, choice: &choice };
+        let record = compare(&reference, case.run(), point.member);
         let is_healed = record.verdict != Verdict::Skipped && !has_crashed(&record, point.member);
-        done.healed += usize::from(is_healed);
+        // A replay of the plan does not repeat the comparison with the crash-free run.
+        let is_replayed = record.primary().is_some_and(|it| it.checker != check::UNINTERRUPTED);
+        let keep = Keep { replay_from: is_replayed.then_some(Artifact::Plan), ..Keep::default() };
         let command = point.command(context, options, &choice);
-        let mut summary = RunSummary { command, ..RunSummary::of(&record) };
-        if summary.has_failed() {
-            if let Some(what) = scripted.describe(point.member, point.at) {
-                summary.explanation.insert_str(0, &format!("{} {what}. ", point.kind.sentence()));
-            }
-            save(context, &campaign.directory, &record, &mut summary);
+        let mut summary = campaign.add(&case, record, command, &keep).into_summary();
+        if summary.has_finding_or_doubt()
+            && let Some(what) = scripted.describe(point.member, point.at)
+        {
+            summary.explanation.insert_str(0, &format!("{} {what}. ", point.kind.sentence()));
         }
-        campaign.show_run(&record, &choice, &summary.command);
+        (summary, is_healed)
+    };
+    campaign.run_each(points.iter(), goal, work, |(summary, is_healed)| {
+        done.healed += usize::from(is_healed);
         let verdict = summary.verdict;
         done.runs.push(summary);
         verdict
@@ -217,11 +218,15 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     done.took = began.elapsed();
 
     let name = &scenario.name;
-    let worst = judge_as_one(&campaign.gate, &mut done.runs, name, &choice);
+    // The scenario as a whole must test something, and it is what the user can excuse.
+    campaign.fold(&mut done.runs, |_| choice.test(name));
+    for run in done.runs.iter_mut().filter(|run| run.overruled.is_some()) {
+        run.scenario.clone_from(name);
+    }
     // An enumeration without points has tested nothing, so it must not pass.
     let nothing = "No crash point was selected.".to_owned();
-    done.empty = points.is_empty().then(|| own_case(name, Verdict::Undecided, nothing));
-    let code = done.empty.as_ref().map_or(worst, |case| case.verdict).exit_code();
+    done.empty = points.is_empty().then(|| RunSummary::of_job(name, Verdict::Undecided, nothing));
+    let code = worst(done.runs.iter().chain(&done.empty)).exit_code();
     Ok(Enumerated { conclusion: campaign.finish(code), ..done })
 }
 
@@ -252,40 +257,6 @@ fn select_points<'a>(
     Ok(points(scenario, operations, options))
 }
 
-/// Applies the user's demands, and returns the worst verdict. The demand to test something applies
-/// to the scenario as a whole, so all runs have the scenario's name while the gate sees them. A run
-/// that the gate overrules keeps that name, which is the one that the user can excuse.
-fn judge_as_one(gate: &Gate, runs: &mut [RunSummary], scenario: &str, choice: &Choice) -> Verdict {
-    let mut own_names = Vec::new();
-    for run in &mut *runs {
-        own_names.push(std::mem::replace(&mut run.scenario, scenario.to_owned()));
-    }
-    let worst = gate.judge(runs, choice);
-    for (run, own) in runs.iter_mut().zip(own_names) {
-        if run.overruled.is_none() {
-            run.scenario = own;
-        }
-    }
-    worst
-}
-
-/// Saves a failed run, and sets its command to a replay of the saved plan. The command stays an
-/// enumeration if only the comparison with the crash-free run found something, because a replay
-/// does not repeat that comparison.
-fn save(
-    context: &Context,
-    directory: &OutputDirectory,
-    record: &RunRecord,
-    summary: &mut RunSummary,
-) {
-    let name = directory.reserve_for(record);
-    if record.findings.iter().any(|finding| finding.checker != check::UNINTERRUPTED) {
-        let plan = directory.shown_file(&format!("{name}.plan"));
-        summary.command = context.command(&["replay", &plan], &[]);
-    }
-    directory.defer_error(directory.keep(&name, record, summary));
-}
-
 /// The crash point that the enumeration has added to a member. It is that member's first, because
 /// [`with_crash_point`] puts it right after the member's declaration. The scenario may have armed
 /// crash points on other members before that.
@@ -300,18 +271,11 @@ fn has_crashed(record: &RunRecord, member: &str) -> bool {
     added_fault(record, member).is_some_and(|point| point.ended_in_crash)
 }
 
-/// Compares the run of a point on `member` with the crash-free run, and adds any findings.
-fn compare(reference: &Uninterrupted<'_>, record: &mut RunRecord, member: &str) {
-    if matches!(record.verdict, Verdict::Harness | Verdict::Skipped) {
-        return;
-    }
+/// Has the judge compare the run of a point on `member` with the crash-free run.
+fn compare(reference: &Uninterrupted<'_>, record: RunRecord, member: &str) -> RunRecord {
     // The two runs are alike until the crash point ends, which it does by its crash or by a `heal`.
-    let until = added_fault(record, member).map_or(Time::NEVER, |point| point.to);
-    let found = reference.compare(record, until);
-    // The comparison counts as a check, even if the script has no `check` line.
-    record.is_vacuous = false;
-    record.findings.extend(found);
-    detsim_record::diagnosis::rank(record);
+    let until = added_fault(&record, member).map_or(Time::NEVER, |point| point.to);
+    detsim::judge_against(record, reference, until)
 }
 
 /// Runs the unmodified scenario, which must pass.
@@ -320,7 +284,7 @@ fn run_crash_free(
     options: &Options,
     choice: &Choice,
 ) -> Result<RunRecord, Usage> {
-    let record = run_in(choice, scenario, options.seed);
+    let record = Case { scenario, seed: options.seed, choice }.run();
     if !record.verdict.is_green() {
         let why = if record.reason.is_empty() { &record.signature } else { &record.reason };
         return Err(Usage(format!(
@@ -366,11 +330,15 @@ fn count_operations(
     let lines = &scenario.script.lines;
     let healed = lines.iter().position(heals_all).unwrap_or(lines.len());
     let until_healed = scenario.with_script(Script { lines: lines[..healed].to_vec() });
-    let job = Job { scenario: &until_healed, seed: options.seed };
-    let (record, counts): (_, Vec<u64>) = inspect(&job, choice, Keep::Nothing, |world, members| {
-        (0..members).map(|member| world.disk(MemberIndex(member)).changes).collect()
-    });
-    let names: Vec<String> = record.history.members.into_iter().map(|name| name.0).collect();
+    let mut counts = Vec::new();
+    let mut count = |world: &mut dyn World| {
+        let simulation = world.simulation().expect("the world is deterministic");
+        let members = (0..world.members().len()).map(MemberIndex);
+        counts.extend(members.map(|member| simulation.disk(member).changes));
+    };
+    let case = Case { scenario: &until_healed, seed: options.seed, choice };
+    let record = case.run_with(Probe { at_end: Some(&mut count), ..Probe::default() });
+    let names: Vec<String> = record.history.members.iter().map(|name| name.0.clone()).collect();
     if let Some(unknown) = options.members.iter().find(|name| !names.contains(name)) {
         let meant = detsim::language::did_you_mean(unknown, names.iter().map(String::as_str));
         return Err(Usage(format!("--members: there is no member `{unknown}`{meant}")));

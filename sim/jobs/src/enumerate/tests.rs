@@ -1,7 +1,6 @@
 //! Tests of crash points, in the loop world.
 
 use super::*;
-use crate::engine::job::simulate;
 use detsim::run::Registry;
 
 fn scenario(text: &str) -> Loaded {
@@ -63,7 +62,7 @@ fn the_command_of_a_point_names_only_that_point() {
     let all = points(&scenario(SCRIPT), &counted, &options());
     assert_eq!(all[100].scenario.name, "a/b@n1-34-power");
     assert_eq!(
-        all[100].command(&Context::default(), &options(), &Choice::default()),
+        all[100].command(&Context::default(), &options(), &Choice::default()).to_string(),
         "detsim enumerate a/b --seed 1 --members n1 --ending power --at 34 --restart 200ms"
     );
     let alone = Options { ending: vec![CrashKind::Power], at: Operations::Only(34), ..options() };
@@ -81,8 +80,7 @@ fn members_crash_and_restart_at_every_point() {
     let reference = Uninterrupted::new(&crash_free);
     let mut crashed = 0;
     for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
-        let mut record = simulate(&point, 1);
-        compare(&reference, &mut record, "n1");
+        let record = compare(&reference, Case::in_loop(&point, 1).run(), "n1");
         assert_eq!(record.verdict, Verdict::Passed, "{}: {}", point.name, record.signature);
         let starts = record.history.facts().processes.starts(detsim_record::MemberIndex(0)).count();
         assert_eq!(starts, if has_crashed(&record, "n1") { 2 } else { 1 }, "{}", point.name);
@@ -97,12 +95,12 @@ fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_
     let options = options();
     let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
     let point = with_crash_point(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
-    let mut record = simulate(&point, 1);
+    let mut record = Case::in_loop(&point, 1).run();
     for sample in &mut record.internals.samples {
         sample.revision = 1;
     }
     assert_eq!(record.verdict, Verdict::Passed);
-    compare(&Uninterrupted::new(&crash_free), &mut record, "n1");
+    let record = compare(&Uninterrupted::new(&crash_free), record, "n1");
     assert_eq!(record.verdict, Verdict::Safety, "{:?}", record.findings);
     assert_eq!(record.signature, "uninterrupted/state-differs");
 }
@@ -111,7 +109,7 @@ fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_
 fn a_crash_point_of_the_scenario_is_not_taken_for_the_added_one() {
     let text = "cluster n1\nkill-at n1 before=sync count=9999\nstart n1\nmember n2\nwait 1s\n";
     let point = with_crash_point(&scenario(text), "n2", 1, CrashKind::Kill, Duration::from_secs(1));
-    let record = simulate(&point, 1);
+    let record = Case::in_loop(&point, 1).run();
     assert_eq!(added_fault(&record, "n2").unwrap().fault.members, [MemberIndex(1)]);
 }
 

@@ -14,21 +14,15 @@ use crate::engine::files::{names_in, sync_name, target_of_partial, write_durably
 use crate::engine::paths::tidy_path;
 use crate::engine::progress::Monitor;
 use crate::engine::{Usage, shown};
+use detsim_outcomes::formats::archive::{Owner, read_night, write_night};
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::sweep::SeedResult;
 use detsim_record::words::and;
-use detsim_reports::sweep::results::SeedResult;
-use detsim_results::nights::Night;
-use serde::{Deserialize, Serialize};
 
-use super::database::{self, Database, StoredRun};
+use super::database::{self, Database};
 
 const NIGHTS: &str = "nights";
 const GITIGNORE: &str = ".gitignore";
-
-/// The content of a file in `nights/`. The `night.json` in a report directory has this form too.
-#[derive(Serialize, Deserialize)]
-struct Stored<N> {
-    night: N,
-}
 
 /// An open, locked archive.
 pub struct Archive {
@@ -106,8 +100,7 @@ impl Archive {
     ///
     /// If its file cannot be written.
     pub fn put_night(&self, night: &Night) -> Result<(), Usage> {
-        let json = serde_json::to_vec_pretty(&Stored { night }).expect("a night is plain data");
-        write_durably(&file_of(&self.directory, night.number), json)
+        write_durably(&file_of(&self.directory, night.number), write_night(night))
     }
 
     /// Stores the results of single seeds for the nightly run with this number. `for_each_run` must
@@ -156,15 +149,12 @@ pub fn find_run(
     }
     let runs = runs_of_seed(directory, seed, monitor).map_err(archive_error(directory))?;
     let with_seed = |night: &Night| (night.first_seed..night.next_seed).contains(&seed);
-    let position = |stored: &StoredRun| match stored.night {
-        Some(number) => nights.iter().position(|night| night.number == number),
-        None => nights.iter().position(with_seed),
-    };
-    let name = |stored: &StoredRun| tidy_path(&stored.run.summary.scenario);
+    let position = |(owner, _): &(Owner, _)| nights.iter().position(|night| owner.is(night));
+    let name = |(_, run): &(Owner, SeedResult)| tidy_path(&run.summary.scenario);
     let matching = runs.iter().filter(|stored| name(stored) == tidy_path(scenario));
     let why = if let Some(latest) = matching.max_by_key(|stored| position(stored)) {
         if let Some(position) = position(latest) {
-            return Ok((nights[position].clone(), latest.run.clone()));
+            return Ok((nights[position].clone(), latest.1.clone()));
         }
         "the file of the nightly run that had it was removed from the archive".to_owned()
     } else if !runs.is_empty() {
@@ -179,7 +169,11 @@ pub fn find_run(
 }
 
 /// The runs of all scenarios with a seed.
-fn runs_of_seed(directory: &Path, seed: u64, monitor: &dyn Monitor) -> io::Result<Vec<StoredRun>> {
+fn runs_of_seed(
+    directory: &Path,
+    seed: u64,
+    monitor: &dyn Monitor,
+) -> io::Result<Vec<(Owner, SeedResult)>> {
     let _lock = lock(directory, monitor)?;
     Database::open(directory)?.runs_of_seed(seed)
 }
@@ -254,9 +248,9 @@ fn night_numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
 /// Parses the file of the nightly run with this number. An error is the rest of a sentence that
 /// begins with the file's name.
 fn parse_night(json: &[u8], number: u64) -> Result<Night, String> {
-    match serde_json::from_slice::<Stored<Night>>(json) {
-        Ok(Stored { night }) if night.number == number => Ok(night),
-        Ok(Stored { night }) => {
+    match read_night(json) {
+        Ok(night) if night.number == number => Ok(night),
+        Ok(night) => {
             Err(format!("holds nightly run {}, which does not match its name", night.number))
         }
         Err(error) if error.is_eof() => Err("is truncated".to_owned()),

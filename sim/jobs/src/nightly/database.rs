@@ -6,9 +6,9 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use crate::engine::files::names_in;
-use detsim_reports::sweep::results::SeedResult;
-use detsim_results::nights::Night;
-use serde::{Deserialize, Serialize};
+use detsim_outcomes::formats::archive::{Owner, read_run, seed_prefix, write_run};
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::sweep::SeedResult;
 
 const SEEDS: &str = "seeds";
 /// The database's cache. Runs are seldom read, and sled's default would keep a gigabyte of them.
@@ -17,18 +17,6 @@ const CACHE_BYTES: u64 = 1 << 20;
 const SETTINGS: &str = "conf";
 const LOG: &str = "db";
 const BLOBS: &str = "blobs";
-/// A key has the seed, this bit plus the nightly run's number, and the scenario. Older versions
-/// have 0 in the middle, and version 0.2.0 also the small number of a variation of the seed's run.
-const NIGHT_BIT: u64 = 1 << 63;
-
-/// The result of one seed, as the database stores it.
-#[derive(Serialize, Deserialize)]
-pub struct StoredRun {
-    /// The number of the nightly run. Older archives lack this field, so the seed must imply it.
-    pub night: Option<u64>,
-    #[serde(flatten)]
-    pub run: SeedResult,
-}
 
 /// An open database. Whoever opens it must hold the archive's lock.
 pub struct Database {
@@ -74,20 +62,18 @@ impl Database {
     /// Stores a run of the nightly run with this number. If that already has the run, the worse
     /// verdict stays, because a run in real time may pass when it is repeated.
     pub fn put(&self, night: u64, run: SeedResult) -> io::Result<()> {
-        let (seed, scenario) = run.summary.key();
-        let key = key(seed, NIGHT_BIT | night, scenario);
-        let before = self.seeds.get(&key)?.and_then(|value| parse(&value).ok());
-        if before.is_some_and(|before| before.run.summary.verdict > run.summary.verdict) {
-            return Ok(());
-        }
         // These fields would fill most of the archive, and only tonight's report needs them.
         let mut kept =
             SeedResult { requests: Default::default(), obligations: Default::default(), ..run };
-        if !kept.summary.has_failed() {
+        if !kept.summary.has_finding_or_doubt() {
             kept.script.clear();
         }
-        self.seeds
-            .insert(key, serde_json::to_vec(&StoredRun { night: Some(night), run: kept })?)?;
+        let (key, value) = write_run(night, &kept);
+        // An entry that cannot be read is replaced.
+        let before = self.seeds.get(&key)?.and_then(|value| read_run(&key, &value).ok()?);
+        if before.is_none_or(|before| before.summary.verdict <= kept.summary.verdict) {
+            self.seeds.insert(key, value)?;
+        }
         Ok(())
     }
 
@@ -95,14 +81,8 @@ impl Database {
     pub fn retain(&self, kept: &[&Night]) -> io::Result<()> {
         for entry in &self.seeds {
             let (key, value) = entry?;
-            let [seed, middle] = numbers_of(&key);
-            let named = middle.checked_sub(NIGHT_BIT).or_else(|| parse(&value).ok()?.night);
-            // If an entry cannot be read, or is too old to name its night, its seed decides.
-            let is_of = |night: &&Night| match named {
-                Some(number) => number == night.number,
-                None => (night.first_seed..night.next_seed).contains(&seed),
-            };
-            if !kept.iter().any(is_of) {
+            let owner = Owner::of(&key, &value);
+            if !kept.iter().any(|night| owner.is(night)) {
                 self.seeds.remove(key)?;
             }
         }
@@ -110,14 +90,11 @@ impl Database {
     }
 
     /// The runs of all scenarios and nightly runs with a seed.
-    pub fn runs_of_seed(&self, seed: u64) -> io::Result<Vec<StoredRun>> {
+    pub fn runs_of_seed(&self, seed: u64) -> io::Result<Vec<(Owner, SeedResult)>> {
         let mut runs = Vec::new();
-        for entry in self.seeds.scan_prefix(seed.to_be_bytes()) {
+        for entry in self.seeds.scan_prefix(seed_prefix(seed)) {
             let (key, value) = entry?;
-            // A variation is not the run that its seed gives.
-            if !(1..NIGHT_BIT).contains(&numbers_of(&key)[1]) {
-                runs.push(parse(&value)?);
-            }
+            runs.extend(read_run(&key, &value)?.map(|run| (Owner::of(&key, &value), run)));
         }
         Ok(runs)
     }
@@ -164,25 +141,11 @@ fn remove_torn_files(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn key(seed: u64, middle: u64, scenario: &str) -> Vec<u8> {
-    [&seed.to_be_bytes(), &middle.to_be_bytes(), scenario.as_bytes()].concat()
-}
-
-/// The two numbers with which a [`key`] begins.
-fn numbers_of(key: &[u8]) -> [u64; 2] {
-    let (numbers, _) = key.as_chunks();
-    [0, 1].map(|index| numbers.get(index).copied().map_or(0, u64::from_be_bytes))
-}
-
-fn parse(value: &[u8]) -> serde_json::Result<StoredRun> {
-    serde_json::from_slice(value)
-}
-
 #[cfg(test)]
 mod tests {
+    use detsim_outcomes::run_summary::RunSummary;
     use detsim_process::Scratch;
-    use detsim_record::{RunRecord, Verdict};
-    use detsim_results::run_summary::RunSummary;
+    use detsim_record::{Observed, RunRecord, Verdict};
 
     use super::*;
 
@@ -192,34 +155,19 @@ mod tests {
         let database = Database::open(scratch.as_ref()).unwrap();
         let [failed, passed] = [Verdict::Crash, Verdict::Passed];
         for (night, verdict) in [(2, passed), (1, failed), (1, passed), (3, passed)] {
-            let record = RunRecord { verdict, ..RunRecord::of("a", 7) };
+            let record = RunRecord::new(Observed::of("a", 7), verdict);
             database.put(night, SeedResult::of(RunSummary::of(&record))).unwrap();
         }
         let stored = || {
             let runs = database.runs_of_seed(7).unwrap().into_iter();
-            Vec::from_iter(runs.map(|stored| (stored.night.unwrap(), stored.run.summary.verdict)))
+            let night = |owner: Owner| {
+                (1..).find(|&number| owner.is(&Night { number, ..Night::default() }))
+            };
+            Vec::from_iter(runs.map(|(owner, run)| (night(owner).unwrap(), run.summary.verdict)))
         };
         assert_eq!(stored(), [(1, failed), (2, passed), (3, passed)]);
         let [first, third] = [1, 3].map(|number| Night { number, ..Night::default() });
         database.retain(&[&first, &third]).unwrap();
         assert_eq!(stored(), [(1, failed), (3, passed)]);
-    }
-
-    #[test]
-    fn the_number_of_an_old_variation_is_not_taken_for_that_of_a_night() {
-        let scratch = Scratch::create().unwrap();
-        let database = Database::open(scratch.as_ref()).unwrap();
-        let run = || SeedResult::of(RunSummary::of(&RunRecord::of("a", 7)));
-        let old = serde_json::to_vec(&StoredRun { night: Some(3), run: run() }).unwrap();
-        for variation in [0, 3, 4, 5] {
-            database.seeds.insert(key(7, variation, "a"), old.clone()).unwrap();
-        }
-        assert_eq!(database.runs_of_seed(7).unwrap().len(), 1);
-        database.put(4, run()).unwrap();
-        let [third, fourth] = [3, 4].map(|number| Night { number, ..Night::default() });
-        database.retain(&[&third, &fourth]).unwrap();
-        assert_eq!(database.seeds.len(), 5);
-        database.retain(&[&fourth]).unwrap();
-        assert_eq!(database.seeds.len(), 1);
     }
 }

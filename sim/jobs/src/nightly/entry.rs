@@ -4,7 +4,7 @@
 use std::num::NonZeroUsize;
 
 use crate::engine::Usage;
-use detsim_results::nights::Night;
+use detsim_outcomes::nights::Night;
 
 use super::archive::Archive;
 use super::tally;

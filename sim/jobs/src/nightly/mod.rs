@@ -20,15 +20,15 @@ use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::engine::job::simulate;
 use crate::engine::library::Library;
-use crate::engine::{Campaign, Conclusion, Context, Usage, bundle, interrupt, shown};
+use crate::engine::{
+    Artifact, Campaign, Case, Conclusion, Context, Usage, bundle, interrupt, shown,
+};
 use detsim::HAS_PLANTED_DEFECTS;
-use detsim::Json;
-use detsim_record::{Environment, RunRecord, Verdict};
+use detsim_outcomes::code::CodeCoverage;
+use detsim_outcomes::nights::{self, Gap, Night};
+use detsim_record::{Environment, Verdict};
 use detsim_reports::nights::{Format, Report};
-use detsim_results::code::CodeCoverage;
-use detsim_results::nights::{self, Night};
 
 use self::archive::Archive;
 use self::entry::Entry;
@@ -114,7 +114,9 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     // The commands in the report will be run on other machines, where detsim has another path.
     let program = context.program.rsplit('/').next().unwrap_or_default().to_owned();
     let context = &Context { program, ..context.clone() };
-    let suite = Suite::new(context, &options.sweep)?;
+    let mut suite = Suite::new(context, &options.sweep)?;
+    // An untested scenario always becomes a failure here, which the user can mute like any other.
+    suite.policy.muted = None;
     let location = &options.archive.directory;
     let shard = options.sweep.shard;
     // Shards run at the same time, so they only read the archive, and do not lock it.
@@ -127,31 +129,29 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let entry = Entry::find(archive, archived, &start.night);
     let mut night = Night { number: entry.number, ..start.night.clone() };
     night.muted = context.criteria.mutes.reasons();
-    let state = |gap: Option<&str>| [(shard.unwrap_or_default(), gap.map(str::to_owned))];
+    let state = |gap: Option<Gap>| [(shard.unwrap_or_default(), gap)];
 
     // The entry exists from the start, and gets each failure at once, in case of a kill.
     let save_progress = |recorder: &SweepRecorder| {
-        entry.save_progress(&night, recorder, &state(Some(nights::UNFINISHED)))
+        entry.save_progress(&night, recorder, &state(Some(Gap::Unfinished)))
     };
     save_progress(&recorder)?;
     let sweep = &start.sweep_options(options);
-    Sweep { context, options: sweep, suite: &suite, campaign: &campaign, left_out }.execute(
-        &mut recorder,
-        |recorder| {
-            recorder.directory.defer_error(save_progress(recorder));
-        },
-    );
+    let sweep = Sweep { context, options: sweep, suite: &suite, campaign: &campaign, left_out };
+    sweep.execute(&mut recorder, |recorder| {
+        recorder.directory.defer_error(save_progress(recorder));
+    });
     // The work that does not depend on new seeds is done only once.
     if shard.unwrap_or_default().is_first() {
         test_harness(context, &suite, &mut night)?;
-        performance::measure(context, &suite, &recorder, &mut night);
-        retries::retry(context, &suite, &entry.earlier, &recorder, &mut night);
+        performance::measure(&sweep, &recorder, &mut night);
+        retries::retry(&sweep, &entry.earlier, &recorder, &mut night);
     }
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
     night.add_findings(start.night.clone());
 
     let end = FinalPhase { context, options: &options.archive, campaign: &campaign, entry };
-    let state = state(interrupt::is_requested().then_some(nights::INTERRUPTED));
+    let state = state(interrupt::is_requested().then_some(Gap::Interrupted));
     let tonight = end.decide(night.clone(), &mut recorder, &state);
     if shard.is_some() {
         start.add_results(night, &tonight);
@@ -195,7 +195,7 @@ fn git(arguments: &[&str]) -> Option<String> {
 fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(), Usage> {
     if HAS_PLANTED_DEFECTS {
         let scenario = Library::embedded(context.registry).one(PLANTED_BUG)?;
-        let mut runs = (1..=SELF_TEST_SEEDS).map(|seed| simulate(&scenario, seed));
+        let mut runs = (1..=SELF_TEST_SEEDS).map(|seed| Case::in_loop(&scenario, seed).run());
         if runs.any(|record| record.verdict == Verdict::Safety) {
             PLANTED_BUG.clone_into(&mut night.found_defect);
         } else {
@@ -224,17 +224,17 @@ fn save_bundles(
     // The sweep's failures are only copies here. When they are totalled later, each finds its
     // bundle beside its report.
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
-        let Some(stem) =
-            failure.html_report.as_ref().and_then(|report| report.strip_suffix(".html"))
-        else {
-            continue;
-        };
         // Only a run that was saved and is deterministic can be bundled.
-        let record = directory
-            .read(&format!("{stem}.json"))
-            .and_then(|json| RunRecord::from_json(&json).ok());
-        let Some(record) = record.filter(|record| record.trace_hash.is_some()) else { continue };
-        let file = format!("{stem}.bundle");
+        let Some(report) = &failure.html_report else { continue };
+        let record = match directory.record_of(report) {
+            Ok(record) if record.trace_hash.is_none() => continue,
+            Ok(record) => record,
+            Err(Usage(why)) => {
+                night.remarks.push(format!("{name} has no bundle: {why}"));
+                continue;
+            }
+        };
+        let file = Artifact::Bundle.beside(report);
         let path = directory.path().join(&file);
         let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
         match bundle::save(&path, &record, &suite.choice, context.registry, has_files) {
@@ -256,9 +256,7 @@ impl FinalPhase<'_> {
     /// Completes `night` with the runs of these `shards`, with the results of earlier attempts, and
     /// with its performance regressions.
     fn decide(&self, night: Night, recorder: &mut SweepRecorder, shards: &[ShardState]) -> Night {
-        // An untested scenario always becomes a failure here. The user can mute it like any other
-        // failure, so no advice on `--accept` is added.
-        recorder.head.demands.enforce(&mut recorder.results.runs, |_| Some(String::new()));
+        self.campaign.fold(&mut recorder.results.runs, |run| recorder.head.test(run));
         let mut night = self.entry.combine(night, recorder, shards);
         night.remarks.extend(tally::other_servers(&night, &self.entry.earlier));
         performance::judge(&self.entry.earlier, &mut night, recorder);
@@ -271,12 +269,8 @@ impl FinalPhase<'_> {
     fn conclude(self, night: Night, recorder: &SweepRecorder, shard: Option<String>) -> Nights {
         recorder.directory.defer_error(self.entry.save(&night, recorder, self.options.keep_runs));
         let mut nights = self.entry.earlier.clone();
-        // The verdict is taken without the gap of an interruption, so that it shows only what the
-        // runs have found.
-        let gaps = night.gaps.iter().filter(|gap| *gap != nights::INTERRUPTED).cloned().collect();
-        nights.push(Night { gaps, ..night.clone() });
-        let exit_code = nights::verdict(&nights).exit_code();
-        *nights.last_mut().expect("it was just added") = night;
+        nights.push(night);
+        let exit_code = nights::verdict_so_far(&nights).exit_code();
 
         let done = Nights {
             // A shard has seen too few runs to know which muted failures are obsolete.

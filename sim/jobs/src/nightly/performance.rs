@@ -5,22 +5,21 @@
 use std::collections::BTreeSet;
 
 use crate::engine::workers::Workers;
-use crate::engine::{Choice, Context, Goal, Loaded, binary, interrupt, run_in};
+use crate::engine::{Case, Choice, Context, Goal, Loaded, binary, interrupt};
 use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
+use detsim_outcomes::nights::{
+    Failure, Figures, Measured, Night, REGRESSION, failure_name, muted_night,
+};
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::Report;
 use detsim_reports::nights::{describe_change, subject};
-use detsim_results::command;
-use detsim_results::nights::{
-    Failure, Figures, Measured, Night, REGRESSION, failure_name, muted_night,
-};
 
 use super::tally;
 use crate::bench::{COMPARISON_SEEDS as SEEDS, variant};
-use crate::sweep::{Suite, SweepRecorder};
+use crate::sweep::{Sweep, SweepRecorder};
 
 /// The fraction by which a median may be worse than the baseline's. `detsim bench` has the same
 /// default.
@@ -31,7 +30,8 @@ const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
 const QUOTED_PARTS_MAX: usize = 3;
 
 /// Measures each scenario that asks for it, and adds the figures and any failed runs to `night`.
-pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night: &mut Night) {
+pub fn measure(sweep: &Sweep<'_>, recorder: &SweepRecorder, night: &mut Night) {
+    let Sweep { context, suite, .. } = *sweep;
     for scenario in &suite.scenarios {
         if scenario.is_profile() || !Options::of(&scenario.script, 0).is_measured() {
             continue;
@@ -49,7 +49,8 @@ pub fn measure(context: &Context, suite: &Suite, recorder: &SweepRecorder, night
         };
         let (runs, failed) = run_seeds(context, choice, scenario);
         if let Some(record) = failed {
-            night.failures.extend(tally::save_failed_run(context, recorder, scenario, &record));
+            let case = suite.case(scenario, record.seed);
+            night.failures.extend(tally::add_failed_run(sweep, recorder, &case, record));
         }
         if runs.is_empty() || interrupt::is_requested() {
             continue;
@@ -77,7 +78,7 @@ fn run_seeds(
     scenario: &Loaded,
 ) -> (Vec<Figures>, Option<RunRecord>) {
     let work = |seed| {
-        let record = run_in(choice, scenario, seed);
+        let record = Case { scenario, seed, choice }.run();
         let mut figures = Run::of(seed, &measurement(&record.history)).figures;
         figures.retain(|key, _| COMPARED.iter().any(|figure| figure.key == key));
         (figures, (record.verdict > Verdict::Undecided).then_some(record))
@@ -136,7 +137,7 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             let file = format!("baseline-{number}.json");
             recorder.directory.put_or_defer(&file, baseline_json(&nights[0].measured[&test], &now));
             let path = recorder.directory.shown_file(&file);
-            failure.command += &format!(" {}", command::line(["--baseline", &path]));
+            failure.command = failure.command.with(["--baseline", &path]);
             night.failures.insert(name, failure);
         }
         night.measured.insert(test, now);
@@ -203,6 +204,7 @@ fn regression(test: &str, nights: &[&Night], tonight: &Night, worse: &[&Change])
     );
     let mut failure =
         Failure::new(test, Verdict::Unmet, explanation, tonight.measured[test].command.clone());
+    failure.is_regression = true;
     for Change { figure, estimates, .. } in worse {
         // A greater badness is worse, so a rate counts negatively. Two decimals are kept.
         let sign = if figure.unit == Unit::Rate { -1.0 } else { 1.0 };

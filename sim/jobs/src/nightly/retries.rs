@@ -3,14 +3,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library, run_in};
-use detsim_record::{RunRecord, Verdict};
-use detsim_results::nights::{
-    Failure, FailureHistory, FailureStatus, Night, REGRESSION, failure_histories, failure_name,
+use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library};
+use detsim_outcomes::nights::{
+    Failure, FailureHistory, FailureStatus, Night, failure_histories, failure_name,
 };
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_record::{RunRecord, Verdict};
 
 use super::tally;
-use crate::sweep::{self, Suite, SweepRecorder};
+use crate::sweep::{self, Suite, Sweep, SweepRecorder};
 
 /// A failure is retried with its own seed and this many others. A failure that appears with one
 /// seed in eight is then missed in one of 25 nightly runs.
@@ -26,13 +27,8 @@ const RELIABLE: u64 = 2;
 /// Retries each earlier failure that is not resolved and has not occurred in the current sweep. A
 /// failure that recurs is added to `night`. If it would very likely have recurred but did not, it
 /// is marked as refuted.
-pub fn retry(
-    context: &Context,
-    suite: &Suite,
-    earlier: &[Night],
-    recorder: &SweepRecorder,
-    night: &mut Night,
-) {
+pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, night: &mut Night) {
+    let Sweep { context, suite, .. } = *sweep;
     let tonight = tally::failures(recorder);
     for known in failure_histories(earlier) {
         if known.status == FailureStatus::Resolved {
@@ -40,7 +36,7 @@ pub fn retry(
         }
         night.known.get_or_insert_default().insert(known.name.to_owned());
         // Every nightly run measures performance again, so a regression needs no retry.
-        if tonight.contains_key(known.name) || known.name.starts_with(REGRESSION) {
+        if tonight.contains_key(known.name) || known.failure.is_regression {
             continue;
         }
         let Ok(scripts) = scripts(context, suite, known.failure, recorder) else {
@@ -63,7 +59,8 @@ pub fn retry(
         let (failed, was_tested) = run_until_recurrence(context, suite, &runs, &known);
         let mut has_recurred = false;
         for (scenario, record) in failed {
-            for (name, again) in tally::save_failed_run(context, recorder, scenario, &record) {
+            let case = suite.case(scenario, record.seed);
+            for (name, again) in tally::add_failed_run(sweep, recorder, &case, record) {
                 if is_same(&known, &name, again.verdict) && !has_recurred {
                     has_recurred = true;
                     night.failures.insert(known.name.to_owned(), recurred(known.failure, again));
@@ -175,10 +172,12 @@ fn run_until_recurrence<'a>(
     let has_recurred = AtomicBool::new(false);
     let was_tested = AtomicBool::new(false);
     let work = |&(scenario, seed): &(&'a Loaded, u64)| {
-        let record = run_in(&suite.choice, scenario, seed);
+        let record = suite.case(scenario, seed).run();
         let is_decided = record.verdict.is_green() || record.verdict >= Verdict::Unmet;
         was_tested.fetch_or(is_decided, Ordering::Relaxed);
-        let failures = sweep::summary(scenario, &record).by_failure();
+        let mut summary = RunSummary::of(&record);
+        sweep::add_expectations(&mut summary, scenario, &record);
+        let failures = summary.by_failure();
         let is_known = failures.iter().any(|run| {
             is_same(known, &failure_name(run.failure(), &known.failure.test), run.verdict)
         });

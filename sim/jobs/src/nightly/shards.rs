@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use crate::engine::files::{names_in, target_of_partial};
 use crate::engine::paths::SWEEP_LOG;
 use crate::engine::{About, Campaign, Usage, shown};
-use detsim_results::command;
-use detsim_results::nights::Night;
+use detsim_outcomes::command;
+use detsim_outcomes::nights::Night;
 
 use super::entry::archived_as;
 use super::start::{OF_SHARD, Start};
@@ -59,11 +59,10 @@ impl Shards {
         archived: &[Night],
         location: &Path,
     ) -> Result<Night, Usage> {
-        let to = format!("{}/", shown(recorder.directory.path()));
+        let to = shown(recorder.directory.path());
         for (start, directory) in self.starts.iter_mut().zip(&self.directories) {
-            let from = format!("{}/", start.directory);
             for failure in start.night.failures.values_mut() {
-                failure.command = failure.command.replacen(&from, &to, 1);
+                failure.command.move_files(start.directory.as_ref(), to.as_ref());
             }
             start.directory = shown(directory);
             start.require_archive(archived, location)?;

@@ -8,10 +8,10 @@ use std::ops::Range;
 use std::path::{Path, absolute};
 
 use crate::engine::files::write_durably;
-use crate::engine::{About, Campaign, Context, OutputDirectory, Seeds, Usage, binary, shown};
+use crate::engine::{About, Campaign, Context, Seeds, Store, Usage, binary, shown};
 use detsim::disk::digest;
+use detsim_outcomes::nights::{Night, Origin};
 use detsim_record::Verdict;
-use detsim_results::nights::{Night, Origin, REGRESSION};
 use serde::{Deserialize, Serialize};
 
 use super::entry::{archived_as, highest_number};
@@ -147,7 +147,7 @@ impl Start {
     /// # Errors
     ///
     /// If the file cannot be written.
-    pub fn save(&mut self, options: &Options, directory: &OutputDirectory) -> Result<(), Usage> {
+    pub fn save(&mut self, options: &Options, directory: &Store) -> Result<(), Usage> {
         self.directory = shown(directory.path());
         let json = serde_json::to_string(self).expect("a night is plain data");
         write_durably(&directory.path().join(file_name(options)), json)
@@ -159,7 +159,7 @@ impl Start {
         self.night = found;
         for (name, failure) in reported.failures.clone() {
             // The merge decides these again, with all runs and with its own archive.
-            if failure.verdict == Verdict::Undecided || name.starts_with(REGRESSION) {
+            if failure.verdict == Verdict::Undecided || failure.is_regression {
                 self.night.superseded.failures.insert(name, failure);
             } else {
                 self.night.failures.insert(name, failure);

@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use crate::engine::seeds::shard::Shard;
-use crate::engine::{Context, Loaded};
+use crate::engine::{Artifact, Case, Keep};
+use detsim_outcomes::groups::Group;
+use detsim_outcomes::groups::groups;
+use detsim_outcomes::nights::{Coverage, Failure, Night, Part, failure_name};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::tally::Tally;
 use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
-use detsim_reports::summary::{self, Group};
 use detsim_reports::sweep::swarm::{limits, seeds_per_goal, weak_profiles};
-use detsim_results::nights::{Coverage, Failure, Night, Part, failure_name};
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
 
-use crate::sweep::{self, ShardState, SweepRecorder};
+use crate::sweep::{self, ShardState, Sweep, SweepRecorder};
 
 /// A nightly run fails if more than one in this many runs of a test are undecided.
 const UNDECIDED_ONE_IN: u64 = 50;
@@ -133,20 +134,18 @@ pub fn failures(recorder: &SweepRecorder) -> BTreeMap<String, Failure> {
     failures_of(&recorder.results.runs, recorder)
 }
 
-/// Saves a failed run that is not part of the sweep, such as a retry, and returns its failures by
-/// name.
-pub fn save_failed_run(
-    context: &Context,
+/// Gives the campaign a failed run that is not part of the sweep, such as a retry, and returns its
+/// failures by name.
+pub fn add_failed_run(
+    sweep: &Sweep<'_>,
     recorder: &SweepRecorder,
-    scenario: &Loaded,
-    record: &RunRecord,
+    case: &Case<'_>,
+    record: RunRecord,
 ) -> BTreeMap<String, Failure> {
-    let directory = &recorder.directory;
-    let name = directory.reserve_for(record);
-    let plan = directory.shown_file(&format!("{name}.plan"));
-    let mut summary = sweep::summary(scenario, record);
-    summary.command = context.command(&["replay", &plan], &record.world_arguments());
-    directory.defer_error(directory.keep(&name, record, &mut summary));
+    let keep = Keep { replay_from: Some(Artifact::Plan), ..Keep::default() };
+    let replay = sweep.context.replay_command(case);
+    let (record, mut summary) = sweep.campaign.keep(case, record, replay, &keep).into_parts();
+    sweep::add_expectations(&mut summary, case.scenario, &record);
     let mut failures = failures_of(&[summary], recorder);
     // The failure rate is that of the sweep, so this run does not count towards it.
     for failure in failures.values_mut() {
@@ -162,7 +161,7 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
     }
     let mut failures = BTreeMap::new();
     for (test, runs) in &failed {
-        for group in summary::groups(runs) {
+        for group in groups(runs) {
             failures.insert(failure_name(group.name, test), failure(&group, test, recorder));
         }
     }
@@ -173,15 +172,17 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 /// an HTML report.
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
-    let beside_report =
-        |ending| Some(format!("{}.{ending}", run.html_report.as_ref()?.strip_suffix(".html")?));
+    let beside_report = |artifact: Artifact| Some(artifact.beside(run.html_report.as_ref()?));
     // Later nightly runs retry this script. A scenario of the user's needs none, because it has a
     // file.
     let script_file = match &run.small {
         Some(small) => Some(small.scenario.clone()),
-        None if run.scenario == sweep::NAME => beside_report("plan"),
+        None if run.scenario == sweep::NAME => beside_report(Artifact::Plan),
         None => None,
     };
+    // If the file cannot be read, the command fails at its end.
+    let plan =
+        script_file.and_then(|file| recorder.directory.defer_error(recorder.directory.read(&file)));
     // The worst result of each expectation that belongs to this failure.
     let mut expectations = BTreeMap::new();
     for unmet in
@@ -198,9 +199,9 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
             _ => String::new(),
         },
         html_report: run.html_report.clone(),
-        bundle: beside_report("bundle")
+        bundle: beside_report(Artifact::Bundle)
             .filter(|file| recorder.directory.path().join(file).is_file()),
-        plan: script_file.and_then(|file| recorder.directory.read(&file)).unwrap_or_default(),
+        plan: plan.unwrap_or_default(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),
         expectations,

@@ -14,16 +14,16 @@ mod sweep;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use crate::engine::job::simulate;
+use crate::engine::Case;
 use crate::engine::library::parse;
 use crate::engine::shrink::shrink_run;
 use crate::engine::{Choice, Context, Loaded, Usage};
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;
 use detsim::shrink::Shrunk;
+use detsim_outcomes::run_summary;
 use detsim_record::words::counted;
 use detsim_record::{Finding, RunRecord, Verdict};
-use detsim_results::run_summary;
 
 pub use self::sweep::sweep;
 
@@ -148,7 +148,8 @@ pub fn shrink(
         let length = script.lines.iter().filter(|line| line.statement.is_some()).count() as u64;
         lines.push(length);
         let control = without_bug(&scenario.with_script(script))?;
-        let passes_without_bug = simulate(&control, record.seed).verdict == Verdict::Passed;
+        let passes_without_bug =
+            Case::in_loop(&control, record.seed).run().verdict == Verdict::Passed;
         fail_without_bug += u64::from(!passes_without_bug);
         context.monitor.announce(&format!(
             "{:32} {length:3} lines after {took:3} s: {ingredients}{}",
@@ -185,8 +186,9 @@ pub fn signatures(
         // This refuses a scenario that plants no bug.
         defect_of(scenario)?;
         let began = Instant::now();
-        let runs =
-            (1..).take_while(|_| began.elapsed() < budget).map(|seed| simulate(scenario, seed));
+        let runs = (1..)
+            .take_while(|_| began.elapsed() < budget)
+            .map(|seed| Case::in_loop(scenario, seed).run());
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         for record in runs.filter(|record| record.verdict >= Verdict::Unmet).take(seeds) {
             *counts.entry(run_summary::signature(&record)).or_default() += 1;
@@ -266,7 +268,7 @@ fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
     let mut search = Search { found: None, seeds: 0, cpu: Duration::ZERO };
     while search.found.is_none() && search.seeds < claim.seeds && began.elapsed() < budget {
         search.seeds += 1;
-        let record = simulate(scenario, search.seeds);
+        let record = Case::in_loop(scenario, search.seeds).run();
         search.cpu += Duration::from_nanos(record.cpu_ns);
         if is_found(&record, claim) {
             search.found = Some(record);
@@ -288,7 +290,7 @@ fn is_found(record: &RunRecord, claim: &Claim) -> bool {
 
 /// The first run that does not pass, among the seeds from 1 to `seeds`.
 fn first_failure(scenario: &Loaded, seeds: u64) -> Option<RunRecord> {
-    let mut runs = (1..=seeds).map(|seed| simulate(scenario, seed));
+    let mut runs = (1..=seeds).map(|seed| Case::in_loop(scenario, seed).run());
     runs.find(|record| record.verdict != Verdict::Passed)
 }
 

@@ -7,7 +7,7 @@ use std::ops::RangeInclusive;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use crate::engine::job::simulate;
+use crate::engine::Case;
 use crate::engine::workers::lock;
 use crate::engine::{Context, Goal, Loaded, Seeds, Usage};
 use detcd::planted::Defect;
@@ -39,7 +39,7 @@ impl Search {
         self.cpu += Duration::from_nanos(record.cpu_ns);
         let is_first = is_found && !self.is_found;
         self.is_found |= is_found;
-        let RunRecord { signature, seed, .. } = record;
+        let (signature, seed) = (&record.signature, &record.seed);
         is_first.then(|| {
             format!("{defect:28} found by {signature} with seed {seed}, {}", self.effort())
         })
@@ -83,7 +83,7 @@ pub fn sweep(
         let defect = &defects[index];
         let plain = Loaded::generated(swarm.draw(seed).script, context.registry);
         let with_bug = plain.script.with_option("planted", Value::Text(defect.clone()));
-        let record = simulate(&plain.drawn(with_bug), seed);
+        let record = Case::in_loop(&plain.drawn(with_bug), seed).run();
         let is_found = record.verdict >= Verdict::Unmet && passes(&plain, seed, &controls);
         lock(&searches[index]).observe(defect, &record, is_found)
     };
@@ -109,7 +109,7 @@ fn passes(scenario: &Loaded, seed: u64, known: &Mutex<BTreeMap<u64, bool>>) -> b
     if let Some(has_passed) = lock(known).get(&seed) {
         return *has_passed;
     }
-    let record = simulate(scenario, seed);
+    let record = Case::in_loop(scenario, seed).run();
     *lock(known).entry(seed).or_insert(record.verdict == Verdict::Passed)
 }
 

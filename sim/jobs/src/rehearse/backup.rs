@@ -6,7 +6,7 @@ use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-use crate::engine::{OutputDirectory, shown};
+use crate::engine::{Store, shown};
 use detsim_record::Imported;
 use detsim_reports::rehearsal::{Content, Flaw};
 
@@ -35,7 +35,7 @@ impl Backup {
     ///
     /// The outer error means that the file cannot be read. The inner error means that it is not a
     /// usable backup.
-    pub fn open(named: &Path, directory: &OutputDirectory) -> io::Result<Result<Backup, Flaw>> {
+    pub fn open(named: &Path, directory: &Store) -> io::Result<Result<Backup, Flaw>> {
         let mut path = named.to_owned();
         let mut changes = Vec::new();
         if named.is_dir() {

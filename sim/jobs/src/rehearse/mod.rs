@@ -30,17 +30,15 @@ use std::time::Duration;
 
 use crate::engine::criteria::{CAVEATS, STEP, WARNINGS};
 use crate::engine::library::cluster;
-use crate::engine::{
-    About, Campaign, Choice, Conclusion, Context, Gate, Seeds, Usage, interrupt, shown,
-};
+use crate::engine::{About, Campaign, Choice, Conclusion, Context, Seeds, Usage, interrupt, shown};
 use detsim_deployment::{Deployment, Request, Topic};
+use detsim_outcomes::command;
+use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::and;
 use detsim_reports::rehearsal::{
     Cluster, Decision, Flaw, Outcome, Patch, Report, Rollout, Row, Unseen,
 };
-use detsim_results::command;
-use detsim_results::tally::Tally;
 pub use detsim_servers::is_release;
 use detsim_servers::obtain_tools;
 
@@ -211,7 +209,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     let conditions = Conditions::of(options)?;
     let cluster = understood::cluster(&deployment, &conditions);
     let mut subject = Subject::new(&deployment, options, &conditions);
-    let campaign = Campaign::open(context, "rehearse", Gate::of(&context.criteria, None)?)?;
+    let campaign = Campaign::open(context, "rehearse", context.criteria.policy([])?)?;
     let mut backup = None;
     if let Some(path) = &options.backup {
         match Backup::open(path, &campaign.directory).in_file(path)? {

@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::criteria::STEP;
 use crate::engine::{
-    Campaign, Choice, Context, Loaded, Seeds, Series, Usage, header, interrupt, run_in, shown,
+    Artifact, Campaign, Case, Choice, Context, Files, Keep, Loaded, Seeds, Series, Usage, header,
+    interrupt, shown,
 };
 use detsim::language::value::show_duration;
 use detsim_deployment::{Guess, Topic};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};
-use detsim_results::run_summary::RunSummary;
 
 use super::Options;
 use super::concern::Concern;
@@ -176,7 +177,7 @@ impl<'a> Round<'a> {
     /// Whether the steps after `ageing` can run.
     pub fn can_run_later_steps(&self) -> bool {
         self.has_started()
-            && self.worst(Step::Ageing).is_none_or(|run| run.summary.verdict.is_green())
+            && self.worst(Step::Ageing).is_none_or(|run| run.summary.judged_verdict().is_green())
     }
 
     /// Whether the step `first-start` has created a cluster that serves clients.
@@ -198,9 +199,9 @@ impl<'a> Round<'a> {
     fn worst(&self, step: Step) -> Option<&Run> {
         let rank = |Run { summary, observed, .. }: &&Run| {
             (
-                !summary.verdict.is_green(),
+                !summary.judged_verdict().is_green(),
                 observed.has_election && step.forbids_elections(),
-                summary.verdict.max(Verdict::Accepted),
+                summary.judged_verdict().max(Verdict::Accepted),
                 observed.outage,
             )
         };
@@ -208,7 +209,7 @@ impl<'a> Round<'a> {
     }
 
     fn has_passed(&self, step: Step) -> bool {
-        self.worst(step).is_some_and(|run| run.summary.verdict.is_green())
+        self.worst(step).is_some_and(|run| run.summary.judged_verdict().is_green())
     }
 
     /// Runs steps that have not run yet, and keeps the runs of each in the order of their seeds.
@@ -226,9 +227,9 @@ impl<'a> Round<'a> {
         }
         let mut done = BTreeMap::<Step, Vec<Run>>::new();
         let work =
-            |(step, scenario): &(Step, Loaded), seed| self.run_one(*step, scenario, choice, seed);
+            |(step, scenario): &(Step, Loaded), seed| self.run_step(*step, scenario, choice, seed);
         self.stage.campaign.run(&series, None, work, |(step, _), run| {
-            let verdict = run.summary.verdict;
+            let verdict = run.summary.judged_verdict();
             let runs = done.entry(*step).or_default();
             runs.push(run);
             runs.sort_by_key(|run| run.summary.seed);
@@ -238,24 +239,24 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    fn run_one(&self, step: Step, scenario: &Loaded, choice: &Choice, seed: u64) -> Run {
-        let record = run_in(choice, scenario, seed);
+    fn run_step(&self, step: Step, scenario: &Loaded, choice: &Choice, seed: u64) -> Run {
+        let Stage { context, campaign, .. } = self.stage;
+        let case = Case { scenario, seed, choice };
+        let record = case.run();
+        let observed = Observed::of(&record);
         let name = format!("{}{}", step.name(), self.suffix);
+        let stem = format!("{name}-{seed}");
+        let html_report = Artifact::Report.of(&stem);
+        let command =
+            context.command_on_run("replay", scenario, seed, &choice.criteria.arguments());
+        let keep = Keep { name: Some(stem), ..Keep::always(Files::Report) };
+        let summary = campaign.add(&case, record, command, &keep).into_summary();
         let replay = Replay {
-            scenario: format!("{name}.scenario"),
-            html_report: format!("{name}-{seed}.html"),
-            command: self.stage.context.command_on_run(
-                "replay",
-                scenario,
-                seed,
-                &choice.criteria.arguments(),
-            ),
+            scenario: Artifact::Scenario.of(&name),
+            html_report: summary.html_report.clone().unwrap_or(html_report),
+            command: summary.command.to_string(),
         };
-        let directory = &self.stage.campaign.directory;
-        if !interrupt::is_requested() {
-            directory.defer_error(directory.put_run(&replay.html_report, &record, &replay.command));
-        }
-        Run { summary: RunSummary::of(&record), observed: Observed::of(&record), replay }
+        Run { summary, observed, replay }
     }
 
     pub fn summaries(&self) -> impl Iterator<Item = &RunSummary> {
@@ -346,7 +347,7 @@ impl<'a> Round<'a> {
     /// suggests.
     fn judge_run(&self, step: Step, Run { summary, observed, .. }: &Run, judged: &mut Judged) {
         let limit = self.subject.conditions.max_outage;
-        match summary.verdict {
+        match summary.judged_verdict() {
             Verdict::Skipped | Verdict::Undecided => return judged.worsen(Outcome::Undecided),
             Verdict::Harness => {
                 judged.verdict = Verdict::Harness;
@@ -402,7 +403,7 @@ impl<'a> Round<'a> {
     /// its seeds did not run, or if a run does not meet the demands of `--fail-on`.
     fn judge_passed(&self, step: Step, observed: &Observed, judged: &mut Judged) {
         let mut runs = Vec::from_iter(self.runs[&step].iter().map(|run| run.summary.clone()));
-        self.stage.campaign.gate.judge(&mut runs, self.stage.choice);
+        self.stage.campaign.fold(&mut runs, |run| self.stage.choice.test(&run.scenario));
         judged.worsen(Outcome::Passed);
         judged.row.note = self.subject.lesson(step, observed);
         if self.seeds(step).count() != Some(runs.len() as u64) {
@@ -418,7 +419,7 @@ impl<'a> Round<'a> {
         row.lost = observed.lost;
         row.run = Some(replay.clone());
         if let Step::Backup | Step::Runbook = step {
-            let recovery = observed.recovery.filter(|_| summary.verdict.is_green());
+            let recovery = observed.recovery.filter(|_| summary.judged_verdict().is_green());
             row.outage = recovery.map(|lasts| Downtime { lasts, has_ended: true });
         } else {
             row.outage = observed.outage.map(Downtime::of);

@@ -3,7 +3,7 @@
 use detsim::language::apps;
 use detsim::language::value::quoted;
 use detsim_deployment::{Deployment, Guess, LauncherKind, Topic, initial_cluster};
-use detsim_results::command;
+use detsim_outcomes::command;
 
 /// How often a guessed answer is typed. A script that asks more often reads the end of its input.
 const QUESTIONS_MAX: usize = 5;

@@ -3,8 +3,7 @@
 
 use std::time::Duration;
 
-use crate::engine::job::run_within;
-use crate::engine::{Choice, Context, Goal, Job, Loaded, Usage, interrupt};
+use crate::engine::{Case, Choice, Context, Goal, Loaded, Probe, Usage, interrupt};
 use detsim::certainty;
 use detsim::language::Script;
 use detsim::language::ast::{Branch, Statement};
@@ -45,8 +44,8 @@ pub(super) fn find(
     // and `GRACE`.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let script_fails = |script: Script| {
-        let job = Job { scenario: &loaded.with_script(script), seed: record.seed };
-        let record = run_within(&job, choice, deadline, Duration::MAX);
+        let case = Case { scenario: &loaded.with_script(script), seed: record.seed, choice };
+        let record = case.run_with(Probe { deadline, ..Probe::default() });
         let is_same = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(is_same)
     };

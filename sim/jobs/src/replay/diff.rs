@@ -2,8 +2,7 @@
 
 use std::path::Path;
 
-use crate::engine::job::run_one;
-use crate::engine::{Context, Job, Keep, Named, Usage};
+use crate::engine::{Case, Context, Named, Probe, Usage};
 use detsim::language::Script;
 use detsim::trace::first_difference;
 use detsim_record::RunRecord;
@@ -111,7 +110,7 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
     }
     let (found, _) = find(context, source)?;
     // `--seed` is passed to both runs, but is meant only for a file that has no seed of its own.
-    let seed = found.loaded.planned_seed().unwrap_or(found.job()?.seed);
+    let seed = found.loaded.planned_seed().unwrap_or(found.case()?.seed);
     let Named { loaded, choice, .. } = found;
     choice.require_deterministic("--diff")?;
     let mut script = loaded.script.clone();
@@ -130,7 +129,9 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
         }
     }
     let loaded = loaded.with_script(script);
-    let (record, trace) = run_one(&Job { scenario: &loaded, seed }, &choice, Keep::Trace);
+    let mut trace = Vec::new();
+    let probe = Probe { trace: Some(&mut trace), ..Probe::default() };
+    let record = Case { scenario: &loaded, seed, choice: &choice }.run_with(probe);
     Ok(Run { name, record, trace })
 }
 

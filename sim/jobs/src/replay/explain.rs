@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::engine::{Context, Usage, evidence, inside};
+use crate::engine::{Artifact, Context, Usage, evidence, inside};
+use detsim_outcomes::command::Command;
+use detsim_outcomes::outcome::Outcome;
 use detsim_record::RunRecord;
 
 use super::{Source, certainty, find, is_record, read_record};
@@ -35,7 +37,7 @@ pub fn explain(
     let (record, command) = if is_record(path) && certainty.is_none() {
         let mut record = read_record(path)?;
         evidence::find_beside(path, &mut record);
-        let command = detsim_results::command::replay(&record);
+        let command = Command::replay(&record);
         (record, command)
     } else {
         run(context, source, certainty)?
@@ -47,11 +49,8 @@ pub fn explain(
         }
         None => {
             let directory = context.open_directory("explain")?;
-            directory.put_run(
-                &format!("{}.html", directory.reserve_for(&record)),
-                &record,
-                &command,
-            )?
+            let stem = directory.reserve_for(&record.scenario, record.seed);
+            directory.put_run(&Artifact::Report.of(&stem), &record, &command)?
         }
     };
     Ok(Explained { record, file })
@@ -62,17 +61,20 @@ fn run(
     context: &Context,
     source: &Source,
     certainty: Option<Duration>,
-) -> Result<(RunRecord, String), Usage> {
+) -> Result<(RunRecord, Command), Usage> {
     let (named, _) = find(context, source)?;
-    let job = named.job()?;
+    let case = named.case()?;
     let choice = &named.choice;
     if certainty.is_some() {
         choice.require_deterministic("--certainty")?;
     }
-    let mut record = inside::run_explained(&job, choice);
+    let mut record = case.run();
+    inside::explain_hang(&case, &mut record);
     if let Some(budget) = certainty {
-        record.certainty = Some(certainty::find(context, choice, job.scenario, &record, budget)?);
+        record.certainty = Some(certainty::find(context, choice, case.scenario, &record, budget)?);
     }
-    let command = context.replay_command(job.scenario, &record, choice);
-    Ok((record, command))
+    let policy = context.criteria.policy([&*case.scenario.name])?;
+    let outcome = Outcome::of(record, context.replay_command(&case), &policy);
+    let (record, summary) = outcome.into_parts();
+    Ok((record, summary.command))
 }

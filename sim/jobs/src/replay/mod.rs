@@ -9,14 +9,15 @@ mod original;
 
 use std::path::{Path, PathBuf};
 
-use crate::engine::job::run_one;
 use crate::engine::paths::is_bundle;
 use crate::engine::worlds::LOOP;
-use crate::engine::{Choice, Gate, Goal, Job, Keep, OutputDirectory, bundle, shown};
-use crate::engine::{Context, Named, Usage, binary, evidence, header, inside, interrupt};
-use detsim_record::{RunRecord, Verdict};
+use crate::engine::{Case, Files, Goal, Keep, Probe, Store, bundle, shown};
+use crate::engine::{Context, Named, Usage, binary, header, inside, interrupt};
+use detsim_outcomes::command::Command;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::policy::{Purpose, UNTESTED};
+use detsim_record::RunRecord;
 use detsim_reports::summary;
-use detsim_results::run_summary::RunSummary;
 
 pub use self::diff::{Difference, diff};
 pub use self::explain::{Explained, explain};
@@ -43,12 +44,10 @@ pub struct Options {
 /// The result of [`replay()`].
 #[derive(Debug)]
 pub struct Replayed {
-    /// The record of the replay, with its verdict.
-    pub record: RunRecord,
+    /// The replay, with its verdict and the command that repeats it.
+    pub outcome: Outcome,
     /// The trace, with a line for each event. It is empty unless [`Options::keeps_trace`] is set.
     pub trace: Vec<String>,
-    /// The command that repeats this replay.
-    pub command: String,
     /// A sentence on how the replay compares with the recorded run, if there is anything to say.
     pub comparison: Option<String>,
     /// The scenario and the world, with which `crate::engine::inside` can inspect the run.
@@ -67,46 +66,75 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
         None => recorded.map(Original::of_record),
     };
     warn_of_other_version(context, &mut named, original.as_ref());
-    let job = named.job()?;
-    let choice = &named.choice;
+    let case = named.case()?;
     if options.bundle.is_some() {
-        choice.require_deterministic("--bundle")?;
+        case.choice.require_deterministic("--bundle")?;
     }
-    let keep = if options.keeps_trace { Keep::Trace } else { Keep::Nothing };
-    let gate = Gate::of(&context.criteria, Some(job.scenario))?;
-    let (mut record, trace) = run_with_progress(context, &job, choice, keep)?;
-    inside::explain_hang(&job, choice, &mut record);
+    let mut policy = context.criteria.policy([&*case.scenario.name])?;
+    if context.criteria.accepted_on_command_line(UNTESTED).next().is_some() {
+        policy.purpose = Purpose::Excerpt;
+    }
+    let (mut record, trace) = run_with_progress(context, &case, options.keeps_trace)?;
+    inside::explain_hang(&case, &mut record);
     let is_as_recorded =
         original.as_ref().is_some_and(|then| then.run.trace_hash == record.trace_hash);
-    let command = if is_as_recorded && is_bundle(Path::new(&source.name)) {
-        context.command(&["replay", &source.name], &choice.criteria.arguments())
-    } else {
-        context.replay_command(job.scenario, &record, choice)
+    let command = command(context, source, options, &case, is_as_recorded);
+    let outcome =
+        Outcome::of(record, command, &policy).alone(&policy, case.choice.test(&case.scenario.name));
+    let (mut outcome, comparison) = match compare(context, &named, original.as_ref(), &outcome) {
+        Comparison::Remark(sentence) => (outcome, sentence),
+        Comparison::Unexpected(sentence) if outcome.summary().has_failed() => {
+            (outcome, Some(sentence))
+        }
+        Comparison::Unexpected(sentence) => (outcome.differing(&policy, &sentence), None),
     };
     // The replay's verdict counts even if its files cannot be saved.
-    if let Err(Usage(what)) = keep_replay(context, &record, &command) {
+    if let Err(Usage(what)) = keep_replay(context, &mut outcome) {
         context.monitor.note(&what);
     }
     if let Some(file) = &options.bundle {
-        bundle::save(file, &record, choice, context.registry, options.with_files)?;
+        bundle::save(file, outcome.record(), case.choice, context.registry, options.with_files)?;
         context.monitor.note(&format!("the bundle is {}", shown(file)));
     }
-    gate.judge_one(&mut record, choice);
-    let comparison = judge_against_original(context, &named, original.as_ref(), &mut record);
-    Ok(Replayed { record, trace, command, comparison, named })
+    Ok(Replayed { outcome, trace, comparison, named })
+}
+
+/// The command that repeats a replay, with the comparison that may decide its verdict.
+fn command(
+    context: &Context,
+    source: &Source,
+    options: &Options,
+    case: &Case<'_>,
+    is_as_recorded: bool,
+) -> Command {
+    let command = if is_as_recorded && is_bundle(Path::new(&source.name)) {
+        context.command(&["replay", &source.name], &case.choice.criteria.arguments())
+    } else {
+        context.replay_command(case)
+    };
+    match &options.archive {
+        Some(archive) if !is_as_recorded => command.with(["--archive", &shown(archive)]),
+        _ => command,
+    }
 }
 
 /// Does the run and shows its progress. A signal abandons the run instead of ending the process, so
 /// that the world can still remove its files.
 fn run_with_progress(
     context: &Context,
-    job: &Job<'_>,
-    choice: &Choice,
-    keep: Keep,
+    case: &Case<'_>,
+    keeps_trace: bool,
 ) -> Result<(RunRecord, Vec<String>), Usage> {
     let mut pool = context.workers().begin(Goal { runs: Some(1), ..Goal::default() });
     interrupt::defer();
-    let done = pool.map([job].into_iter(), |job| run_one(job, choice, keep), |_| false).pop();
+    let run = |case: &Case<'_>| {
+        let mut trace = Vec::new();
+        (
+            case.run_with(Probe { trace: keeps_trace.then_some(&mut trace), ..Probe::default() }),
+            trace,
+        )
+    };
+    let done = pool.map([case].into_iter(), run, |_| false).pop();
     interrupt::stop_deferring();
     done.ok_or_else(|| Usage("interrupted: the run was abandoned".to_owned()))
 }
@@ -114,16 +142,18 @@ fn run_with_progress(
 /// Saves a replay that had real servers and a finding, and tells the monitor where it is. The
 /// servers' logs would otherwise be lost, and in real time the next replay would be a different
 /// run.
-fn keep_replay(context: &Context, record: &RunRecord, command: &str) -> Result<(), Usage> {
-    let mut run_summary = RunSummary { command: command.to_owned(), ..RunSummary::of(record) };
-    let has_finding = run_summary.has_failed() || !record.expected.is_empty();
-    if run_summary.servers.is_empty() || !has_finding {
+fn keep_replay(context: &Context, outcome: &mut Outcome) -> Result<(), Usage> {
+    let run = outcome.summary();
+    let has_finding = run.has_finding_or_doubt() || !outcome.record().expected.is_empty();
+    if run.servers.is_empty() || !has_finding {
         return Ok(());
     }
-    let directory = OutputDirectory::open(None, "replay")?;
-    context.monitor.note(&evidence::keep_run(&directory, record, &mut run_summary)?);
-    let location = shown(directory.path());
-    summary::evidence(&run_summary, &location).iter().for_each(|line| context.monitor.note(line));
+    let store = Store::open(None, "replay")?;
+    store.save(outcome, &Keep::always(Files::All))?;
+    let run = outcome.summary();
+    let report = run.html_report.iter().map(|file| store.shown_file(file));
+    let lines = report.chain(summary::evidence(run, &shown(store.path())));
+    lines.for_each(|line| context.monitor.note(&line));
     Ok(())
 }
 
@@ -136,7 +166,7 @@ fn adopt_archived_run(
 ) -> Result<Original, Usage> {
     named.choice.require_deterministic("--archive")?;
     let (night, result) =
-        nightly::find_run(archive, &named.loaded.name, named.job()?.seed, context.monitor)?;
+        nightly::find_run(archive, &named.loaded.name, named.case()?.seed, context.monitor)?;
     let run = result.summary;
     let refuse =
         |what| Err(Usage(format!("--archive: in nightly run {}, this seed {what}", night.number)));
@@ -169,31 +199,36 @@ fn warn_of_other_version(context: &Context, named: &mut Named, original: Option<
     }
 }
 
-/// Compares a replay with the original run, and returns a sentence for the user. If the replay
-/// passes but is a different run, it becomes undecided, because it has not shown that the failure
-/// is gone. The sentence is then the replay's `reason`, and is not returned.
-fn judge_against_original(
+/// How a replay compares with the original run.
+enum Comparison {
+    /// It is the same run, or the user has asked for another. There may be a sentence on that.
+    Remark(Option<String>),
+    /// It should have been the same run, but differs as this sentence says.
+    Unexpected(String),
+}
+
+fn compare(
     context: &Context,
     Named { loaded, choice, .. }: &Named,
     original: Option<&Original>,
-    replay: &mut RunRecord,
-) -> Option<String> {
-    let has_passed = replay.verdict <= Verdict::Accepted;
+    outcome: &Outcome,
+) -> Comparison {
+    let replay = outcome.record();
     let cause = choice.difference.as_ref().map(|cause| format!(": {cause}"));
     let difference = match original {
         Some(original) => match original.difference(replay) {
             Some(difference) => difference,
-            None => return original.confirmation(replay),
+            None => return Comparison::Remark(original.confirmation(outcome.summary())),
         },
         None if cause.is_some() => "this run may differ from the recorded one".to_owned(),
         None => {
-            if detsim::run::is_plan(&loaded.script) && has_passed {
+            if detsim::run::is_plan(&loaded.script) && !outcome.summary().has_failed() {
                 context.monitor.note(
                     "without this plan's record, detsim cannot tell whether this is the same \
                      run as the recorded one",
                 );
             }
-            return None;
+            return Comparison::Remark(None);
         }
     };
     let difference = difference + &cause.unwrap_or_default();
@@ -205,10 +240,9 @@ fn judge_against_original(
     let names_world = context.world.is_some() || !context.server.is_empty();
     let names_other_seed = original.is_some_and(|then| then.run.seed != replay.seed);
     let is_expected = (has_other_world && names_world) || names_other_seed;
-    if is_expected || !has_passed {
-        return Some(difference);
+    if is_expected {
+        Comparison::Remark(Some(difference))
+    } else {
+        Comparison::Unexpected(difference)
     }
-    replay.verdict = Verdict::Undecided;
-    replay.reason = format!("nothing failed, but {difference}");
-    None
 }

@@ -1,8 +1,8 @@
 //! The earlier run that a replay should repeat, and the comparison with it.
 
-use detsim_record::{Build, RunRecord, Verdict};
-use detsim_results::nights::Night;
-use detsim_results::run_summary::RunSummary;
+use detsim_outcomes::nights::Night;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_record::{Build, Observed, RunRecord, Verdict};
 
 /// An earlier run, from its record or from the archive of nightly runs.
 pub struct Original {
@@ -17,7 +17,8 @@ pub struct Original {
 impl Original {
     pub fn of_record(record: RunRecord) -> Original {
         let run = RunSummary::of(&record);
-        Original { run, recorded_by: record.recorded_by, night: None, binary: record.binary }
+        let Observed { recorded_by, binary, .. } = record.observed;
+        Original { run, recorded_by, night: None, binary }
     }
 
     pub fn of_night(night: Night, run: RunSummary) -> Original {
@@ -28,7 +29,9 @@ impl Original {
     /// Returns a sentence if the replay differs from this run.
     pub fn difference(&self, replay: &RunRecord) -> Option<String> {
         // Another build's checkers may judge the same events differently.
-        let has_lost_findings = replay.verdict == Verdict::Passed && !self.run.signature.is_empty();
+        let has_lost_findings = replay.verdict == Verdict::Passed
+            && self.run.has_finding_or_doubt()
+            && !self.run.signature.is_empty();
         if self.run.trace_hash == replay.trace_hash && !has_lost_findings {
             return None;
         }
@@ -48,11 +51,12 @@ impl Original {
 
     /// Returns a sentence on a replay that had the same events as this run. `None` unless this run
     /// is from the archive.
-    pub fn confirmation(&self, replay: &RunRecord) -> Option<String> {
+    pub fn confirmation(&self, replay: &RunSummary) -> Option<String> {
         let original =
             format!("the run that nightly run {} recorded as {}", self.night?, self.result());
-        let replay = RunSummary::of(replay);
-        Some(if replay.verdict == self.run.verdict && replay.signature == self.run.signature {
+        let is_same = replay.judged_verdict() == self.run.judged_verdict()
+            && (!replay.has_finding_or_doubt() || replay.signature == self.run.signature);
+        Some(if is_same {
             format!("this reproduces {original}")
         } else {
             format!(

@@ -2,7 +2,12 @@
 //! occurs, so the verdict `passed` alone would hide it. Each therefore gets an HTML report and a
 //! paragraph in the output.
 
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+
 use crate::engine::Loaded;
+use crate::engine::workers::lock;
+use detsim_outcomes::command::Command;
 use detsim_record::RunRecord;
 use detsim_record::diagnosis::Diagnosis;
 
@@ -18,7 +23,24 @@ pub struct Demonstration {
     /// The path of the run's HTML report, relative to the job's directory.
     pub html_report: String,
     /// The command that replays the run.
-    pub command: String,
+    pub command: Command,
+}
+
+/// For each scenario, the lowest seed so far that demonstrates its violation.
+#[derive(Default)]
+pub(super) struct Demonstrated(Mutex<BTreeMap<String, u64>>);
+
+impl Demonstrated {
+    /// Whether a run demonstrates a violation, and no run with a lower seed has done so yet.
+    pub fn is_lowest(&self, scenario: &Loaded, record: &RunRecord) -> bool {
+        if violation(scenario, record).is_none() {
+            return false;
+        }
+        let mut seeds = lock(&self.0);
+        let lowest = seeds.entry(scenario.name.clone()).or_insert(record.seed);
+        *lowest = record.seed.min(*lowest);
+        *lowest == record.seed
+    }
 }
 
 /// The violation that a run demonstrates, if it does.

@@ -1,14 +1,13 @@
 //! Does every run twice and compares the trace hashes. If they differ, both runs are repeated with
 //! full traces, to show the first event that differs.
 
-use crate::engine::{About, Campaign, Choice, Context, Job, Keep, Loaded, OutputDirectory, Usage};
+use crate::engine::{About, Campaign, Case, Context, Loaded, Store, Usage};
 use detsim::trace::{Difference, first_difference};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_process::Scratch;
 use detsim_record::Verdict;
-use detsim_results::run_summary::RunSummary;
 
 use super::{Options, Selection};
-use crate::cases::own_case;
 use crate::repeat::{repeat, show_hash};
 
 /// How two runs of one scenario and seed compare.
@@ -45,23 +44,24 @@ pub fn check_determinism(
     options: &Options,
     mut on_run: impl FnMut(&RunSummary, &Compared),
 ) -> Result<Repeated, Usage> {
-    let (Selection { series, budget, choice, .. }, gate) = Selection::new(context, options)?;
+    let (Selection { series, budget, choice, .. }, policy) = Selection::new(context, options)?;
     choice.require_deterministic("--check-determinism")?;
     let hashing = choice.hashing_memory();
     // The working directory need not be writable.
     let scratch = Scratch::create().about("cannot create a temporary directory")?;
-    let campaign = Campaign::new(
-        context.workers(),
-        OutputDirectory::open(Some(scratch.as_ref()), "run")?,
-        gate,
-    );
+    let campaign =
+        Campaign::new(context.workers(), Store::open(Some(scratch.as_ref()), "run")?, policy);
     let mut runs = Vec::new();
     let mut equal = 0;
-    let work =
-        |scenario: &Loaded, seed| (seed, compare(context, &Job { scenario, seed }, &hashing));
+    let work = |scenario: &Loaded, seed| {
+        (seed, compare(context, &Case { scenario, seed, choice: &hashing }))
+    };
     campaign.run(&series, budget, work, |scenario, (seed, compared)| {
         let (run, compared) = match compared {
             Ok(run) => {
+                let command = context.replay_command(&Case { scenario, seed, choice: &hashing });
+                let mut run = RunSummary { command, ..run };
+                campaign.policy.apply(&mut run);
                 equal += usize::from(!run.was_skipped());
                 let compared = Compared::Equal(show_hash(run.trace_hash));
                 (run, compared)
@@ -70,7 +70,10 @@ pub fn check_determinism(
                 let name = &scenario.name;
                 let words = ["run", name, "--seed", &seed.to_string(), "--check-determinism"];
                 let command = context.command(&words, &choice.arguments_for(scenario));
-                (RunSummary { seed, command, ..own_case(name, Verdict::Harness, why) }, compared)
+                (
+                    RunSummary { seed, command, ..RunSummary::of_job(name, Verdict::Harness, why) },
+                    compared,
+                )
             }
         };
         on_run(&run, &compared);
@@ -78,24 +81,21 @@ pub fn check_determinism(
         runs.push(run);
         verdict
     });
-    let worst = campaign.gate.judge(&mut runs, &choice);
+    let worst = campaign.fold(&mut runs, |run| choice.test(&run.scenario));
     Ok(Repeated { runs, equal, exit_code: campaign.finish(worst.exit_code()).exit_code })
 }
 
 /// Does a run twice. Returns its summary if the trace hashes are equal, and otherwise how the
 /// runs compare, with an explanation for the user.
-fn compare(
-    context: &Context,
-    job: &Job<'_>,
-    choice: &Choice,
-) -> Result<RunSummary, (Compared, String)> {
-    let once = |keep| repeat(context, job, choice, keep).map_err(|why| (Compared::Broken, why));
-    let (one, _) = once(Keep::Nothing)?;
-    let (other, _) = once(Keep::Nothing)?;
+fn compare(context: &Context, case: &Case<'_>) -> Result<RunSummary, (Compared, String)> {
+    let once =
+        |keeps_trace| repeat(context, case, keeps_trace).map_err(|why| (Compared::Broken, why));
+    let (one, _) = once(false)?;
+    let (other, _) = once(false)?;
     if one.trace_hash == other.trace_hash {
         return Ok(one);
     }
-    let difference = match (once(Keep::Trace), once(Keep::Trace)) {
+    let difference = match (once(true), once(true)) {
         (Ok((_, one)), Ok((_, other))) => describe_difference(&one, &other),
         (Err((_, why)), _) | (_, Err((_, why))) => format!("cannot get the events: {why}"),
     };

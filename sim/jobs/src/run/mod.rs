@@ -8,12 +8,14 @@ use std::time::Duration;
 
 use crate::engine::progress::rough_duration;
 use crate::engine::{
-    Campaign, Choice, Context, Demands, Gate, Job, Keep, Loaded, Seeds, Series, Usage, inside, job,
-    shown,
+    Campaign, Case, Choice, Context, Files, Keep, Loaded, Probe, Seeds, Series, Usage, shown,
 };
-use detsim_record::RunRecord;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::policy::UserPolicy;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::words::counted;
 
+use self::demonstrations::Demonstrated;
 pub use self::demonstrations::Demonstration;
 pub use self::determinism::{Compared, Repeated, check_determinism};
 use self::results::Collector;
@@ -64,8 +66,8 @@ struct Selection {
 }
 
 impl Selection {
-    /// Selects the runs. Also returns the gate that applies the user's demands to their verdicts.
-    fn new(context: &Context, options: &Options) -> Result<(Selection, Gate), Usage> {
+    /// Selects the runs. Also returns the user's policy for them.
+    fn new(context: &Context, options: &Options) -> Result<(Selection, UserPolicy), Usage> {
         let named = &options.scenarios;
         let mut scenarios = context.library().select(named)?;
         // These are meant to fail; `detsim planted` runs them.
@@ -77,7 +79,7 @@ impl Selection {
                 "the directory `scenarios` has nothing to run: name a scenario".into(),
             ));
         }
-        let demands = Demands::of_selection(&context.criteria, &scenarios, named)?;
+        let policy = context.criteria.policy_of_selection(&scenarios, named)?;
         let choice = context.choose_each(&scenarios, false)?;
         let (seeds, budget) = match (&context.cluster, options.seeds, options.budget) {
             (Some(_), None, None) => (Seeds::one(1), None),
@@ -94,12 +96,16 @@ impl Selection {
             Series { case: scenario, seeds }
         });
         let selection = Selection { series: series.collect(), seeds, budget, choice, planted };
-        Ok((selection, Gate::new(demands, &context.criteria)))
+        Ok((selection, policy))
     }
 
-    fn only_job(&self) -> Option<Job<'_>> {
+    fn only_case(&self) -> Option<Case<'_>> {
         let [Series { case, seeds }] = &self.series[..] else { return None };
-        (seeds.count() == Some(1)).then_some(Job { scenario: case, seed: seeds.first })
+        (seeds.count() == Some(1)).then_some(Case {
+            scenario: case,
+            seed: seeds.first,
+            choice: &self.choice,
+        })
     }
 }
 
@@ -109,33 +115,51 @@ impl Selection {
 ///
 /// If a scenario cannot be read, its world is not available, or the directory is not empty.
 pub fn run(context: &Context, options: &Options) -> Result<Runs, Usage> {
-    let (selection, gate) = Selection::new(context, options)?;
+    let (selection, policy) = Selection::new(context, options)?;
     let Selection { series, seeds, budget, choice, planted } = &selection;
-    let campaign = Campaign::open(context, "run", gate)?;
-    if selection.only_job().is_none() && !options.is_tour {
+    let campaign = Campaign::open(context, "run", policy)?;
+    if selection.only_case().is_none() && !options.is_tour {
         context.monitor.note(&announcement(&campaign, series.len(), *seeds, *budget));
     }
     let mut collector = Collector::new(context, options, &campaign, choice);
-    let work = |scenario: &Loaded, seed| inside::run_explained(&Job { scenario, seed }, choice);
-    campaign.run(series, *budget, work, |scenario, record| collector.add(scenario, &record));
+    let demonstrated = Demonstrated::default();
+    let work = |scenario: &Loaded, seed| {
+        let case = Case { scenario, seed, choice };
+        let record = case.run();
+        let is_example = options.is_tour || demonstrated.is_lowest(scenario, &record);
+        let otherwise = if is_example { Files::Report } else { Files::None };
+        campaign.add(
+            &case,
+            record,
+            context.replay_command(&case),
+            &Keep { otherwise, ..Keep::default() },
+        )
+    };
+    campaign.run(series, *budget, work, |scenario, outcome| collector.add(scenario, outcome));
     Ok(Runs { planted: *planted, had_budget: budget.is_some(), ..collector.conclude() })
 }
 
-/// Does the only run that the options select, and returns it with a line for each of its events.
+/// Does the only run that the options select, and saves nothing. Returns its summary as the judge
+/// has left it, and its outcome. `trace` gets a line for each of its events.
 ///
 /// # Errors
 ///
 /// As [`run`], and if they select several runs.
-pub fn trace(context: &Context, options: &Options) -> Result<(RunRecord, Vec<String>), Usage> {
-    let (selection, gate) = Selection::new(context, options)?;
-    let Some(job) = selection.only_job() else {
+pub fn only_run(
+    context: &Context,
+    options: &Options,
+    trace: Option<&mut Vec<String>>,
+) -> Result<(RunSummary, Outcome), Usage> {
+    let (selection, policy) = Selection::new(context, options)?;
+    let Some(case) = selection.only_case() else {
         return Err(Usage("--trace needs one scenario and one seed".to_owned()));
     };
-    let choice = &selection.choice;
-    let (mut record, trace) = job::run_one(&job, choice, Keep::Trace);
-    context.monitor.run_ended(&record, &context.replay_command(job.scenario, &record, choice));
-    gate.judge_one(&mut record, choice);
-    Ok((record, trace))
+    let record = case.run_with(Probe { trace, ..Probe::default() });
+    let judged = RunSummary::of(&record);
+    let outcome = Outcome::of(record, context.replay_command(&case), &policy)
+        .alone(&policy, case.choice.test(&case.scenario.name));
+    context.monitor.run_ended(outcome.summary(), &outcome.details());
+    Ok((judged, outcome))
 }
 
 /// The line that is shown before the runs start.

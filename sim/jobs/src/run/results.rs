@@ -1,18 +1,19 @@
-//! Collects the runs of `detsim run`, saves those that failed or demonstrate a violation, and
-//! writes their index.
+//! Collects the runs of `detsim run`, and writes their index.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::{Campaign, Choice, Conclusion, Context, Loaded, interrupt};
 use detsim::requests;
+use detsim_outcomes::outcome::Outcome;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::sweep::reached::Reached;
+use detsim_outcomes::tally::Tally;
+use detsim_record::Verdict;
 use detsim_record::diagnosis::Diagnosis;
-use detsim_record::{RunRecord, Verdict};
 use detsim_reports::summary;
 use detsim_reports::sweep::catalog::{self, Catalog, Entry, Found};
 use detsim_reports::sweep::index;
-use detsim_reports::sweep::requests::{Reached, RequestTable};
-use detsim_results::run_summary::RunSummary;
-use detsim_results::tally::Tally;
+use detsim_reports::sweep::requests::RequestTable;
 
 use super::Options;
 use super::demonstrations::{Demonstration, violation};
@@ -92,31 +93,21 @@ impl<'a> Collector<'a> {
     }
 
     /// Records a finished run, and returns its verdict.
-    pub fn add(&mut self, scenario: &Loaded, record: &RunRecord) -> Verdict {
-        let directory = &self.campaign.directory;
-        let command = self.context.replay_command(scenario, record, self.choice);
-        let mut summary = RunSummary { command: command.clone(), ..RunSummary::of(record) };
-        if summary.has_failed() {
-            let stem = directory.reserve_for(record);
-            directory.defer_error(directory.keep(&stem, record, &mut summary));
-            if self.noted.insert((summary.scenario.clone(), summary.failure().to_owned())) {
-                self.context.monitor.note(&failure_line(&summary));
-            }
-        }
-        let seed = record.seed;
-        // Runs end in any order, so a lower seed replaces the demonstration of a higher one.
-        let shown = self.done.demonstrations.get(&scenario.name);
-        let is_lowest = shown.is_none_or(|shown| seed < shown.seed);
-        let violation = if is_lowest { violation(scenario, record) } else { None };
-        if summary.html_report.is_none() && (violation.is_some() || self.options.is_tour) {
-            let file = format!("{}.html", directory.reserve_for(record));
-            summary.html_report =
-                directory.defer_error(directory.put_run(&file, record, &command)).map(|_| file);
-        }
-        self.campaign.show_run(record, self.choice, &command);
-        if let Some((Diagnosis { signature, sentence, .. }, html_report)) =
-            violation.zip(summary.html_report.clone())
+    pub fn add(&mut self, scenario: &Loaded, outcome: Outcome) -> Verdict {
+        let summary = outcome.summary();
+        let RunSummary { seed, verdict, ref command, .. } = *summary;
+        if summary.has_finding_or_doubt()
+            && self.noted.insert((summary.scenario.clone(), summary.failure().to_owned()))
         {
+            self.context.monitor.note(&failure_line(summary));
+        }
+        // Runs end in any order, so a lower seed replaces the demonstration of a higher one.
+        if let Some(html_report) = summary.html_report.clone()
+            && self.done.demonstrations.get(&scenario.name).is_none_or(|shown| seed < shown.seed)
+            && let Some(Diagnosis { signature, sentence, .. }) =
+                violation(scenario, outcome.record())
+        {
+            let command = command.clone();
             let demonstration = Demonstration { seed, signature, sentence, html_report, command };
             self.done.demonstrations.insert(scenario.name.clone(), demonstration);
         }
@@ -124,31 +115,31 @@ impl<'a> Collector<'a> {
             description: scenario.description(),
             text: scenario.text(),
             explain: match self.context.cluster {
-                Some(_) => summary.command.clone(),
-                None => format!("{} --explain", summary.command),
+                Some(_) => command.to_string(),
+                None => command.clone().with(["--explain"]).to_string(),
             },
         });
-        self.done.requested.add(&summary, &requests::reached(record));
-        self.done.runs.push(summary);
-        record.verdict
+        self.done.requested.add(summary, &requests::reached(outcome.record()));
+        self.done.runs.push(outcome.into_summary());
+        verdict
     }
 
     /// Shrinks the failures, and writes the reports.
     pub fn conclude(self) -> Runs {
         let Collector { context, options, campaign, choice, mut done, mut catalog, .. } = self;
-        let Campaign { directory, gate, .. } = campaign;
+        let directory = &campaign.directory;
         shrink_failures(context, &mut done.runs, campaign, choice, options.shrink);
         // Runs arrived in completion order.
         done.runs
             .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));
-        let verdict = gate.judge(&mut done.runs, choice);
+        let verdict = campaign.fold(&mut done.runs, |run| choice.test(&run.scenario));
         catalog.found.extend(done.demonstrations.iter().map(|(scenario, shown)| Found {
             scenario: scenario.clone(),
             sentence: shown.sentence.clone(),
             html_report: shown.html_report.clone(),
         }));
         directory.put_or_defer(catalog::FILE, catalog.html());
-        let requests = done.requested.section(&done.requests());
+        let requests = done.requests().section(&done.requested);
         directory.put_or_defer("index.html", index("detsim run", &done.runs, &catalog, &requests));
         let is_interrupted = interrupt::is_requested();
         let json = serde_json::json!({

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use crate::engine::Usage;
 use crate::engine::library::{Loaded, parse};
-use crate::engine::output_directory::OutputDirectory;
 use crate::engine::paths::shown;
+use crate::engine::store::Store;
 use detsim::language::apps::split;
 use detsim::language::ast::Statement;
 use detsim::language::value::{Settings, Value, quoted};
@@ -44,7 +44,7 @@ pub struct Apps {
 impl Apps {
     /// Writes the profile to a file, from which any seed can be replayed. Returns its path.
     /// `None` if there is no program, or if there was an error, which the directory then notes.
-    pub(super) fn save(&self, directory: &OutputDirectory, registry: Registry) -> Option<String> {
+    pub(super) fn save(&self, directory: &Store, registry: Registry) -> Option<String> {
         let profile = directory.defer_error(self.profile(registry))??;
         let path =
             directory.defer_error(directory.put(&format!("{NAME}.scenario"), profile.text()))?;
@@ -77,7 +77,7 @@ impl Apps {
         }
         let command = |program: &str, arguments: &[&str]| {
             let program = directory.join(program).display().to_string();
-            quoted(&detsim_results::command::line([&[&*program], arguments].concat()))
+            quoted(&detsim_outcomes::command::line([&[&*program], arguments].concat()))
         };
         let files = files.join(",");
         Ok(format!(

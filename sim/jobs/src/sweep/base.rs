@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::engine::{Choice, Context, Loaded, Usage, interrupt, run_in};
+use crate::engine::{Case, Choice, Context, Loaded, Usage, interrupt};
 use detsim::language::value::Value;
 use detsim::run::Options;
 use detsim_record::{RunRecord, Verdict};
@@ -85,5 +85,5 @@ fn following_seeds(
     seed: u64,
     count: u64,
 ) -> impl Iterator<Item = RunRecord> {
-    (1..=count).map(move |nth| run_in(choice, scenario, seed.wrapping_add(nth)))
+    (1..=count).map(move |nth| Case { scenario, seed: seed.wrapping_add(nth), choice }.run())
 }

@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering::Relaxed;
 use crate::engine::worlds::named;
 use crate::engine::{About, Choice, Usage, shown};
 use detsim::capability::Capability;
-use detsim_results::code::{CodeCoverage, package};
+use detsim_outcomes::code::{CodeCoverage, package};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 
 /// The file that has a sweep's coverage, for `--resume` and `detsim merge`.

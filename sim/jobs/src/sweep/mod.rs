@@ -9,43 +9,37 @@ mod code;
 mod recorder;
 mod state;
 mod suite;
+mod task;
 #[cfg(test)]
 mod tests;
 
-use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::criteria::failing_on;
-use crate::engine::library::Form;
 use crate::engine::progress::rough_duration;
 use crate::engine::seeds::shard::Shard;
 use crate::engine::worlds::WorldKind;
 use crate::engine::{
-    Campaign, Choice, Conclusion, Context, Gate, Goal, Job, Keep, Loaded, OutputDirectory, Seeds,
-    Usage, interrupt, run_in, shown,
+    Campaign, Case, Conclusion, Context, Goal, Seeds, Store, Usage, interrupt, shown,
 };
 use detsim::capability::Capability;
 use detsim::check::Checker;
 use detsim::language::Script;
 use detsim::language::value::{show_duration, show_percent};
-use detsim::requests;
-use detsim::seed::{Draw, Streams};
-use detsim::swarm::profiles::Subject;
-use detsim::swarm::states::{STATES, overlaps};
-use detsim::swarm::{Drawn, goals};
+use detsim::swarm::goals;
+use detsim::swarm::states::STATES;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::sweep::Results;
 use detsim_record::words::counted;
-use detsim_record::{Ending, Finding, Rule, RunRecord, Verdict};
-use detsim_reports::obligations::Counts;
+use detsim_record::{Rule, Verdict};
 use detsim_reports::sweep::code::PROFILE;
-use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm::{CoverageGoal, CoverageGoals};
-use detsim_results::run_summary::{RunSummary, Unmet};
 
+use self::task::Task;
 use crate::cases::request_table;
-use crate::repeat::{repeat, show_hash};
 use crate::shrink::shrink_failures;
 
 pub use self::apps::Apps;
@@ -53,9 +47,10 @@ pub use self::code::CodeOptions;
 pub(crate) use self::recorder::SweepRecorder;
 pub(crate) use self::state::{Head, ShardState};
 pub(crate) use self::suite::Suite;
+pub(crate) use self::task::add_expectations;
 
 /// The name of all generated scenarios; the seed identifies each.
-pub const NAME: &str = detsim_results::tally::GENERATED;
+pub const NAME: &str = detsim_outcomes::tally::GENERATED;
 /// The file with a sweep's statistics.
 const JSON_FILE: &str = "sweep.json";
 /// The report of all runs.
@@ -147,7 +142,7 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
     let (mut recorder, campaign) = open(context, options, &suite, &options.extent())?;
     let sweep = Sweep { context, options, suite: &suite, campaign: &campaign, left_out: 0..0 };
     sweep.execute(&mut recorder, |_| {});
-    let mut warned = save_warnings(context, &suite, &mut recorder);
+    let mut warned = save_warnings(&sweep, &recorder);
     shrink_failures(context, &mut warned, &campaign, &suite.choice, options.shrink);
     recorder.results.warned = warned;
     Ok(recorder.conclude(&campaign))
@@ -156,12 +151,9 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
 /// For each kind of warning, repeats the shortest run that had it, treats the warning as a failure,
 /// and saves that run. These runs do not affect the verdict of the sweep. Only the runs of named
 /// scenarios and profiles are considered.
-fn save_warnings(
-    context: &Context,
-    suite: &Suite,
-    recorder: &mut SweepRecorder,
-) -> Vec<RunSummary> {
-    let is_warned = |run: &&RunSummary| !run.has_failed() && !run.warnings.is_empty();
+fn save_warnings(sweep: &Sweep<'_>, recorder: &SweepRecorder) -> Vec<RunSummary> {
+    let suite = sweep.suite;
+    let is_warned = |run: &&RunSummary| !run.has_finding_or_doubt() && !run.warnings.is_empty();
     let mut runs = Vec::from_iter(recorder.results.runs.iter().filter(is_warned).cloned());
     runs.sort_by_key(|run| run.operations);
     let mut seen = BTreeSet::new();
@@ -175,14 +167,12 @@ fn save_warnings(
             if !seen.insert(warning) {
                 continue;
             }
-            // The name of a warning includes its checker, but `failing_on` takes only the rule.
-            let rule = warning.trim_start_matches("app/");
-            let strict = scenario.drawn(failing_on(&suite.draw(scenario, run.seed).script, rule));
-            let task = Task::Given(Job { scenario: &strict, seed: run.seed });
-            let (mut swept, record) = sweep_one(context, &task, suite, None, 0);
-            let written = recorder.save(context, &mut swept, &record);
-            recorder.directory.defer_error(written);
-            saved.push(swept.summary);
+            let Some(rule) = Rule::all().find(|rule| rule.to_string() == *warning) else {
+                continue;
+            };
+            let script = failing_on(&suite.draw(scenario, run.seed).script, rule.name());
+            let strict = scenario.drawn(script);
+            saved.push(sweep.perform(&Task::Example(suite.case(&strict, run.seed)), None).summary);
         }
     }
     saved
@@ -211,7 +201,7 @@ pub fn scripts(
 }
 
 /// Begins a sweep, or resumes the unfinished one in `--out` if that was opened with the same `key`
-/// and the same demands.
+/// and the same policy.
 ///
 /// # Errors
 ///
@@ -231,10 +221,10 @@ pub(crate) fn open(
     }
     let head = options.head(suite);
     let out = context.out.as_deref();
-    let key = format!("{key}; {:?}", suite.demands);
+    let key = serde_json::json!([key, suite.policy]).to_string();
     let spent = out.and_then(|out| Campaign::find_unfinished(out, &key));
     let resumes = options.resume || spent.is_some();
-    let open = if resumes { OutputDirectory::resume } else { OutputDirectory::open };
+    let open = if resumes { Store::resume } else { Store::open };
     let directory = Arc::new(open(out, "sweep")?);
     let resumed = if options.resume || directory.path().join(state::NAME).exists() {
         let recorder = SweepRecorder::resume(head.clone(), directory.clone())?;
@@ -246,10 +236,10 @@ pub(crate) fn open(
     };
     // With an explicit `--resume`, the sweep gets its whole time budget again.
     let spent = if options.resume { Duration::ZERO } else { spent.unwrap_or_default() };
-    let gate = Gate::new(suite.demands.clone(), &context.criteria);
     // A new sweep is marked as unfinished before it has a state file, so that the same command can
     // resume it after a kill at any time.
-    let campaign = Campaign::new(context.workers(), directory.clone(), gate).resumable(key, spent);
+    let campaign = Campaign::new(context.workers(), directory.clone(), suite.policy.clone())
+        .resumable(key, spent);
     Ok((resumed.map_or_else(|| SweepRecorder::begin(head, directory), Ok)?, campaign))
 }
 
@@ -294,13 +284,6 @@ impl Sweep<'_> {
     }
 }
 
-/// One run of a sweep.
-enum Task<'a> {
-    /// The scenario that this seed generates.
-    Generated(u64),
-    Given(Job<'a>),
-}
-
 /// Does the runs that `recorder` does not have yet.
 fn run(
     sweep: &Sweep<'_>,
@@ -317,10 +300,10 @@ fn run(
     let own_seeds = || sweep.own_seeds();
     let generated = own_seeds().take_while(|_| suite.generates).filter(|seed| is_left(NAME, *seed));
     // A scenario with a `seed` line has only one run, so only the first shard does it.
-    let fixed: Vec<Job<'_>> = suite.fixed_jobs().filter(|_| shard.is_first()).collect();
+    let fixed: Vec<Case<'_>> = suite.fixed_cases().filter(|_| shard.is_first()).collect();
     // Before any run has been skipped, every seed has the same number of runs, so seed 0 stands for
     // all of them.
-    let per_seed = (suite.jobs_with_seed(0).len() + usize::from(suite.generates)) as u64;
+    let per_seed = (suite.cases_with_seed(0).len() + usize::from(suite.generates)) as u64;
     let runs_in_all = shard
         .count(seeds)
         .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
@@ -329,22 +312,20 @@ fn run(
     let goal =
         Goal { runs: runs_left, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
     let given =
-        own_seeds().map(|seed| suite.jobs_with_seed(seed)).take_while(|jobs| !jobs.is_empty());
-    let is_job_left = |job: &Job<'_>| is_left(&job.scenario.name, job.seed);
-    let fixed = fixed.into_iter().filter(is_job_left).map(Task::Given);
-    let tasks = fixed.chain(interleave(given.flatten().filter(is_job_left), generated));
+        own_seeds().map(|seed| suite.cases_with_seed(seed)).take_while(|cases| !cases.is_empty());
+    let is_case_left = |case: &Case<'_>| is_left(&case.scenario.name, case.seed);
+    let fixed = fixed.into_iter().filter(is_case_left).map(Task::Given);
+    let tasks = fixed.chain(interleave(given.flatten().filter(is_case_left), generated));
     let profile = options.apps.save(&recorder.directory, context.registry);
     let work = |task| {
-        let (swept, record) =
-            sweep_one(context, &task, suite, profile.as_deref(), options.repeated_per_10k);
-        if let Task::Given(job) = task {
-            suite.count_skips(job.scenario, record.verdict);
+        let swept = sweep.perform(&task, profile.as_deref());
+        if let Task::Given(case) = task {
+            suite.count_skips(case.scenario, swept.summary.judged_verdict());
         }
-        let needs_record = swept.summary.has_failed() || context.monitor.wants_runs();
-        (swept, needs_record.then(|| Box::new(record)))
+        swept
     };
     let mut failures = BTreeSet::new();
-    campaign.run_each(tasks, goal, work, |(swept, record)| {
+    campaign.run_each(tasks, goal, work, |swept| {
         let verdict = swept.summary.verdict;
         let failures_before = failures.len();
         if verdict > Verdict::Undecided {
@@ -354,10 +335,7 @@ fn run(
         if options.announces_scenarios {
             context.monitor.announce(&swept.script);
         }
-        let replay_command = recorder.add(context, swept, record.as_deref());
-        if let Some(record) = record {
-            campaign.show_run(&record, &suite.choice, replay_command);
-        }
+        recorder.add(swept);
         if failures.len() > failures_before {
             on_failure(recorder);
         }
@@ -368,165 +346,19 @@ fn run(
 
 /// Interleaves the runs of named and generated scenarios, in the order of their seeds.
 fn interleave<'a>(
-    given: impl Iterator<Item = Job<'a>>,
+    given: impl Iterator<Item = Case<'a>>,
     mut generated: impl Iterator<Item = u64>,
 ) -> impl Iterator<Item = Task<'a>> {
     let mut given = given.peekable();
     let mut last_generated = 0;
     std::iter::from_fn(move || {
-        if let Some(job) = given.next_if(|job| job.seed <= last_generated) {
-            return Some(Task::Given(job));
+        if let Some(case) = given.next_if(|case| case.seed <= last_generated) {
+            return Some(Task::Given(case));
         }
         let Some(seed) = generated.next() else { return given.next().map(Task::Given) };
         last_generated = seed;
         Some(Task::Generated(seed))
     })
-}
-
-/// Generates a task's scenario if necessary, runs it with [`run_job`], and notes which coverage
-/// goals, states, requests and obligations the run has reached.
-fn sweep_one(
-    context: &Context,
-    task: &Task<'_>,
-    suite: &Suite,
-    profile: Option<&str>,
-    check_per_10k: u32,
-) -> (SeedResult, RunRecord) {
-    let (scenario, seed, features, profiles) = match *task {
-        Task::Given(Job { scenario, seed }) if !scenario.is_generator() => {
-            (Cow::Borrowed(scenario), seed, Vec::new(), Vec::new())
-        }
-        Task::Given(Job { scenario, seed }) => {
-            let Drawn { script, features, profiles } = suite.draw(scenario, seed);
-            (Cow::Owned(scenario.drawn(script)), seed, features, profiles)
-        }
-        Task::Generated(seed) => {
-            let Drawn { script, features, profiles } = suite.swarm.draw(seed);
-            (Cow::Owned(Loaded::generated(script, context.registry)), seed, features, profiles)
-        }
-    };
-    let Finished { record, summary, script, repeated, lines } =
-        run_job(context, &scenario, seed, suite, profile, check_per_10k);
-    let mut goals =
-        Vec::from_iter(goals::reached(&record).iter().map(|(name, _)| name.to_string()));
-    goals.extend(overlaps(&record));
-    let reached = |(name, subject): (String, Subject)| {
-        Some((name.replace(' ', "-"), has_reached(&subject, suite, &goals, &lines)?))
-    };
-    let swept = SeedResult {
-        summary,
-        features,
-        subjects: profiles.into_iter().filter_map(reached).collect(),
-        goals,
-        requests: requests::reached(&record).iter().map(ToString::to_string).collect(),
-        obligations: Counts::of(&record),
-        repeated,
-        script,
-    };
-    (swept, record)
-}
-
-/// The result of [`run_job`].
-struct Finished {
-    record: RunRecord,
-    summary: RunSummary,
-    /// The text of the scenario if it was generated, and otherwise empty.
-    script: String,
-    /// Whether the run was repeated to check its determinism.
-    repeated: bool,
-    /// The executed lines of the server's code, for [`code::Meter::has_entered`].
-    lines: Vec<usize>,
-}
-
-/// Does one run of a sweep. In a simulated world, `check_per_10k` of 10,000 seeds run twice to
-/// check their determinism. `profile` is the saved profile of `--app`, which replay commands name.
-fn run_job(
-    context: &Context,
-    scenario: &Loaded,
-    seed: u64,
-    suite: &Suite,
-    profile: Option<&str>,
-    check_per_10k: u32,
-) -> Finished {
-    let job = Job { scenario, seed };
-    let choice = suite.choice.of(&scenario.name);
-    // Only a generated script is saved. The criteria are written into it, so that it fails without
-    // the sweep's options.
-    let mut script = if scenario.is_drawn() {
-        choice.criteria.apply(&scenario.script).to_string()
-    } else {
-        String::new()
-    };
-
-    let is_sampled = choice.is_deterministic()
-        && Streams::new(seed).stream("check-determinism").chance_per_10k(check_per_10k);
-    let choice = if is_sampled { &choice.hashing_memory() } else { choice };
-    let line_coverage = suite.meter.as_ref().map(code::Meter::begin_run);
-    let metered_choice = line_coverage.clone().map(|coverage| choice.covering(coverage));
-    let mut record = run_in(metered_choice.as_ref().unwrap_or(choice), scenario, seed);
-    let lines = line_coverage.map(|coverage| coverage.lines()).unwrap_or_default();
-
-    // If the patch seems to cause an accepted bug, the run is repeated without accepting it.
-    let regression =
-        suite.base.as_ref().and_then(|base| base.regression(choice, scenario, &record));
-    if let Some((why, strict)) = &regression {
-        record = run_in(choice, strict, seed);
-        script = strict.text();
-        record.remarks.push(why.clone());
-    }
-    let repeated = is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
-    if repeated && !interrupt::is_requested() {
-        check_determinism(context, &mut record, &job, choice);
-    }
-    crate::engine::inside::explain_hang(&job, choice, &mut record);
-
-    let mut summary = summary(scenario, &record);
-    // `replay swarm --seed N` generates the scenario with default options. If this sweep has
-    // others, the command stays empty, and the recorder later points it at the saved scenario.
-    let is_altered = regression.is_some()
-        || !record.history.apps.is_empty()
-        || suite.swarm.reproduce.is_some()
-        || suite.swarm.faults != suite.swarm.scale.faults;
-    summary.command = if is_altered && !script.is_empty() && summary.has_failed() {
-        String::new()
-    } else {
-        context.replay_command(&apps::as_file(scenario, profile), &record, choice)
-    };
-    summary.explanation.extend(regression.map(|(why, _)| format!(" {why}")));
-    Finished { record, summary, script, repeated, lines }
-}
-
-/// Summarizes a run. For a user's scenario, the summary also says which expectations failed, and
-/// whether the rest of the scenario was skipped. A nightly run needs that, so that a muted failure
-/// does not hide a new one.
-pub(crate) fn summary(scenario: &Loaded, record: &RunRecord) -> RunSummary {
-    let mut summary = RunSummary::of(record);
-    if matches!(scenario.form, Form::Fixed) && record.verdict >= Verdict::Unmet {
-        summary.unmet = Unmet::all(record);
-        if let Ending::CutShort(why) = &record.execution.ending {
-            summary.remarks.push(format!("the rest of the scenario was not checked: {why}"));
-        }
-    }
-    summary
-}
-
-/// Whether a run reached the function or the coverage goal that its profile aims at. `None` if this
-/// world cannot observe that.
-fn has_reached(
-    subject: &Subject,
-    suite: &Suite,
-    goals: &[String],
-    lines: &[usize],
-) -> Option<bool> {
-    let by_function = || suite.meter.as_ref()?.has_entered(lines, subject.enters.as_ref()?);
-    let by_goal = || {
-        let states = STATES.iter().map(|state| (state.name, state.needs));
-        let mut all = goals::GOALS.iter().map(|goal| (goal.name, goal.needs)).chain(states);
-        let (name, needs) = all.find(|(name, _)| Some(*name) == subject.goal)?;
-        let is_visible = needs.iter().all(|need| suite.swarm.capabilities.has(*need));
-        is_visible.then(|| goals.iter().any(|goal| goal == name))
-    };
-    by_function().or_else(by_goal)
 }
 
 /// The coverage goals, states, requests and rules that runs can reach in a world.
@@ -552,25 +384,4 @@ fn coverage(world: &WorldKind) -> CoverageGoals<'static> {
         rules: rules.collect(),
         ..CoverageGoals::default()
     }
-}
-
-/// Repeats a run, and adds a harness error to its record if the trace hash differs.
-fn check_determinism(context: &Context, record: &mut RunRecord, job: &Job<'_>, choice: &Choice) {
-    let explanation = match repeat(context, job, choice, Keep::Nothing) {
-        Ok((again, _)) if again.trace_hash == record.trace_hash => return,
-        Ok((again, _)) => {
-            let [here, there] = [record.trace_hash, again.trace_hash].map(show_hash);
-            format!("the trace hash was {here} here, but {there} in a fresh process")
-        }
-        Err(why) => format!("the run could not be repeated in a fresh process: {why}"),
-    };
-    add_determinism_finding(record, explanation);
-}
-
-/// Records a failed determinism check. More severe findings keep the verdict and the signature.
-fn add_determinism_finding(record: &mut RunRecord, explanation: String) {
-    let finding =
-        Finding::of(Rule::TraceHash, explanation, detsim_record::Time(record.simulated_ns));
-    record.findings.push(finding);
-    detsim_record::diagnosis::rank(record);
 }

@@ -3,23 +3,20 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use crate::engine::output_directory::SavedRuns;
 use crate::engine::worlds::WorldKind;
-use crate::engine::{Campaign, Choice, Context, OutputDirectory, Usage, header, interrupt, shown};
-use detsim_record::{RunRecord, Verdict};
+use crate::engine::{Campaign, Choice, Store, Usage, interrupt};
+use detsim_outcomes::code::CodeCoverage;
+use detsim_outcomes::nights::Gap;
+use detsim_outcomes::policy::worst;
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::sweep::{Results, SeedResult};
+use detsim_record::Verdict;
 use detsim_reports::sweep::code::{PROFILE, profile};
-use detsim_reports::sweep::results::{Results, SeedResult};
 use detsim_reports::sweep::swarm as report;
 use detsim_reports::sweep::swarm::CoverageGoals;
-use detsim_results::code::CodeCoverage;
 
 use super::state::{Head, Merged, ShardState, StateFile};
-use super::{HTML_FILE, JSON_FILE, NAME, Swept, code, coverage};
-use crate::cases::own_case;
-
-/// After this many runs of one scenario with the same failure, only shorter runs are saved. A
-/// scenario that fails with every seed would otherwise fill the disk overnight.
-const SAVED_MAX: usize = 100;
+use super::{HTML_FILE, JSON_FILE, Swept, code, coverage};
 
 /// A sweep's results.
 pub struct SweepRecorder {
@@ -27,31 +24,24 @@ pub struct SweepRecorder {
     /// The options and scenarios of the sweep.
     pub head: Head,
     /// The output directory.
-    pub directory: Arc<OutputDirectory>,
+    pub directory: Arc<Store>,
     /// The finished runs.
     pub results: Results,
     /// Missing or unfinished shards of a merge.
-    pub gaps: Vec<String>,
+    pub gaps: Vec<Gap>,
     /// All shards of a merge. One that was given twice is listed twice.
     pub shards: Vec<ShardState>,
-    saved: SavedRuns,
 }
 
 impl SweepRecorder {
     /// Begins a sweep in a directory that has no state file.
-    pub(super) fn begin(
-        head: Head,
-        directory: Arc<OutputDirectory>,
-    ) -> Result<SweepRecorder, Usage> {
+    pub(super) fn begin(head: Head, directory: Arc<Store>) -> Result<SweepRecorder, Usage> {
         let state = StateFile::begin(&directory, &head)?;
         Ok(SweepRecorder::new(state, head, directory, Results::default()))
     }
 
     /// Continues the sweep in a directory.
-    pub(super) fn resume(
-        head: Head,
-        directory: Arc<OutputDirectory>,
-    ) -> Result<SweepRecorder, Usage> {
+    pub(super) fn resume(head: Head, directory: Arc<Store>) -> Result<SweepRecorder, Usage> {
         let (state, mut results) = StateFile::resume(directory.path(), &head)?;
         results.code = code::saved(directory.path());
         Ok(SweepRecorder::new(state, head, directory, results))
@@ -62,10 +52,7 @@ impl SweepRecorder {
     /// # Errors
     ///
     /// If a directory holds no sweep, or the sweeps have different options.
-    pub fn merged(
-        directories: &[PathBuf],
-        directory: OutputDirectory,
-    ) -> Result<SweepRecorder, Usage> {
+    pub fn merged(directories: &[PathBuf], directory: Store) -> Result<SweepRecorder, Usage> {
         let Merged { state, head, results, gaps, shards } =
             StateFile::merge(directories, &directory)?;
         let mut merged = SweepRecorder {
@@ -86,21 +73,8 @@ impl SweepRecorder {
         }
     }
 
-    fn new(
-        state: StateFile,
-        head: Head,
-        directory: Arc<OutputDirectory>,
-        results: Results,
-    ) -> SweepRecorder {
-        SweepRecorder {
-            state,
-            head,
-            directory,
-            results,
-            gaps: Vec::new(),
-            shards: Vec::new(),
-            saved: SavedRuns::default(),
-        }
+    fn new(state: StateFile, head: Head, directory: Arc<Store>, results: Results) -> SweepRecorder {
+        SweepRecorder { state, head, directory, results, gaps: Vec::new(), shards: Vec::new() }
     }
 
     /// The coverage goals that the runs could reach in their world. A sweep without real servers
@@ -118,22 +92,10 @@ impl SweepRecorder {
         }
     }
 
-    /// Records a finished run, with its record if it failed. Returns its replay command.
-    pub(super) fn add(
-        &mut self,
-        context: &Context,
-        mut swept: SeedResult,
-        record: Option<&RunRecord>,
-    ) -> &str {
-        if swept.summary.has_failed()
-            && let Some(record) = record
-        {
-            let saved = self.save(context, &mut swept, record);
-            self.directory.defer_error(saved);
-        }
+    /// Records a finished run.
+    pub(super) fn add(&mut self, swept: SeedResult) {
         self.directory.defer_error(self.state.add(&swept));
         self.results.add(swept);
-        &self.results.runs.last().expect("it was just added").command
     }
 
     /// Calls `visit` with each run in the log. A run that was shrunk appears twice, and the later
@@ -144,35 +106,6 @@ impl SweepRecorder {
     /// If the state file cannot be read.
     pub fn logged(&self, visit: impl FnMut(SeedResult)) -> Result<(), Usage> {
         self.state.read(visit)
-    }
-
-    /// Saves a failed run, and its scenario if that was generated. If the run has no replay command
-    /// yet, it gets one that names the saved scenario. Beyond [`SAVED_MAX`], a run of a named
-    /// scenario is dropped, except for the file that such a command needs.
-    pub(super) fn save(
-        &mut self,
-        context: &Context,
-        swept: &mut SeedResult,
-        record: &RunRecord,
-    ) -> Result<(), Usage> {
-        let run = &mut swept.summary;
-        // Only a run of a generated scenario or of a profile carries its script.
-        let is_generated = !swept.script.is_empty();
-        let needs_file = run.command.is_empty();
-        let is_dropped = record.scenario != NAME && !self.saved.admit(run, SAVED_MAX);
-        if is_dropped && !needs_file {
-            return Ok(());
-        }
-        let name = self.directory.reserve_for(record);
-        if is_generated {
-            let script = header::of_run(&swept.script, record);
-            let file = self.directory.put(&format!("{name}.scenario"), script)?;
-            if needs_file {
-                run.command =
-                    context.command(&["replay", &shown(&file)], &record.world_arguments());
-            }
-        }
-        if is_dropped { Ok(()) } else { self.directory.keep(&name, record, run) }
     }
 
     /// Logs shrunk runs again, so that `detsim merge` sees their results.
@@ -204,7 +137,7 @@ impl SweepRecorder {
         let mut json = report::json(&self.results, &coverage);
         // The runs' verdicts alone would not show that other runs are missing.
         json["interrupted"] = interrupt::is_requested().into();
-        json["gaps"] = self.gaps.clone().into();
+        json["gaps"] = serde_json::json!(self.gaps);
         let json = json.to_string();
         self.directory.put_or_defer(html_report, report::html(title, &self.results, &coverage));
         self.directory.put_or_defer(JSON_FILE, &json);
@@ -216,26 +149,24 @@ impl SweepRecorder {
         json
     }
 
-    /// Applies the demands to the runs, and writes the reports. A merged sweep fails if shards are
+    /// Folds the runs, and writes the reports. A merged sweep fails if shards are
     /// missing or unfinished.
     pub fn conclude(mut self, campaign: &Campaign) -> Swept {
-        let test = |scenario: &str| self.head.test_name(scenario);
-        let mut exit_code = campaign.gate.judge_tests(&mut self.results.runs, test).exit_code();
+        campaign.fold(&mut self.results.runs, |run| self.head.test(run));
         let mut title = "detsim sweep".to_owned();
         if interrupt::is_requested() {
             title += ", interrupted";
         }
         let mut incomplete = None;
         if !self.gaps.is_empty() {
-            let explanation = format!("incomplete sweep: {}", self.gaps.join(", "));
+            let gaps = Vec::from_iter(self.gaps.iter().map(ToString::to_string));
+            let explanation = format!("incomplete sweep: {}", gaps.join(", "));
             title = format!("{title}, {explanation}");
-            if exit_code == 0 {
-                exit_code = Verdict::Harness.exit_code();
-            }
-            incomplete = Some(own_case("merge", Verdict::Harness, explanation));
+            incomplete = Some(RunSummary::of_job("merge", Verdict::Harness, explanation));
         }
         let json = self.write_reports(&title, HTML_FILE);
         let goals = self.coverage();
+        let exit_code = worst(self.results.runs.iter().chain(&incomplete)).exit_code();
         Swept {
             results: self.results,
             goals,

@@ -12,10 +12,13 @@ use std::path::{Path, PathBuf};
 use crate::engine::library::cluster::CAVEAT;
 use crate::engine::seeds::shard::Shard;
 use crate::engine::worlds::{LOOP, test_name};
-use crate::engine::{About, Campaign, Demands, OutputDirectory, Usage, binary, shown};
+use crate::engine::{About, Campaign, Store, Usage, binary, shown};
 use detsim::disk::digest;
+use detsim_outcomes::nights::Gap;
+use detsim_outcomes::policy::{Test, UserPolicy};
+use detsim_outcomes::run_summary::RunSummary;
+use detsim_outcomes::sweep::{Results, SeedResult};
 use detsim_record::Environment;
-use detsim_reports::sweep::results::{Results, SeedResult};
 use serde::{Deserialize, Serialize};
 
 use super::Suite;
@@ -43,8 +46,8 @@ pub struct Head {
     reproduce: Option<String>,
     /// The words of `--accept` that apply while each run is checked, such as known bugs.
     accept: Option<String>,
-    /// The demands on the runs, which a merge applies too. They affect only the verdicts.
-    pub demands: Demands,
+    /// The user's policy, which a merge applies too. It affects only the verdicts.
+    pub policy: UserPolicy,
     /// The `world` and `environment` of each scenario whose environment differs from the sweep's.
     own_worlds: BTreeMap<String, (String, Option<Environment>)>,
     /// The shard of the seeds.
@@ -80,7 +83,7 @@ impl Head {
 
     /// Sets the scenarios and their world.
     pub fn with_suite(mut self, suite: &Suite) -> Head {
-        self.demands = suite.demands.clone();
+        self.policy = UserPolicy { muted: None, ..suite.policy.clone() };
         self.accept = suite.choice.criteria.accepted_words();
         for scenario in &suite.scenarios {
             let own = suite.choice.of(&scenario.name);
@@ -117,6 +120,11 @@ impl Head {
     /// The name of a scenario together with its kind of server, like `Choice::test_name`.
     pub fn test_name(&self, scenario: &str) -> String {
         test_name(scenario, self.own_worlds.get(scenario).map_or(&self.world, |(label, _)| label))
+    }
+
+    /// The test that a run belongs to, like `Choice::test`.
+    pub fn test(&self, run: &RunSummary) -> Test {
+        Test { scenario: run.scenario.clone(), name: self.test_name(&run.scenario) }
     }
 
     fn environment_of(&self, scenario: &str) -> Option<&Environment> {
@@ -163,7 +171,7 @@ impl Head {
     }
 
     /// Says why a sweep with this header cannot be continued with the header `now`. `None` if they
-    /// are compatible. The shards and the demands are not compared.
+    /// are compatible. The shards and the policies are not compared.
     fn difference(&self, now: &Head) -> Option<String> {
         if self.format != now.format || self.binary != now.binary {
             return Some("it was started by another build of this program".to_owned());
@@ -205,22 +213,22 @@ pub struct StateFile {
 pub struct Merged {
     /// The new state file, which has the lines of all sweeps.
     pub state: StateFile,
-    /// The first sweep's header, but for all shards and with the demands of all sweeps.
+    /// The first sweep's header, but for all shards and with the policies of all sweeps.
     pub head: Head,
     /// The runs of all sweeps, each counted once.
     pub results: Results,
-    /// A description of each shard that is missing or unfinished.
-    pub gaps: Vec<String>,
+    /// Each shard that is missing or unfinished.
+    pub gaps: Vec<Gap>,
     /// The shard of each sweep, and then the missing ones.
     pub shards: Vec<ShardState>,
 }
 
 /// A shard, with the reason why it is incomplete if it is.
-pub type ShardState = (Shard, Option<String>);
+pub type ShardState = (Shard, Option<Gap>);
 
 impl StateFile {
     /// Creates a new state file.
-    pub(crate) fn begin(directory: &OutputDirectory, head: &Head) -> Result<StateFile, Usage> {
+    pub(crate) fn begin(directory: &Store, head: &Head) -> Result<StateFile, Usage> {
         StateFile::open(directory.put(NAME, json_line(head))?)
     }
 
@@ -240,7 +248,8 @@ impl StateFile {
         let other_shard = (then.shard != head.shard)
             .then(|| format!("it was started as shard {}, not {}", then.shard, head.shard));
         // The records of the finished runs are gone, so they cannot be checked in another way.
-        let other_option = then.demands.differing_option(&head.demands);
+        let other_option =
+            then.policy.judged_with.symmetric_difference(&head.policy.judged_with).next();
         let other_checks = other_option.map(|option| format!("`{option}` was added or removed"));
         if let Some(difference) = then.difference(head).or(other_shard).or(other_checks) {
             let path = shown(&path);
@@ -258,7 +267,7 @@ impl StateFile {
     /// Creates a state file from several compatible sweeps. A missing or unfinished shard is no
     /// error, but is listed in [`Merged::gaps`]. Fails if a directory holds no sweep, or one that
     /// is incompatible with the first.
-    pub(crate) fn merge(directories: &[PathBuf], into: &OutputDirectory) -> Result<Merged, Usage> {
+    pub(crate) fn merge(directories: &[PathBuf], into: &Store) -> Result<Merged, Usage> {
         let mut shards = Vec::new();
         let mut head: Option<Head> = None;
         let mut runs = Distinct::default();
@@ -275,7 +284,7 @@ impl StateFile {
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished =
                 contents.is_finished && !directory.join(Campaign::UNFINISHED).exists();
-            let gap = format!("the shard in {} did not finish", shown(directory));
+            let gap = Gap::Shard(format!("the shard in {} did not finish", shown(directory)));
             shards.push((contents.head.shard, (!is_finished).then_some(gap)));
             let first = head.get_or_insert_with(|| contents.head.clone());
             if let Some(difference) = contents.head.difference(first) {
@@ -284,7 +293,7 @@ impl StateFile {
                     "{path} is incompatible with the first sweep: {difference}"
                 )));
             }
-            first.demands.add(contents.head.demands);
+            first.policy.add(contents.head.policy);
             logs.push((path, contents.run_bytes));
         }
         let head = head.ok_or_else(|| Usage("there is nothing to merge".to_owned()))?;
@@ -294,7 +303,7 @@ impl StateFile {
             state.copy_from(&path, run_bytes).in_file(&state.path)?;
         }
         for shard in Shard::missing(&Vec::from_iter(shards.iter().map(|(shard, _)| *shard))) {
-            shards.push((shard, Some(format!("shard {shard} is missing"))));
+            shards.push((shard, Some(Gap::Shard(format!("shard {shard} is missing")))));
         }
         let gaps = Vec::from_iter(shards.iter().filter_map(|(_, gap)| gap.clone()));
         if gaps.is_empty() {
@@ -416,7 +425,7 @@ mod tests {
     }
 
     fn begin(directory: &Path) -> StateFile {
-        let directory = OutputDirectory::open(Some(directory), "sweep").unwrap();
+        let directory = Store::open(Some(directory), "sweep").unwrap();
         StateFile::begin(&directory, &head()).unwrap()
     }
 
@@ -456,14 +465,14 @@ mod tests {
             part.iter().for_each(|swept| state.add(swept).unwrap());
             state.finish().unwrap();
         }
-        let into = OutputDirectory::open(Some(&all), "sweep").unwrap();
+        let into = Store::open(Some(&all), "sweep").unwrap();
         let Merged { results: merged, gaps: missing, .. } =
             StateFile::merge(&[one.clone(), other.clone()], &into).unwrap();
         assert_eq!((&merged, missing), (&Results::from_iter(done), Vec::new()));
         assert_eq!(StateFile::resume(&all, &head()).unwrap().1, merged);
         let strange = directory("strange");
         let head = Head { faults: "1s".to_owned(), ..head() };
-        StateFile::begin(&OutputDirectory::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
+        StateFile::begin(&Store::open(Some(&strange), "sweep").unwrap(), &head).unwrap();
         let refusal = StateFile::merge(&[one.clone(), strange.clone()], &into).err().unwrap().0;
         assert!(refusal.ends_with("it was started with --faults 1s, not 60s"), "{refusal}");
         for directory in [one, other, all, strange] {

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
-use crate::engine::job::{baseline, draw_with};
+use crate::engine::case::{baseline, draw_with};
 use crate::engine::library::{Form, cluster};
 use crate::engine::paths::tidy_path;
 use crate::engine::workers::lock;
-use crate::engine::{About, Choice, Context, Demands, Job, Loaded, Usage};
+use crate::engine::{About, Case, Choice, Context, Generation, Loaded, Usage};
 use detsim::swarm::{Drawn, Swarm};
+use detsim_outcomes::policy::UserPolicy;
 use detsim_record::{Policy, Verdict};
 
 use super::base::Base;
@@ -29,8 +30,8 @@ pub struct Suite {
     pub choice: Choice,
     /// The generator of scenarios for the default world.
     pub swarm: Swarm,
-    /// What is demanded of the runs.
-    pub demands: Demands,
+    /// What the user demands of the runs.
+    pub policy: UserPolicy,
     /// A warning for each deployment file that is in a named directory, but is not tested.
     pub ignored: Vec<String>,
     /// The line coverage of the server, if that is measured.
@@ -67,12 +68,14 @@ impl Suite {
             if named.is_empty() { Vec::new() } else { context.library().select(&named)? };
         scenarios.extend(of_apps);
         sort_by_tidy_name(&mut scenarios);
-        let demands = Demands::of_selection(&context.criteria, &scenarios, &named)?;
-        let mut choice = context.choose_each(&scenarios, generates)?;
-        let swarm = swarm_of(&choice, options)?;
+        let policy = context.criteria.policy_of_selection(&scenarios, &named)?;
+        let generation =
+            Generation { faults: options.faults, reproduce: options.reproduce.clone() };
+        let mut choice = context.choose_each(&scenarios, generates)?.generating(&generation);
+        let swarm = choice.swarm()?;
         let mut swarms = BTreeMap::new();
         for profile in scenarios.iter().filter(|scenario| scenario.is_generator()) {
-            swarms.insert(profile.name.clone(), swarm_of(choice.of(&profile.name), options)?);
+            swarms.insert(profile.name.clone(), choice.of(&profile.name).swarm()?);
         }
         for scenario in &mut scenarios {
             let Some(swarm) = swarms.get(&scenario.name) else { continue };
@@ -98,7 +101,7 @@ impl Suite {
             scenarios,
             choice,
             swarm,
-            demands,
+            policy,
             ignored,
             meter,
             base,
@@ -113,20 +116,29 @@ impl Suite {
         draw_with(swarm, &self.choice, scenario, seed)
     }
 
+    /// The run of a scenario with a seed, in its world.
+    pub fn case<'a>(&'a self, scenario: &'a Loaded, seed: u64) -> Case<'a> {
+        Case { scenario, seed, choice: &self.choice }
+    }
+
     /// The runs of the scenarios that have a `seed` line.
-    pub fn fixed_jobs(&self) -> impl Iterator<Item = Job<'_>> + Send {
+    pub fn fixed_cases(&self) -> impl Iterator<Item = Case<'_>> + Send {
         let scenarios = self.scenarios.iter();
-        scenarios.filter_map(|scenario| Some(Job { scenario, seed: scenario.planned_seed()? }))
+        scenarios.filter_map(|scenario| Some(self.case(scenario, scenario.planned_seed()?)))
     }
 
     /// The runs with this seed of all scenarios that have no `seed` line. A scenario that is always
     /// skipped is left out.
-    pub fn jobs_with_seed(&self, seed: u64) -> Vec<Job<'_>> {
+    pub fn cases_with_seed(&self, seed: u64) -> Vec<Case<'_>> {
         let skips = lock(&self.skips);
         let may_run = |name: &str| !matches!(skips.get(name), Some(Skips::All(SKIPS_MAX..)));
         let takes_seeds =
             |scenario: &&Loaded| scenario.planned_seed().is_none() && may_run(&scenario.name);
-        self.scenarios.iter().filter(takes_seeds).map(|scenario| Job { scenario, seed }).collect()
+        self.scenarios
+            .iter()
+            .filter(takes_seeds)
+            .map(|scenario| self.case(scenario, seed))
+            .collect()
     }
 
     /// Counts a run's verdict towards [`SKIPS_MAX`]. The seed chooses options and flags, so one
@@ -165,13 +177,6 @@ fn target_functions<'a>(scenarios: &'a [Loaded], swarm: Option<&'a Swarm>) -> Ve
     });
     let built_in = swarm.into_iter().flat_map(|swarm| swarm.scale.profiles());
     named.chain(built_in).filter_map(|profile| profile.subject.enters.as_deref()).collect()
-}
-
-/// The generator of scenarios for a world, with the options `--faults` and `--reproduce` applied.
-fn swarm_of(choice: &Choice, options: &Options) -> Result<Swarm, Usage> {
-    let swarm = choice.swarm()?;
-    let faults = options.faults.unwrap_or(swarm.faults);
-    Ok(Swarm { faults, reproduce: options.reproduce.clone(), ..swarm })
 }
 
 /// Runs a profile's applications without faults, and tells the user what they did. If they fail

@@ -3,19 +3,23 @@
 use std::hash::Hasher;
 use std::path::PathBuf;
 
-use detsim_record::Severity;
+use detsim_outcomes::groups::groups;
+use detsim_outcomes::sweep::SeedResult;
 
-use crate::engine::binary;
+use crate::engine::{Choice, binary};
 use detsim::trace::TraceHasher;
-use detsim_reports::summary;
 
 use super::*;
 
 /// The result of a seed with a short fault phase.
 pub fn swept(seed: u64) -> SeedResult {
-    let context = Context::default();
-    let suite = Suite::new(&context, &short()).expect("it names nothing");
-    sweep_one(&context, &Task::Generated(seed), &suite, None, 0).0
+    let scratch = detsim_process::Scratch::create().unwrap();
+    let context = &Context { out: Some(scratch.join("out")), ..Context::default() };
+    let options = &short();
+    let suite = &Suite::new(context, options).expect("it names nothing");
+    let campaign = &Campaign::open(context, "sweep", suite.policy.clone()).unwrap();
+    Sweep { context, options, suite, campaign, left_out: 0..0 }
+        .perform(&Task::Generated(seed), None)
 }
 
 fn short() -> Options {
@@ -91,7 +95,7 @@ fn a_resumed_sweep_matches_an_uninterrupted_one() {
     assert!(first == 0 || both > 0);
     let comparable = |swept: &SeedResult| RunSummary {
         html_report: None,
-        command: String::new(),
+        command: Default::default(),
         ..swept.summary.clone()
     };
     let at_once: Vec<RunSummary> = lines(&whole).iter().map(comparable).collect();
@@ -116,30 +120,11 @@ fn runs_are_grouped_by_signature_with_the_shortest_first() {
     };
     let runs =
         [swept(1, 900, "watch/reliable"), swept(2, 90, "watch/reliable"), swept(3, 9, "raft/two")];
-    let groups = summary::groups(&runs);
+    let groups = groups(&runs);
     let found: Vec<(&str, Vec<u64>)> = groups
         .iter()
         .map(|group| (group.name, group.runs.iter().map(|run| run.seed).collect()))
         .collect();
     assert_eq!(found, [("watch/reliable", vec![2, 1]), ("raft/two", vec![3])]);
-    assert!(groups[0].runs[0].command.ends_with(" replay swarm --seed 2"));
-}
-
-#[test]
-fn a_failed_determinism_check_does_not_hide_a_safety_violation() {
-    let checked = |verdict| {
-        let mut record = RunRecord::of(NAME, 1);
-        if verdict == Verdict::Safety {
-            record.findings.push(Finding::of(
-                Rule::Reliable,
-                String::new(),
-                detsim_record::Time::NEVER,
-            ));
-        }
-        add_determinism_finding(&mut record, String::new());
-        assert_eq!(record.findings.last().map(|it| it.severity), Some(Severity::Harness));
-        (record.verdict, record.signature)
-    };
-    assert_eq!(checked(Verdict::Safety), (Verdict::Safety, "watch/reliable".to_owned()));
-    assert_eq!(checked(Verdict::Passed), (Verdict::Harness, "determinism/trace-hash".to_owned()));
+    assert!(groups[0].runs[0].command.to_string().ends_with(" replay swarm --seed 2 --faults 1s"));
 }

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use detsim::language::{Script, refuse_idle};
-use detsim::record::{Deviation, Observed, RunRecord, Verdict};
+use detsim::record::{Deviation, DeviationKind, RunRecord, Verdict};
 use detsim::run::{self, Registry, Setup};
 use detsim::trace::{Difference, first_difference};
 use detsim::world::{Hosts, World};
@@ -183,9 +183,9 @@ impl<S: Simulator> Test<S> {
                     longer, or give the clients less to do"
                     .to_owned();
                 let at = world.now();
-                let event = Observed::ApplicationUnfinished;
+                let event = DeviationKind::ApplicationUnfinished;
                 record.execution.deviations.push(Deviation::new(at, event, what));
-                record = detsim::judge(record, &[]);
+                record = detsim::judge(record.observed, &[]);
             }
             record.evidence = world.evidence();
             Run { record, trace: world.simulation().expect("it is simulated").trace() }

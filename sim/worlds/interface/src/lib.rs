@@ -99,6 +99,8 @@ pub struct Launch {
     /// The settings that the server ends up with, as flags. `None` if they equal `flags`, because
     /// no variable, configuration file or default of etcd contributes.
     pub effective: Option<Flags>,
+    /// The path of a configuration file that detsim cannot read, so that `effective` lacks it.
+    pub unread_file: Option<String>,
     /// Whether flags are renamed to match the server's release: `option translate-flags`.
     pub is_translated: bool,
     /// The application that runs instead of a server. `flags` is then empty.

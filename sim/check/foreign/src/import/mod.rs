@@ -26,8 +26,8 @@ mod unsupported;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use detsim_json::Json;
 use detsim_judge::check::Checker;
+use detsim_outcomes::formats::Json;
 use detsim_record::{History, Internals, Outcome, RunRecord, Verdict};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -282,10 +282,10 @@ fn import_own(path: &Path, text: &str) -> Result<Imported, ImportError> {
                 let evidence = Evidence::Run(Box::new(record));
                 return Ok(Imported::whole("detsim", evidence));
             }
-            (record.history, Some(record.internals))
+            (record.observed.history, Some(record.observed.internals))
         }
         TopLevel { operations: Some(_), .. } => {
-            (detsim_json::read_history(text).map_err(broken)?, None)
+            (detsim_outcomes::formats::read_history(text).map_err(broken)?, None)
         }
         TopLevel { .. } => return Err(ImportError::unknown(path)),
     };

@@ -27,7 +27,9 @@ pub(crate) mod white_box;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, CheckReport, External, History, Internals, Time, Unknown};
+use detsim_record::{
+    Call, CheckReport, External, History, Internals, Reason, Time, Unchecked, Unknown,
+};
 pub use detsim_record::{Checker, Exemption, UnknownChecker};
 
 use self::health::Health;
@@ -104,7 +106,30 @@ pub(crate) fn unabridged(
     if let Some((undecoded, (checker, report))) = Undecoded::of(history, internals).zip(affected) {
         report.append(undecided_report(*checker, Unknown::UndecodedCalls, &undecoded.what));
     }
+    // So does an unread setting, for all checkers but those of exits and applications.
+    let mut affected = reports
+        .iter_mut()
+        .filter(|(checker, _)| !matches!(checker, Checker::Process | Checker::App));
+    if let Some((what, (checker, report))) = unread_setting(history, internals).zip(affected.next())
+    {
+        report.append(undecided_report(*checker, Unknown::UnreadSetting, &what));
+    }
     reports.into_values().collect()
+}
+
+/// Describes the first setting that detsim could not read, of a process that has served. A server
+/// exits for a setting that it cannot read either, and then that setting does not matter.
+fn unread_setting(history: &History, internals: Option<&Internals>) -> Option<String> {
+    if history.processes.iter().all(|it| it.unread.is_empty()) {
+        return None;
+    }
+    let ready = internals.iter().flat_map(|it| &it.ready);
+    let ready = ready.filter_map(|it| history.process_at(it.member, it.at));
+    let answered = history.operations.iter().filter(|it| it.has_succeeded());
+    let mut served = ready.chain(answered.filter_map(|it| history.process_of(it)));
+    let process = served.find(|it| !it.unread.is_empty())?;
+    let name = history.member_name(process.member);
+    Some(format!("{name} against its settings: it cannot read `{}`", process.unread.join("`, `")))
 }
 
 /// Checks the raft log up to the time `since`, at which `--force-new-cluster` truncated it, and
@@ -115,13 +140,12 @@ fn check_log_before(
     selection: &Selection,
     reports: &mut BTreeMap<Checker, CheckReport>,
 ) {
-    // The reports so far were made without the log, so their `not_checked` lists wrongly say that
-    // no log was recorded. Each list is replaced by the true reason. That hides no cause of an
-    // undecided report, because `unknown` has those too.
+    // The reports so far were made without the log. What they lacked is the part after `since`, and
+    // the reports on the earlier part say for themselves what that lacks.
     for (_, report) in reports.iter_mut().filter(|(checker, _)| reads_log(**checker)) {
-        report.not_checked = vec![
-            "the raft log after the point at which --force-new-cluster truncated it".to_owned(),
-        ];
+        let rest = "the raft log after the point at which --force-new-cluster truncated it";
+        report.not_checked.retain(|it| it.reason != Reason::NotRecorded);
+        report.not_checked.insert(0, Unchecked::new(Reason::NotRecorded, rest));
     }
     for store in &stores::split(&run.before(since), None) {
         let outcome = OnceCell::new();
@@ -270,6 +294,7 @@ impl<'a> Subject<'a> {
             (Some(_), _) if !needs_only_keys(checker) => {
                 let mut report = Report::new(checker);
                 report.not_checked(
+                    Reason::NotRecorded,
                     "all rules, because the processes and faults of this cluster are unknown",
                 );
                 report.finish()

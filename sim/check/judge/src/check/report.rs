@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    CheckReport, Finding, History, MemberIndex, OpId, Operation, Rule, Time, Unknown, Waived,
-    Waiver,
+    CheckReport, Finding, History, MemberIndex, OpId, Operation, Reason, Rule, Time, Unchecked,
+    Unknown, Waived, Waiver,
 };
 use detsim_spec::answers::Disagreement;
 
@@ -93,7 +93,12 @@ impl Report {
         let what = what.into();
         self.report.undecided = true;
         self.report.unknown.entry(cause.name().to_owned()).or_insert_with(|| what.clone());
-        self.not_checked(what);
+        let reason = match cause {
+            Unknown::UndecodedCalls => Reason::NotDecoded,
+            Unknown::UnreadSetting => Reason::NotRead,
+            _ => Reason::Undecidable,
+        };
+        self.not_checked(reason, what);
     }
 
     /// Records something that is shown in the run's summary. It fails the run only with
@@ -228,8 +233,8 @@ impl Report {
     /// Records a rule that cannot be checked in this run, and why. If no other checker covers the
     /// affected responses, call [`Report::unknown`] instead. The line does not change the verdict,
     /// and is listed only once.
-    pub fn not_checked(&mut self, what: impl Into<String>) {
-        let what = what.into();
+    pub fn not_checked(&mut self, reason: Reason, what: impl Into<String>) {
+        let what = Unchecked::new(reason, what);
         if !self.report.not_checked.contains(&what) {
             self.report.not_checked.push(what);
         }

@@ -13,7 +13,7 @@ mod watches;
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Environment, Finding, Label, Policy, Release, Rule, RunRecord};
+use detsim_record::{Environment, Finding, Label, Observed, Policy, Release, Rule, RunRecord};
 pub use detsim_spec::defects::*;
 
 pub(crate) use self::evidence::Cache;
@@ -23,7 +23,7 @@ use self::signs::{SIGNS, Symptoms};
 /// Returns a label for each known bug whose evidence the finding has. `cache` must be used for one
 /// run only.
 pub(crate) fn labels(run: &RunRecord, cache: &Cache, finding: &Finding) -> Vec<Label> {
-    let RunRecord { history, internals, .. } = run;
+    let Observed { history, internals, .. } = &run.observed;
     let started = history.processes.iter().filter(|it| it.started <= finding.at);
     let releases: BTreeSet<Release> = started.filter_map(|it| it.release).collect();
     let label = |defect: &Defect| {

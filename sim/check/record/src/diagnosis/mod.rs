@@ -85,7 +85,7 @@ pub fn rank(run: &mut RunRecord) {
             // A rule of two checkers must give one bug the same signature in every run.
             let is_second_checker = rule
                 .is_some_and(|rule| rule.entry().checkers[1..].contains(&finding.checker.as_str()));
-            let is_loss = loss::lost_writes(&run.history, finding).is_some();
+            let is_loss = loss::lost_writes(&run.observed.history, finding).is_some();
             (
                 Reverse(Verdict::from(finding.severity)),
                 Reverse(is_loss),

@@ -49,6 +49,10 @@ pub struct ServerProcess {
     /// The settings derived from the flags.
     #[serde(default)]
     pub settings: Settings,
+    /// The flags, as `name=value`, that the checkers need but detsim could not read. `settings` has
+    /// etcd's defaults in their place.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unread: Vec<String>,
 }
 
 impl ServerProcess {

@@ -44,4 +44,7 @@ causes! {
     RevisionGap "revision-gap";
     /// With `--endpoints`, a workload got no response, or its watches got no event.
     NoAnswers "no-answers";
+    /// A server has served with a flag or a configuration file that detsim cannot read, so its
+    /// limits and timeouts are not known.
+    UnreadSetting "unread-setting";
 }

@@ -23,7 +23,7 @@ pub struct Build {
 
 impl Build {
     /// The current format of plans, records and archives. Raise it if older builds would misread
-    /// them, or if older files need an upgrade in [`crate::formats`].
+    /// them, or if older files need an upgrade in `detsim_outcomes::formats`.
     pub const FORMAT: u32 = 3;
 
     /// Tells a user which detsim to install: `detsim 0.1.0 at commit 0123456789ab`.

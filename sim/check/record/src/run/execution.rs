@@ -3,7 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time};
+use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time, Unchecked};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +26,20 @@ pub struct Policy {
     /// The rules of the checker `app` in `option warn=`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warned: Vec<String>,
+    /// Why the run cannot simply pass, if its plan comes from an earlier format.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub caveat: Option<Caveat>,
+}
+
+/// What an older plan meant beyond its statements. No statement of today can express it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Caveat {
+    /// The plan is too old to have an end marker, and has no `check` line. Those lines come last,
+    /// so it may pass only because it was truncated.
+    MayBeTruncated,
+    /// The plan names this checker, but lacks the workload that the checker was about.
+    IdleChecker(String),
 }
 
 impl Policy {
@@ -71,10 +85,16 @@ pub struct Execution {
     /// has exactly one entry in `deviations`.
     #[serde(skip_serializing_if = "Vec::is_empty", rename = "budgets")]
     pub performance: Vec<PerformanceResult>,
-    /// What the run cannot show because of how it was set up, in words.
-    pub limits: Vec<String>,
+    /// What the run cannot show because of how it was set up.
+    pub limits: Vec<Unchecked>,
     /// The statements that had no effect, in words.
     pub omissions: Vec<String>,
+    /// How the run's world, servers or files differ from those that its scenario names, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub substitutions: Vec<String>,
+    /// How a repetition of the run differed from it, if one did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub nondeterminism: Option<String>,
 }
 
 /// A limit on latency, outages, errors or throughput, and what was measured.
@@ -106,6 +126,10 @@ pub enum Ending {
     CutShort(String),
     /// The harness failed with this error.
     HarnessError(String),
+    /// The world could not be created, or the harness panicked, so nothing was observed.
+    Broken(String),
+    /// The run was given up for this reason, such as a signal. Its history is not checked.
+    Abandoned(String),
 }
 
 /// Something that did not happen as a statement required.
@@ -114,7 +138,7 @@ pub struct Deviation {
     /// When it was observed.
     pub at: Time,
     /// What happened.
-    pub event: Observed,
+    pub event: DeviationKind,
     /// A description with values, for display. No verdict depends on it.
     pub what: String,
     /// The operations that show it.
@@ -142,7 +166,7 @@ pub struct Deviation {
 /// The kinds of deviations.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Observed {
+pub enum DeviationKind {
     /// A condition of the script did not hold. This is its kind: `ready`, `answer`, `latency`.
     Unmet(String),
     /// `converge` timed out, although these voters were a connected quorum with intact disks.
@@ -167,7 +191,7 @@ pub enum Observed {
 
 impl Deviation {
     /// A deviation without further details.
-    pub fn new(at: Time, event: Observed, what: String) -> Deviation {
+    pub fn new(at: Time, event: DeviationKind, what: String) -> Deviation {
         Deviation {
             at,
             event,
@@ -187,16 +211,16 @@ impl Deviation {
         let with_evidence = |finding, members| Finding { operations, members, detail, ..finding };
         let (rule, members) = match event {
             // The kind is not looked up, because another version may have written the record.
-            Observed::Unmet(kind) => {
+            DeviationKind::Unmet(kind) => {
                 let finding =
                     Finding::without_evidence(("expect", &kind), Severity::Unmet, what, at);
                 return with_evidence(finding, Vec::new());
             }
-            Observed::NoRecovery(survivors) => (Rule::Stuck, survivors),
-            Observed::StillRunning(member) => (Rule::DoesNotStop, vec![member]),
-            Observed::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![member]),
-            Observed::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![member]),
-            Observed::NotResumed(activity) => {
+            DeviationKind::NoRecovery(survivors) => (Rule::Stuck, survivors),
+            DeviationKind::StillRunning(member) => (Rule::DoesNotStop, vec![member]),
+            DeviationKind::ServedFromDamagedLog(member) => (Rule::DamageAccepted, vec![member]),
+            DeviationKind::RestoreFailedAgain(member) => (Rule::RestoreRefusal, vec![member]),
+            DeviationKind::NotResumed(activity) => {
                 let rule = match activity {
                     Activity::Registered => Rule::NotRegistered,
                     Activity::Renewing => Rule::NotRenewing,
@@ -205,10 +229,10 @@ impl Deviation {
                 };
                 (rule, self.apps.clone())
             }
-            Observed::OtherObjects => (Rule::Objects, self.apps.clone()),
-            Observed::RetryStorm => (Rule::RetryStorm, self.apps.clone()),
-            Observed::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
-            Observed::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
+            DeviationKind::OtherObjects => (Rule::Objects, self.apps.clone()),
+            DeviationKind::RetryStorm => (Rule::RetryStorm, self.apps.clone()),
+            DeviationKind::ApplicationFailed => (Rule::ApplicationFailed, Vec::new()),
+            DeviationKind::ApplicationUnfinished => (Rule::ApplicationUnfinished, Vec::new()),
         };
         with_evidence(Finding::of(rule, what, at), members)
     }
@@ -224,7 +248,7 @@ mod tests {
     use super::*;
 
     fn finding_of(kind: &str) -> Finding {
-        Deviation::new(Time::ZERO, Observed::Unmet(kind.to_owned()), String::new()).finding()
+        Deviation::new(Time::ZERO, DeviationKind::Unmet(kind.to_owned()), String::new()).finding()
     }
 
     #[test]

@@ -3,18 +3,20 @@
 mod build;
 mod execution;
 mod label;
+mod notes;
+mod observed;
 
 use std::collections::BTreeMap;
+use std::ops::{Deref, DerefMut};
 
 use serde::{Deserialize, Serialize};
 
 pub use self::build::Build;
 pub use self::execution::*;
 pub use self::label::Label;
-use super::{
-    Certainty, CheckReport, Clock, Environment, Evidence, Finding, History, Internals, MemberIndex,
-    Obligations, OpId, Operation, PerMember, RaftState, Severity, Source,
-};
+pub use self::notes::*;
+pub use self::observed::Observed;
+use super::{Certainty, CheckReport, Finding, History, Internals, Obligations, Severity};
 
 /// A user's own checker. It gets a run's history, and the members' internals if the world records
 /// them. It adds its findings to the report, and lists there what it has checked.
@@ -95,25 +97,13 @@ impl From<Severity> for Verdict {
     }
 }
 
-/// The complete record of a run.
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+/// A judged run: what was observed, and what the judge has concluded from it. It dereferences to
+/// the observations.
+#[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct RunRecord {
-    /// The build of detsim that ran it, if known. This field is first, so that a file of a newer
-    /// format fails with that reason and not at some later field.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub recorded_by: Option<Build>,
-    /// The scenario's name: `partition/leader-isolated`.
-    pub scenario: String,
-    /// The seed.
-    pub seed: u64,
-    /// The world: `loop`.
-    pub world: String,
-    /// The world's servers and settings, if it has real servers.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub environment: Option<Environment>,
-    /// Digest of the binary that ran it; empty if unknown.
-    #[serde(default)]
-    pub binary: String,
+    /// The facts of the run.
+    #[serde(flatten)]
+    pub observed: Observed,
     /// The verdict.
     pub verdict: Verdict,
     /// The checker and the rule of the primary finding; empty without a finding.
@@ -124,101 +114,63 @@ pub struct RunRecord {
     pub expected: Vec<Finding>,
     /// The known bugs of etcd that explain findings; one finding may have several labels. A finding
     /// of an accepted bug is listed only here. Any other is also in `findings`, and fails the run.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub labels: Vec<Label>,
-    /// Sentences that say which requests the run avoided, and because of which known bug.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub avoided: Vec<String>,
     /// Whether the run tested nothing: no expectation was evaluated, and no checker had anything to
     /// check.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_vacuous: bool,
-    /// Whether the run is the result of shrinking, so that its faults and maintenance requests are
-    /// likely causes.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub is_shrunk: bool,
     /// Why the run was skipped or is undecided; empty otherwise.
     pub reason: String,
-    /// Parts of a passing scenario that had no effect, such as a `nemesis kill` that never fired.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
+    /// What the user should know even if the run passes, such as a `nemesis kill` that never fired.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<Remark>,
     /// The violated rules that only give a warning. Each also has an item in `remarks`.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The difficult situations that the run's applications were in.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub situations: Vec<crate::Situation>,
-    /// The names of the applications that no fault has reached.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub unreached_apps: Vec<String>,
-    /// Hash of all events; `None` in nondeterministic worlds.
-    pub trace_hash: Option<u64>,
-    /// Simulated time that passed, in nanoseconds.
-    pub simulated_ns: u64,
-    /// CPU time in nanoseconds, measured outside the run; 0 if not measured.
-    pub cpu_ns: u64,
-    /// How many client operations were invoked.
-    pub operations: u64,
     /// What the checkers have checked, with counts.
     pub checked: Vec<String>,
-    /// What was not checked, and why.
-    pub not_checked: Vec<String>,
-    /// The scenario with its random choices written out; replays the run.
-    pub plan: String,
+    /// All that the runner and the checkers have not checked.
+    pub not_checked: Vec<Unchecked>,
     /// Reports of the checkers.
     pub checks: Vec<CheckReport>,
     /// Certainty analysis of the primary finding, if requested.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub certainty: Option<Certainty>,
-    /// Set if the history was imported from a file.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source: Option<Source>,
-    /// What the script asks to check and to tolerate.
-    #[serde(default)]
-    pub policy: Policy,
-    /// How the script was carried out.
-    #[serde(default)]
-    pub execution: Execution,
-    /// Black-box observations.
-    pub history: History,
-    /// White-box observations.
-    pub internals: Internals,
-    /// The members' logs, and which real servers they were.
-    #[serde(default)]
-    pub evidence: Evidence,
+}
+
+impl Deref for RunRecord {
+    type Target = Observed;
+
+    fn deref(&self) -> &Observed {
+        &self.observed
+    }
+}
+
+impl DerefMut for RunRecord {
+    fn deref_mut(&mut self) -> &mut Observed {
+        &mut self.observed
+    }
 }
 
 impl RunRecord {
-    /// How reports name an operation: `#78`, or where it stands in an imported file: `line 79`.
-    pub fn operation_name(&self, op: OpId) -> String {
-        let location = self.source.as_ref().and_then(|source| source.locations.get(op.0 as usize));
-        location.cloned().unwrap_or_else(|| format!("#{}", op.0))
-    }
-
-    /// The member that an operation was sent to. An imported history may not say.
-    pub fn target(&self, operation: &Operation) -> Option<&str> {
-        let name = self.history.members.at(operation.member)?;
-        (!name.0.is_empty()).then_some(name.0.as_str())
-    }
-
-    /// The unit of the history's times.
-    pub fn clock(&self) -> Clock {
-        self.source.as_ref().map_or(Clock::Nanoseconds, |source| source.clock)
-    }
-
-    /// Whether it is known when members ran and which faults were active. Other tools' histories
-    /// have only the clients' side.
-    pub fn has_cluster(&self) -> bool {
-        self.source.is_none() || !self.history.nemesis_events.is_empty()
-    }
-
-    /// The command-line options that select its world.
-    pub fn world_arguments(&self) -> Vec<String> {
-        match (&self.environment, self.world.as_str()) {
-            (Some(environment), _) => environment.arguments(),
-            (None, "" | "loop") => Vec::new(),
-            // An older record, without its servers.
-            (None, world) => vec!["--world".to_owned(), world.to_owned()],
+    /// A run with this verdict, and without findings or reports.
+    pub fn new(observed: Observed, verdict: Verdict) -> RunRecord {
+        RunRecord {
+            observed,
+            verdict,
+            signature: String::new(),
+            findings: Vec::new(),
+            expected: Vec::new(),
+            labels: Vec::new(),
+            is_vacuous: false,
+            reason: String::new(),
+            remarks: Vec::new(),
+            warnings: Vec::new(),
+            checked: Vec::new(),
+            not_checked: Vec::new(),
+            checks: Vec::new(),
+            certainty: None,
         }
     }
 
@@ -249,25 +201,6 @@ impl RunRecord {
                 .map(|(rule, counts)| (format!("{}/{rule}", check.checker), counts))
         });
         rules.collect()
-    }
-
-    /// The members' raft states over time, for display: as observed in a simulation, or as real
-    /// servers logged them.
-    pub fn raft_states(&self) -> &[RaftState] {
-        if self.internals.raft.is_empty() { &self.evidence.roles } else { &self.internals.raft }
-    }
-
-    /// Member indices by member ID, as far as they were observed inside the members. It lacks the
-    /// ID 0, which stands for no member, as in a state without a leader.
-    pub fn identities(&self) -> BTreeMap<u64, MemberIndex> {
-        let known = self.internals.identities.indexed().map(|(index, identity)| (*identity, index));
-        let seen = self.raft_states().iter().map(|state| (state.identity, state.member));
-        known.chain(seen).filter(|(identity, _)| *identity != 0).collect()
-    }
-
-    /// An empty record with a passing verdict.
-    pub fn of(scenario: &str, seed: u64) -> RunRecord {
-        RunRecord { scenario: scenario.to_owned(), seed, ..RunRecord::default() }
     }
 }
 

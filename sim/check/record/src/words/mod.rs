@@ -10,6 +10,11 @@ use std::fmt::Display;
 pub use self::operations::*;
 use crate::{Blob, Clock, Effect, FaultEvent, NemesisEvent, RunRecord, Time};
 
+/// The text of each item.
+pub fn texts(items: &[impl ToString]) -> Vec<String> {
+    items.iter().map(ToString::to_string).collect()
+}
+
 /// Maximum number of characters shown of a key or value.
 const BLOB_CHARS_MAX: usize = 60;
 /// Maximum number of bytes shown of a key or value that is not UTF-8.

@@ -64,7 +64,7 @@ fn an_unreached_branch_changes_nothing_and_is_reported() {
     let (record, _) = traced("from 1h draw 1\n");
     assert_eq!(record.trace_hash, usual.trace_hash);
     let reported = "`from 1h draw 1` was never reached: the run ended first";
-    assert!(record.remarks.iter().any(|remark| remark == reported), "{:?}", record.remarks);
+    assert!(record.remarks.iter().any(|remark| remark.text == reported), "{:?}", record.remarks);
 }
 
 #[test]
@@ -105,7 +105,7 @@ fn a_repeated_nemesis_draws_new_faults() {
     let phase = "nemesis pause every=1s..2s for=100ms..200ms\nrun 3s\nheal\n";
     let script = script(&format!("cluster n1 n2 n3\nstart all\nwait 5s\n{phase}{phase}"));
     let setup = Setup { scenario: "test", script: &script, seed: 7 };
-    let plan = run(&setup, &mut loop_world(&script, 7)).plan;
+    let plan = run(&setup, &mut loop_world(&script, 7)).observed.plan;
     let first_faults = plan.split("run 3s").filter_map(|phase| phase.split_once("\nat "));
     let times: Vec<_> = first_faults.map(|(_, fault)| fault.split(' ').next()).collect();
     assert_ne!(times[0], times[1], "{plan}");

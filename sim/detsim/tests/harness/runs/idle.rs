@@ -60,7 +60,7 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         let [remark] = record.remarks.as_slice() else {
             panic!("{statements}: {:?}", record.remarks)
         };
-        assert!(remark.contains(why), "{statements}: {remark}");
+        assert!(remark.text.contains(why), "{statements}: {remark}");
     }
 }
 

@@ -405,12 +405,20 @@ fn a_passing_run_reports_its_omissions() {
     let untested =
         "nothing was tested: end the scenario with `check all`, or add an `expect` statement";
     let unjudged = "the history was not checked: end the scenario with `check all`";
-    assert_eq!(remarks("run 5s\n"), [untested]);
-    assert_eq!(remarks("workload register\nrun 1s\nput k v\n"), [unjudged]);
-    assert_eq!(remarks("run 1s\ncheck watch\n"), ["the scenario's checkers had nothing to check"]);
-    assert_eq!(remarks("put k v\n"), [""; 0]);
+    assert_eq!(detsim_record::words::texts(&remarks("run 5s\n")), [untested]);
     assert_eq!(
-        remarks("nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"),
+        detsim_record::words::texts(&remarks("workload register\nrun 1s\nput k v\n")),
+        [unjudged]
+    );
+    assert_eq!(
+        detsim_record::words::texts(&remarks("run 1s\ncheck watch\n")),
+        ["the scenario's checkers had nothing to check"]
+    );
+    assert_eq!(detsim_record::words::texts(&remarks("put k v\n")), [""; 0]);
+    assert_eq!(
+        detsim_record::words::texts(&remarks(
+            "nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"
+        )),
         [
             "`at 1s kill n1` did nothing: none of these members was running",
             "`nemesis kill every=999ms..9h` never fired in `run 2s`",
@@ -421,9 +429,12 @@ fn a_passing_run_reports_its_omissions() {
         let setup = Setup { scenario: "test", script: &script, seed: 1 };
         run(&setup, &mut loop_world(&script, 1)).remarks
     };
-    assert_eq!(simulated("workload register\nrun 1s\ncheck headers\n"), [""; 0]);
     assert_eq!(
-        simulated("kill-at n1 after=sync count=9999\nput k v\n"),
+        detsim_record::words::texts(&simulated("workload register\nrun 1s\ncheck headers\n")),
+        [""; 0]
+    );
+    assert_eq!(
+        detsim_record::words::texts(&simulated("kill-at n1 after=sync count=9999\nput k v\n")),
         ["`kill-at n1 after=sync count=9999` never happened"]
     );
 }

@@ -19,6 +19,7 @@ fn what_a_pinned_line_does_is_pinned_in_the_plan() {
         "cluster n1 n2 n3\nstart all # pin\nnemesis pause every=1s for=1s # pin\n\
          at 100ms reset n1 | n2\nrun 2.5s\n",
     )
+    .observed
     .plan;
     let pinned = plan.lines().filter(|line| line.ends_with(" # pin"));
     let words: Vec<_> = pinned.filter_map(|line| line.split(' ').nth(2)).collect();

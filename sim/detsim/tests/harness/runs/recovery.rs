@@ -23,7 +23,7 @@ fn a_member_that_exits_over_a_disk_error_only_after_healing_is_started_again() {
         let reason = "write db: input/output error".to_owned();
         world.dies = Some((MemberIndex(0), Exit { code: 1, reason }));
         let text = format!("cluster n1\nstart n1\ndisk n1 write-error\n{ending}\nwait 7ms\n");
-        let events = run_in(&text, 1, &mut world).history.nemesis_events;
+        let events = run_in(&text, 1, &mut world).observed.history.nemesis_events;
         events.iter().filter(|it| it.what == "start n1").count()
     };
     assert_eq!(starts("heal"), 2);

@@ -3,7 +3,7 @@
 //!
 //! Some words change how a single run is checked. They are written into the run's script, so that
 //! its saved plan replays with the same verdict. The other words concern a whole job, and become
-//! its `Demands`.
+//! its [`UserPolicy`].
 
 pub mod muted;
 
@@ -16,28 +16,24 @@ use detsim::language::ast::{Expect, Line, Statement};
 use detsim::language::value::Value;
 use detsim::language::{Script, did_you_mean};
 use detsim::run::{Options, WARNABLE};
+pub use detsim_outcomes::policy::{CAVEATS, REMARKS, UNTESTED};
+use detsim_outcomes::policy::{Muted, UserPolicy};
 use detsim_record::{Policy, Unknown};
 
 use self::muted::Mutes;
+use crate::engine::library::Loaded;
+use crate::engine::paths::{shown, tidy_path};
 use crate::engine::{About, Usage};
 
 /// `--accept none` stops generated scenarios from accepting unfixed bugs of etcd, which they do by
 /// default. In a script, `option warn=none` uses the same word for an empty list of warnings.
 const NONE: &str = "none";
 
-/// `--accept untested=SCENARIO` allows a scenario to be always skipped, or to check nothing.
-pub const UNTESTED: &str = "untested";
 /// `--accept step=NAME` allows a step of a rehearsal to fail.
 pub const STEP: &str = "step";
 /// `--accept field=NAME` ignores an unknown field in the operations of another tool's history.
 pub const FIELD: &str = "field";
 
-/// `--fail-on caveats` fails a run that was skipped, hit an accepted bug, or has a remark or a
-/// warning.
-pub const CAVEATS: &str = "caveats";
-/// `--fail-on remarks` fails a run that has a remark, which is a note that it tested less than its
-/// scenario suggests.
-pub const REMARKS: &str = "remarks";
 /// `--fail-on warnings` fails a run that has a warning about an application, and a step of a
 /// rehearsal that has a warning.
 pub const WARNINGS: &str = "warnings";
@@ -110,6 +106,55 @@ impl Criteria {
             }
         }
         Ok(())
+    }
+
+    /// The policy of a job that runs the scenarios with these `names`.
+    ///
+    /// # Errors
+    ///
+    /// If `--accept untested=` names another scenario.
+    pub fn policy<'a>(
+        &self,
+        names: impl IntoIterator<Item = &'a str>,
+    ) -> Result<UserPolicy, Usage> {
+        let names: BTreeSet<_> = names.into_iter().map(tidy_path).collect();
+        let mut must_exist = self.accepted_on_command_line(UNTESTED);
+        if let Some(name) = must_exist.find(|name| !names.contains(&tidy_path(name))) {
+            let meant = did_you_mean(name, names.iter().map(String::as_str));
+            return Err(Usage(format!(
+                "--accept untested=: `{name}` is not among the selected scenarios{meant}"
+            )));
+        }
+        Ok(UserPolicy {
+            fails_on_caveats: self.fails_on(CAVEATS),
+            fails_on_remarks: self.fails_on(REMARKS),
+            excused: self.accepted(UNTESTED).map(tidy_path).collect(),
+            judged_with: self.of_one_run().map(|(flag, word)| format!("{flag} {word}")).collect(),
+            muted: Some(Muted {
+                file: shown(&self.mutes.file),
+                names: self.mutes.reasons().into_keys().collect(),
+            }),
+            ..UserPolicy::default()
+        })
+    }
+
+    /// The policy for the `selected` scenarios, which the user asked for with the words in
+    /// `sought`. A built-in scenario may be written for another world, so it must test something
+    /// only if the user named it, and not just its group.
+    ///
+    /// # Errors
+    ///
+    /// As [`Criteria::policy`].
+    pub fn policy_of_selection(
+        &self,
+        selected: &[Loaded],
+        sought: &[String],
+    ) -> Result<UserPolicy, Usage> {
+        let mut policy = self.policy(selected.iter().map(|scenario| &*scenario.name))?;
+        let unnamed = selected.iter().filter(|scenario| !scenario.is_named_in(sought));
+        let shipped = unnamed.filter(|scenario| scenario.is_shipped());
+        policy.excused.extend(shipped.map(|scenario| scenario.name.clone()));
+        Ok(policy)
     }
 
     /// Whether `--fail-on` has this word, such as [`REMARKS`].

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use detsim::language::nearest;
-use detsim_record::formats::{MUTED_FILES, failure_names};
-use detsim_results::nights::{FailureStatus, Night, failure_histories};
+use detsim_outcomes::formats::{MUTED_FILES, failure_names};
+use detsim_outcomes::nights::{FailureStatus, Night, failure_histories};
 
 use crate::engine::paths::shown;
 use crate::engine::{About, Usage};
@@ -163,7 +163,7 @@ impl Mutes {
 
 #[cfg(test)]
 mod tests {
-    use detsim_results::nights::failure_name;
+    use detsim_outcomes::nights::failure_name;
 
     use super::*;
 

@@ -6,14 +6,13 @@ use std::path::{Component, Path};
 use std::process::{Child, Command};
 use std::time::Duration;
 
-use detsim::world::{DiskFile, GuestProcess, World, WorldEvent};
+use detsim::world::{DiskFile, GuestProcess, World};
 use detsim_record::words::seconds;
 use detsim_record::{Goroutines, MemberIndex, MemberName, RunRecord, Time, Verdict, file_stem};
 use detsim_servers::goroutines;
 
-use crate::engine::job::{Job, in_steps, run_in, supervise};
-use crate::engine::output_directory::OutputDirectory;
-use crate::engine::worlds::Choice;
+use crate::engine::case::{Case, Probe};
+use crate::engine::store::Store;
 use crate::engine::{About, Usage, interrupt};
 
 /// The real time between two checks of whether gdb has attached.
@@ -47,7 +46,7 @@ impl Host {
     /// # Panics
     ///
     /// If the path of one of `files` could lead out of the directory.
-    pub fn save(&self, directory: &OutputDirectory) -> Result<(), Usage> {
+    pub fn save(&self, directory: &Store) -> Result<(), Usage> {
         for DiskFile { path, bytes, length } in &self.files {
             let is_inside =
                 Path::new(path).components().all(|part| matches!(part, Component::Normal(_)));
@@ -72,31 +71,14 @@ pub fn time_of_finding(record: &RunRecord) -> Option<Time> {
 /// Repeats a run, and calls `look` when the run reaches the time `at`. `look` returns whether the
 /// run should continue. The errors are those of [`hosts_at`].
 fn stop_at(
-    job: &Job<'_>,
-    choice: &Choice,
+    case: &Case<'_>,
     at: Time,
     look: impl FnOnce(&mut dyn World) -> bool,
 ) -> Result<(), Usage> {
-    choice.require_deterministic("--stop-at")?;
+    case.world().require_deterministic("--stop-at")?;
     let mut look = Some(look);
-    let mut advance = in_steps(|_| !interrupt::is_requested());
-    let record = supervise(job, choice, &mut |world, until| {
-        let next = if look.is_some() { until.min(at) } else { until };
-        let event = advance(world, next)?;
-        if world.now() >= at
-            && let Some(look) = look.take()
-        {
-            let should_continue = look(world);
-            if !should_continue {
-                return None;
-            }
-        }
-        // The runner asked to advance to `until`, and must not see the extra stop at `at`.
-        if next < until && event == WorldEvent::Reached {
-            return advance(world, until);
-        }
-        Some(event)
-    });
+    let mut once = |world: &mut dyn World| look.take().is_some_and(|look| look(world));
+    let record = case.run_with(Probe { stop: Some((at, &mut once)), ..Probe::default() });
     if look.is_some() {
         let ended = seconds(record.simulated_ns, 3);
         return Err(Usage(format!(
@@ -112,9 +94,9 @@ fn stop_at(
 ///
 /// If the world is not deterministic, or the run ends earlier. A run that a signal interrupts
 /// counts as having ended.
-pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, Usage> {
+pub fn hosts_at(case: &Case<'_>, at: Time) -> Result<Vec<Host>, Usage> {
     let mut hosts = Vec::new();
-    stop_at(job, choice, at, |world| {
+    stop_at(case, at, |world| {
         let names = world.members().to_vec();
         let simulation = world.simulation_mut().expect("the world is deterministic");
         for (index, name) in MemberIndex::enumerate(names) {
@@ -130,21 +112,13 @@ pub fn hosts_at(job: &Job<'_>, choice: &Choice, at: Time) -> Result<Vec<Host>, U
     Ok(hosts)
 }
 
-/// Does a run, and adds the goroutines to its record if it hangs. See [`explain_hang`].
-pub fn run_explained(job: &Job<'_>, choice: &Choice) -> RunRecord {
-    let mut record = run_in(choice, job.scenario, job.seed);
-    explain_hang(job, choice, &mut record);
-    record
-}
-
 /// If a sandboxed etcd has violated liveness, adds its goroutines at that time to the record. They
 /// are only a hint, so a run that cannot be repeated to that time stays without them.
-pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
-    let choice = choice.of(&job.scenario.name);
+pub fn explain_hang(case: &Case<'_>, record: &mut RunRecord) {
     if record.verdict == Verdict::Liveness
-        && choice.servers().iter().any(|server| server.release.is_some())
+        && case.world().servers().iter().any(|server| server.release.is_some())
         && let Some(at) = time_of_finding(record)
-        && let Ok(hosts) = hosts_at(job, choice, at)
+        && let Ok(hosts) = hosts_at(case, at)
     {
         record.evidence.goroutines = hosts.iter().flat_map(Host::goroutines).collect();
     }
@@ -156,13 +130,13 @@ pub fn explain_hang(job: &Job<'_>, choice: &Choice, record: &mut RunRecord) {
 /// # Errors
 ///
 /// As [`hosts_at`], if the host runs no sandboxed program then, and if gdb cannot be started.
-pub fn debug(job: &Job<'_>, choice: &Choice, at: Time, host: &str) -> Result<(), Usage> {
+pub fn debug(case: &Case<'_>, at: Time, host: &str) -> Result<(), Usage> {
     // This error stands unless the host turns out to have a process.
     let mut gdb = Err(io::Error::other(format!(
         "{host} runs no program in the sandbox at that time; name a host that does, or another \
          time"
     )));
-    stop_at(job, choice, at, |world| {
+    stop_at(case, at, |world| {
         let index = world.members().iter().position(|name| name.0 == host).map(MemberIndex);
         if let Some(process) = index.and_then(|index| world.simulation()?.process(index)) {
             gdb = attach(&process);

@@ -11,11 +11,11 @@ use detsim::language::{Script, SyntaxError, refuse_idle};
 use detsim::run::{Options, Registry};
 use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
-use detsim_record::Build;
-use detsim_record::formats::{Caveat, StoredScript};
+use detsim_outcomes::formats::StoredScript;
+use detsim_outcomes::tally::GENERATED;
 use detsim_record::words::counted;
+use detsim_record::{Build, Caveat};
 use detsim_reports::run_report;
-use detsim_results::tally::GENERATED;
 use serde::Deserialize;
 
 use super::{EMBEDDED, has_deployment_extension, name_of};
@@ -31,7 +31,7 @@ pub struct Loaded {
     /// `partition/leader-isolated`, or a file's path as given.
     pub name: String,
     /// The script. If it depends on the seed, this is only a sample: see
-    /// [`crate::engine::job::draw`].
+    /// [`crate::engine::case::draw`].
     pub script: Script,
     /// The lines of the file's first comment block.
     pub story: Vec<String>,
@@ -98,7 +98,7 @@ impl Loaded {
     /// Returns a scenario with the same name and another script.
     #[must_use]
     pub fn with_script(&self, script: Script) -> Loaded {
-        Loaded::new(&self.name, script, self.registry)
+        Loaded { caveat: self.caveat.clone(), ..Loaded::new(&self.name, script, self.registry) }
     }
 
     /// A scenario that a sweep has generated.

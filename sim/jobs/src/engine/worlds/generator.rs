@@ -1,11 +1,13 @@
 //! Fits the generator of random scenarios to what a world and its servers can run.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use detsim::capability::Capability;
 use detsim::language::Script;
 use detsim::language::ast::Flag;
 use detsim::language::flags::{SERVER, long};
+use detsim::language::value::show_duration;
 use detsim::run::Registry;
 use detsim::swarm::{LIMITS, Swarm};
 use detsim::world::Launch;
@@ -16,7 +18,35 @@ use super::Choice;
 use crate::engine::Usage;
 use crate::engine::library::Loaded;
 
+/// The options that change which scenario a seed generates.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Generation {
+    /// For how long the scenario injects faults. `None` means the world's default.
+    pub faults: Option<Duration>,
+    /// The known bugs of etcd that the scenario may trigger, separated by commas.
+    pub reproduce: Option<String>,
+}
+
+impl Generation {
+    /// The same as command-line options.
+    pub(super) fn arguments(&self) -> Vec<String> {
+        let options =
+            [("--faults", self.faults.map(show_duration)), ("--reproduce", self.reproduce.clone())];
+        options
+            .into_iter()
+            .filter_map(|(flag, value)| Some([flag.to_owned(), value?]))
+            .flatten()
+            .collect()
+    }
+}
+
 impl Choice {
+    /// Returns the same world, in which scenarios are generated with these options.
+    #[must_use]
+    pub fn generating(&self, generation: &Generation) -> Choice {
+        self.changed(&|choice| choice.generation = generation.clone())
+    }
+
     /// Creates the generator of scenarios that this world and its servers can run.
     ///
     /// # Errors
@@ -43,6 +73,8 @@ impl Choice {
         let for_flags = self.servers.clone();
         let for_code = self.servers.clone();
         Ok(Swarm {
+            faults: self.generation.faults.unwrap_or(self.kind.scale().faults),
+            reproduce: self.generation.reproduce.clone(),
             takes: Arc::new(move |flag| all_accept(&for_flags, flag)),
             has_code: Arc::new(move |name| can_stall && all_have_code(&for_code, name)),
             accept: self.criteria.accepted_in_generated().filter(|_| has_etcd),

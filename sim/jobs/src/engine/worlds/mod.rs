@@ -13,6 +13,7 @@ use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
 use detsim::language::ast::Statement;
 use detsim::world::{World, WorldError};
+use detsim_outcomes::policy::Test;
 pub use detsim_process::Audience;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, ServerBinary};
@@ -22,6 +23,7 @@ use detsim_servers::tls::Tls;
 
 pub use self::binaries::named;
 use self::binaries::{describe, detcd_beside_us, find_again};
+pub use self::generator::Generation;
 use self::kinds::{EXTERNAL, names};
 pub use self::kinds::{LOOP, WORLDS, WorldKind};
 use crate::engine::criteria::Criteria;
@@ -92,6 +94,7 @@ pub struct Choice {
     pub difference: Option<String>,
     /// The warnings to show before the first run.
     pub warnings: Vec<String>,
+    generation: Generation,
     /// Where sandboxed programs and their files are found.
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
@@ -220,6 +223,11 @@ impl Choice {
     /// failures contain it.
     pub fn test_name(&self, scenario: &str) -> String {
         test_name(&tidy_path(scenario), &self.of(scenario).label())
+    }
+
+    /// The runs of a scenario, which must test something between them.
+    pub fn test(&self, scenario: &str) -> Test {
+        Test { scenario: tidy_path(scenario), name: self.test_name(scenario) }
     }
 
     /// Selects the world and the servers that a plan's header names, unless the options override
@@ -378,16 +386,21 @@ impl Choice {
 
     /// The same world with another first server: `etcd=PATH`. Errors name the `option`.
     ///
-    /// The result serves all scenarios, even those that name their own world. Its
-    /// [`Choice::environment`] still describes the original server.
+    /// The result serves all scenarios, even those that name their own world.
     ///
     /// # Errors
     ///
     /// If there is no such server.
     pub fn with_server(&self, option: &str, given: &str) -> Result<Choice, Usage> {
         let first = Server::identify(&named(option, given)?).about(option)?;
-        let servers = [first].into_iter().chain(self.servers.iter().skip(1).cloned()).collect();
-        Ok(Choice { servers, by_scenario: BTreeMap::new(), ..self.clone() })
+        let servers =
+            Vec::from_iter([first].into_iter().chain(self.servers.iter().skip(1).cloned()));
+        let mut environment = self.environment.clone();
+        if let Some(environment) = &mut environment {
+            environment.servers =
+                servers.iter().map(describe).collect::<Result<_, _>>().about(option)?;
+        }
+        Ok(Choice { servers, environment, by_scenario: BTreeMap::new(), ..self.clone() })
     }
 
     /// Returns the same world with checkpoints, for many runs with the same beginning. Real servers
@@ -427,7 +440,11 @@ impl Choice {
     pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
         let own = self.of(&scenario.name);
         let is_default = own.environment.is_none() && !has_header(scenario);
-        if is_default { own.criteria.arguments() } else { own.arguments() }
+        let mut arguments = if is_default { own.criteria.arguments() } else { own.arguments() };
+        if scenario.is_drawn() {
+            arguments.extend(own.generation.arguments());
+        }
+        arguments
     }
 
     /// A fresh world for a scenario.

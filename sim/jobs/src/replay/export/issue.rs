@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use detsim::language::ast::Statement;
+use detsim_outcomes::run_summary::{defect_lines, tested};
 use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
 use detsim_reports::story::{self, Detail, Story, Topic};
-use detsim_results::run_summary::{defect_lines, tested};
 
 use super::Report;
 

@@ -9,7 +9,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::engine::{Context, OutputDirectory, Usage, shown};
+use crate::engine::{Context, Store, Usage, shown};
 use detsim::language::Script;
 use detsim::timeline;
 use detsim::world::Launch;
@@ -77,9 +77,10 @@ impl Report<'_> {
 /// As [`replay`], and if the run does not fail or the directory cannot be written.
 pub fn export(context: &Context, source: &Source, directory: &Path) -> Result<Exported, Usage> {
     // The error advises the user about `--out`, but here `--export` names the directory.
-    let output = OutputDirectory::open(Some(directory), "export")
+    let output = Store::open(Some(directory), "export")
         .map_err(|Usage(why)| Usage(why.replace("--out", "--export")))?;
-    let Replayed { record, named, .. } = &replay(context, source, &super::Options::default())?;
+    let Replayed { outcome, named, .. } = &replay(context, source, &super::Options::default())?;
+    let record = outcome.record();
     let Some(diagnosis) = Diagnosis::of(record) else {
         let verdict = record.verdict.name();
         return Err(Usage(format!(

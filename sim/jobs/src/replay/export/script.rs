@@ -10,12 +10,12 @@ use std::time::Duration;
 use detsim::client::{convert, gateway_request};
 use detsim::language::ast::{Action, Configuration, Statement};
 use detsim::timeline::Step;
+use detsim_outcomes::command;
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{
     Body, Call, FaultKind, MemberIndex, NewData, Operation, PerMember, Restored, Rule, RunRecord,
     ServerProcess, Time, words,
 };
-use detsim_results::command;
 
 use super::{Report, responses};
 

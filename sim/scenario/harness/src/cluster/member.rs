@@ -356,7 +356,9 @@ impl Member {
     pub fn with_effective_settings(&self, launch: Launch) -> Launch {
         let effective =
             detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);
-        Launch { effective, ..launch }
+        let unread_file =
+            detsim_settings::unread_file(&launch.flags, &self.files).map(str::to_owned);
+        Launch { effective, unread_file, ..launch }
     }
 
     /// The effective value of one of the member's settings, before placeholders such as `${name}`

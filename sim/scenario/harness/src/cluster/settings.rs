@@ -7,7 +7,7 @@ use detsim_language::flags::SERVER;
 use detsim_record::{
     History, MemberIndex, ProcessFlags, Ready, Retention, ServerProcess, Settings, means_true,
 };
-use detsim_settings::{go_duration, value_of};
+use detsim_settings::{go_duration, go_integer, value_of};
 use detsim_world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
@@ -24,6 +24,8 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     {
         process.flags.push(("compat-version".to_owned(), format!("3.{}", etcd.minor)));
     }
+    process.unread = read_flags(&mut process);
+    process.unread.extend(launch.unread_file.iter().map(|path| format!("config-file={path}")));
     process.settings = settings(&process, &history.settings);
     history.settings = if history.processes.is_empty() {
         process.settings.clone()
@@ -93,46 +95,56 @@ fn settings(process: &ServerProcess, of_run: &Settings) -> Settings {
     }
 }
 
-/// A flag whose value detsim cannot read.
-#[derive(Debug, PartialEq, Eq)]
-pub struct UnreadFlag<'a> {
-    pub name: &'static str,
-    pub value: &'a str,
+/// The flags whose numbers or durations the checkers rely on.
+const NUMBERS: [&str; 9] = [
+    "heartbeat-interval",
+    "election-timeout",
+    "max-txn-ops",
+    "max-learners",
+    QUOTA,
+    "max-request-bytes",
+    "compaction-batch-limit",
+    "auth-token-ttl",
+    "snapshot-count",
+];
+const DURATIONS: [&str; 2] = ["compaction-sleep-interval", "watch-progress-notify-interval"];
+const QUOTA: &str = "quota-backend-bytes";
+const RETENTION: &str = "auto-compaction-retention";
+
+/// Rewrites Go's other spellings of numbers, such as `0x10`, as decimal ones. Returns the flags that
+/// cannot be read, as `name=value`.
+fn read_flags(process: &mut ServerProcess) -> Vec<String> {
+    let mode = process.flag("auto-compaction-mode").map(str::to_owned);
+    let mut unread = Vec::new();
+    for (given, value) in &mut process.flags {
+        let name = given.trim_start_matches("experimental-");
+        let is_read = if NUMBERS.contains(&name) {
+            // Only the quota has a meaning below zero, which is that there is none.
+            let number = go_integer(value).filter(|number| *number >= 0 || name == QUOTA);
+            number.inspect(|number| *value = number.to_string()).is_some()
+        } else if DURATIONS.contains(&name) {
+            go_duration(value).is_some()
+        } else {
+            name != RETENTION || retention(value, mode.as_deref()).is_some()
+        };
+        if !is_read {
+            unread.push(format!("{given}={value}"));
+        }
+    }
+    unread
 }
 
 /// What the flags of each real server promise, such as how much history it keeps.
 ///
-/// A process with a malformed flag is left out if it never served, since etcd exits for one.
-///
-/// # Errors
-///
-/// If a process has served with a flag that cannot be read. The rules about flags need those of all
-/// processes.
-pub fn promises<'a>(
-    history: &'a History,
-    ready: &[Ready],
-) -> Result<Vec<ProcessFlags>, UnreadFlag<'a>> {
-    let has_served = |process: &ServerProcess| {
-        ready.iter().any(|ready| history.process_at(ready.member, ready.at) == Some(process))
-    };
-    let mut all = Vec::new();
-    for process in &history.processes {
-        match promises_of(process) {
-            Ok(promises) => all.push(promises),
-            Err(unread) if has_served(process) => return Err(unread),
-            Err(_) => {}
-        }
+/// A process with an unread flag is left out if it never served, since etcd exits for a malformed
+/// one. If it has served, nothing is promised, because the rules about flags need those of all
+/// processes. The judge then leaves the run undecided.
+pub fn promises(history: &History, ready: &[Ready]) -> Vec<ProcessFlags> {
+    let mut served = ready.iter().filter_map(|ready| history.process_at(ready.member, ready.at));
+    if served.any(|process| !process.unread.is_empty()) {
+        return Vec::new();
     }
-    Ok(all)
-}
-
-/// Reads a flag of a process, if it was given.
-fn read<'a, T>(
-    process: &'a ServerProcess,
-    name: &'static str,
-    parse: impl FnOnce(&str) -> Option<T>,
-) -> Result<Option<T>, UnreadFlag<'a>> {
-    process.flag(name).map(|value| parse(value).ok_or(UnreadFlag { name, value })).transpose()
+    history.processes.iter().filter(|process| process.unread.is_empty()).map(promises_of).collect()
 }
 
 /// Reads `--auto-compaction-retention`. As in etcd, a number without a unit means revisions or
@@ -152,14 +164,14 @@ fn retention(text: &str, mode: Option<&str>) -> Option<Retention> {
     })
 }
 
-/// What the flags of one process promise.
-fn promises_of(process: &ServerProcess) -> Result<ProcessFlags, UnreadFlag<'_>> {
+/// What the flags of one process promise. All of them must have been read.
+fn promises_of(process: &ServerProcess) -> ProcessFlags {
     let is_on = |flag, default| process.flag(flag).map_or(default, means_true);
     let mode = process.flag("auto-compaction-mode");
-    let kept = read(process, "auto-compaction-retention", |text| retention(text, mode))?;
-    let progress = read(process, "watch-progress-notify-interval", go_duration)?;
+    let kept = process.flag(RETENTION).map(|text| retention(text, mode).expect("it was read"));
+    let progress = process.flag("watch-progress-notify-interval").and_then(go_duration);
     let is_simple = process.flag("auth-token").is_none_or(|kind| kind == "simple");
-    Ok(ProcessFlags {
+    ProcessFlags {
         at: process.started,
         member: process.member,
         retention: kept.unwrap_or(Retention::All),
@@ -173,7 +185,7 @@ fn promises_of(process: &ServerProcess) -> Result<ProcessFlags, UnreadFlag<'_>> 
             Some(interval) => PROGRESS_MIN_MS.max(interval.as_millis() as u64),
         },
         token_ttl_ms: is_simple.then_some(process.settings.auth_token_ttl_s.saturating_mul(1_000)),
-    })
+    }
 }
 
 /// Merges two settings so that the checkers accept the behaviour of either process. A limit that
@@ -221,17 +233,20 @@ mod tests {
 
     #[test]
     fn an_unread_flag_is_reported_if_its_process_has_served() {
-        let name = "watch-progress-notify-interval";
-        let process = |member, value: &str| ServerProcess {
-            member: MemberIndex(member),
-            flags: vec![(name.to_owned(), value.to_owned())],
-            ..ServerProcess::default()
+        let process = |member, value: &str| {
+            let flags = [("watch-progress-notify-interval", value), ("snapshot-count", "0x10")];
+            let flags = flags.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+            let mut process =
+                ServerProcess { member: MemberIndex(member), flags, ..ServerProcess::default() };
+            process.unread = read_flags(&mut process);
+            process
         };
         let processes = vec![process(0, "1m30s"), process(1, "soon")];
+        assert_eq!(processes[1].unread, ["watch-progress-notify-interval=soon"]);
         let history = History { processes, ..History::default() };
         let ready = |member| [Ready { at: Time::ZERO, member: MemberIndex(member) }];
-        let read = promises(&history, &ready(0)).unwrap();
-        assert_eq!(Vec::from_iter(read.iter().map(|flags| flags.progress_interval_ms)), [90_000]);
-        assert_eq!(promises(&history, &ready(1)), Err(UnreadFlag { name, value: "soon" }));
+        let [read] = &promises(&history, &ready(0))[..] else { panic!("one process was read") };
+        assert_eq!((read.progress_interval_ms, read.snapshot_count), (90_000, 16));
+        assert_eq!(promises(&history, &ready(1)), []);
     }
 }

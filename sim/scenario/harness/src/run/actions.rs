@@ -3,7 +3,7 @@
 
 use detsim_language::ast::{Action, Direction, Target};
 use detsim_language::fault::End;
-use detsim_record::{FaultKind, MemberIndex, Observed};
+use detsim_record::{DeviationKind, FaultKind, MemberIndex};
 use detsim_spec::deadlines;
 
 use super::detached::request_detached;
@@ -166,5 +166,5 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
             "{what}, but the bandwidth or IOPS limit of its disk may explain that"
         )));
     }
-    Err(runner.observe(Observed::StillRunning(stuck), what))
+    Err(runner.observe(DeviationKind::StillRunning(stuck), what))
 }

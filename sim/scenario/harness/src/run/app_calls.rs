@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim_record::{
-    App, Call, Claim, ClientId, Deviation, MemberIndex, Observed, OpId, Outcome, Refused, Time,
-    TimedClaim, Watched, words,
+    App, Call, Claim, ClientId, Deviation, DeviationKind, MemberIndex, OpId, Outcome, Refused,
+    Time, TimedClaim, Watched, words,
 };
 use detsim_world::{AppEvent, CallId};
 
@@ -81,7 +81,7 @@ fn note_failure(runner: &mut Runner<'_>, index: usize, op: OpId) -> Result<(), S
         operations: vec![op],
         apps: app.host.into_iter().collect(),
         detail: Some(cause.to_owned()),
-        ..Deviation::new(now, Observed::RetryStorm, what)
+        ..Deviation::new(now, DeviationKind::RetryStorm, what)
     });
     Err(Stop::Failed)
 }

@@ -32,7 +32,10 @@ use detsim_language::ast::{Action, Statement};
 use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
-use detsim_record::{Call, Ending, Execution, Internals, Observed, Policy, Rule, RunRecord, Time};
+use detsim_record::{
+    Call, DeviationKind, Ending, Execution, Internals, Observed, Policy, Reason, Rule, Time,
+    Unchecked,
+};
 use detsim_world::World;
 
 use self::plan::Scheduled;
@@ -41,7 +44,7 @@ use self::script::Interpreter;
 use self::script::apps::note_idle_apps;
 use self::script::quiesce::{await_starts, quiesce, settle};
 use self::traffic::Demand;
-use crate::cluster::settings::{UnreadFlag, promises};
+use crate::cluster::settings::promises;
 use crate::stop::Stop;
 
 pub use answers::hints::HINTS;
@@ -86,13 +89,13 @@ pub fn planned_seed(script: &Script) -> Option<u64> {
     })
 }
 
-/// Executes a scenario, and returns a record that the checkers have not examined yet.
+/// Executes a scenario, and returns what happened.
 pub fn record(
     registry: &Registry,
     setup: &Setup<'_>,
     world: &mut dyn World,
     advance: &mut Advance<'_>,
-) -> RunRecord {
+) -> Observed {
     let mut runner = Runner::new(world, advance, setup);
     let options = runner.options.clone();
     runner.supervisors.read_launcher = registry.read_launcher;
@@ -132,7 +135,7 @@ pub fn record(
         // An application has served all requests, so none belongs in the members' history.
         runner.history.set_all_apart();
     }
-    RunRecord {
+    Observed {
         world: runner.world.name().to_owned(),
         trace_hash: runner.world.simulation().map(|simulation| simulation.trace_hash()),
         simulated_ns: runner.history.ended.0,
@@ -143,7 +146,7 @@ pub fn record(
         execution,
         history: runner.history,
         internals,
-        ..RunRecord::of(setup.scenario, setup.seed)
+        ..Observed::of(setup.scenario, setup.seed)
     }
 }
 
@@ -217,7 +220,7 @@ fn attribute_deviation(
     let Some(deviation) = runner.execution.deviations.last_mut() else { return StepFailure::Fatal };
     deviation.statement = label(earlier, step);
     // The rounds of a `repeat` have the same text, so the message needs the location.
-    if step.round.is_some() && matches!(deviation.event, Observed::Unmet(_)) {
+    if step.round.is_some() && matches!(deviation.event, DeviationKind::Unmet(_)) {
         deviation.what.insert_str(0, &location_prefix(step));
     }
     let is_allowed = deviation.is_allowed(&policy::of(script, earlier.len(), &runner.options));
@@ -318,7 +321,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
         runner.world.simulation_mut().map(|simulation| simulation.internals()).unwrap_or_default();
     runner.world.conclude(&mut runner.history);
     for deviation in &mut runner.execution.deviations {
-        if let Observed::StillRunning(member) = deviation.event {
+        if let DeviationKind::StillRunning(member) = deviation.event {
             deviation.stacks = runner.world.stacks(member);
         }
     }
@@ -327,13 +330,7 @@ fn end_history(runner: &mut Runner<'_>) -> Internals {
     }
     runner.world.free_members();
     if internals.is_inferred {
-        match promises(&runner.history, &internals.ready) {
-            Ok(flags) => internals.flags = flags,
-            Err(UnreadFlag { name, value }) => runner.omissions.leave_out(
-                &format!("{name}={value}"),
-                "could not be read, so no server was checked against its flags",
-            ),
-        }
+        internals.flags = promises(&runner.history, &internals.ready);
     }
     internals
 }
@@ -393,7 +390,10 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
                 .omissions
                 .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));
         } else if made + MISSING_MIN.max(asked / 10) < asked {
-            runner.execution.limits.push(format!("the full rate: `workload {kind}` {what}"));
+            runner.execution.limits.push(Unchecked::new(
+                Reason::NotReached,
+                format!("the full rate: `workload {kind}` {what}"),
+            ));
         }
     }
 }

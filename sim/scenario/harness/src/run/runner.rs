@@ -10,8 +10,8 @@ use detsim_kernel::seed::{Draw, RandomSource, Stream, Streams};
 use detsim_language::ast::{Branch, Flag, Target};
 use detsim_language::capability::Capability;
 use detsim_record::{
-    Call, Deviation, Execution, History, MemberIndex, Observed, OpId, Outcome, PerMember, Rule,
-    Time, Usage,
+    Call, Deviation, DeviationKind, Execution, History, MemberIndex, OpId, Outcome, PerMember,
+    Rule, Time, Usage,
 };
 use detsim_world::options::{Options, Wire};
 use detsim_world::sidecars::Sidecars;
@@ -376,7 +376,7 @@ impl<'w> Runner<'w> {
             WorldEvent::Crashed { member } => handle_crash(self.control(), member),
             WorldEvent::Asked(action) => do_asked(self, &action)?,
             WorldEvent::AppFailed(what) => {
-                return Err(self.observe(Observed::ApplicationFailed, what));
+                return Err(self.observe(DeviationKind::ApplicationFailed, what));
             }
             WorldEvent::Failed(error) => return Err(error.into()),
             WorldEvent::Interrupted => return Err(Stop::Ended),
@@ -523,7 +523,7 @@ impl<'w> Runner<'w> {
             if tolerated == Some(Damage::Log) {
                 let name = &self.cluster[member].name;
                 let what = format!("{name} serves requests although its WAL was damaged");
-                self.observe(Observed::ServedFromDamagedLog(member), what);
+                self.observe(DeviationKind::ServedFromDamagedLog(member), what);
             }
         }
     }
@@ -531,12 +531,12 @@ impl<'w> Runner<'w> {
     /// Records a failed expectation. `rule` must be a rule of the checker `expect`.
     pub fn unmet(&mut self, rule: Rule, what: String) -> Stop {
         assert!(rule.entry().checkers.contains(&"expect"), "{rule:?} is not about an expectation");
-        self.observe(Observed::Unmet(rule.name().to_owned()), what)
+        self.observe(DeviationKind::Unmet(rule.name().to_owned()), what)
     }
 
     /// Records that something did not happen as a statement required. The caller drops the returned
     /// `Stop` if the scenario can go on.
-    pub fn observe(&mut self, event: Observed, what: String) -> Stop {
+    pub fn observe(&mut self, event: DeviationKind, what: String) -> Stop {
         self.observe_in(event, what, None)
     }
 
@@ -544,7 +544,7 @@ impl<'w> Runner<'w> {
     /// which it does.
     pub fn observe_in(
         &mut self,
-        event: Observed,
+        event: DeviationKind,
         what: String,
         shown: Option<(OpId, Time)>,
     ) -> Stop {

@@ -27,6 +27,7 @@ use std::collections::BTreeSet;
 
 use beliefs::Beliefs;
 use detsim_language::{Script, Vocabulary};
+use detsim_record::Observed;
 use detsim_record::{RunRecord, Verdict};
 use edits::{Deadlines, Edits, Pass};
 use evidence::{Evidence, Guess};
@@ -195,7 +196,10 @@ pub fn shrink(
     let failing_seeds = fails.into_iter().map(u64::from).sum();
     Shrunk {
         script: lines.script(record.seed).unwrap_or_else(|| script.clone()),
-        record: RunRecord { is_shrunk: !is_unfinished, ..record },
+        record: RunRecord {
+            observed: Observed { is_shrunk: !is_unfinished, ..record.observed },
+            ..record
+        },
         ingredients,
         is_minimal: !is_unfinished && !lines.all.iter().any(Line::is_fixed),
         failing_seeds: shrinker.judge.has_time().then_some(failing_seeds),

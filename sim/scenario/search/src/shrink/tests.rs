@@ -37,7 +37,17 @@ impl Judge for Words {
     fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)> {
         let failing = attempts.iter().enumerate().filter(|(_, attempt)| self.fails(attempt));
         let failing = failing.take(if wanted == Wanted::All { usize::MAX } else { 1 });
-        failing.map(|(at, attempt)| (at, RunRecord { seed: attempt.seed, ..record() })).collect()
+        failing
+            .map(|(at, attempt)| {
+                (
+                    at,
+                    RunRecord {
+                        observed: Observed { seed: attempt.seed, ..record().observed },
+                        ..record()
+                    },
+                )
+            })
+            .collect()
     }
 
     fn now_has(&mut self, _: usize) {}
@@ -57,11 +67,10 @@ fn record() -> RunRecord {
         until: Time::ZERO,
         place: format!("wal/wal.go:{line}"),
     };
+    let evidence = Evidence { stalls: (10..20).map(stall).collect(), ..Evidence::default() };
     RunRecord {
-        evidence: Evidence { stalls: (10..20).map(stall).collect(), ..Evidence::default() },
-        verdict: Verdict::Safety,
         signature: "linearizability/no-order".to_owned(),
-        ..RunRecord::of("it", 7)
+        ..RunRecord::new(Observed { evidence, ..Observed::of("it", 7) }, Verdict::Safety)
     }
 }
 

@@ -59,7 +59,7 @@ pub fn register(sim: &mut Sim, cluster: &Cluster) {
 #[test]
 fn the_calls_of_clients_are_a_history_that_holds_under_faults() {
     for seed in 1..=2 {
-        let history = Test::new(CHAOS).run_seed(seed, register).unwrap().history;
+        let history = Test::new(CHAOS).run_seed(seed, register).unwrap().observed.history;
         let is_acknowledged_put = |operation: &&Operation| {
             matches!((&operation.call, &operation.outcome), (Call::Put(_), Some(Outcome::Ok(_))))
         };
@@ -100,7 +100,7 @@ fn a_leader_that_is_cut_off_is_replaced_and_catches_up() {
         assert_eq!(retry(async || old.get("key").await).await.as_deref(), Some("during"));
         Ok(())
     };
-    let plan = calm("n1 n2 n3", 12).run_seed(1, one(client)).unwrap().plan;
+    let plan = calm("n1 n2 n3", 12).run_seed(1, one(client)).unwrap().observed.plan;
     assert!(plan.contains(" partition n"), "{plan}");
 }
 

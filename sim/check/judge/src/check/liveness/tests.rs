@@ -113,13 +113,20 @@ fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
 #[test]
 fn only_an_observer_that_may_lack_permissions_is_ended_without_an_error() {
     for (user, is_enabled, passes) in
-        [("anna", true, true), ("root", true, false), ("anna", false, false)]
+        [("anna", true, true), ("root", true, false), ("boss", true, false), ("anna", false, false)]
     {
         let mut script = led();
-        if is_enabled {
-            script.ok(28 * S, 28 * S + 1, Call::Auth(Box::new(AuthCall::Enable)), 1, Body::Auth);
+        let mut calls = vec![AuthCall::RoleAdd { role: "root".to_owned() }];
+        for (user, is_root) in [("root", true), ("boss", true), ("anna", false)] {
+            let [user, role, password] = [user, "root", "secret"].map(str::to_owned);
+            calls.push(AuthCall::UserAdd { user: user.clone(), password });
+            calls.extend(is_root.then_some(AuthCall::UserGrant { user, role }));
         }
-        let login = Call::Authenticate { user: user.to_owned(), password: String::new() };
+        calls.extend(is_enabled.then_some(AuthCall::Enable));
+        for (at, call) in (28 * S..).step_by(2).zip(calls) {
+            script.ok(at, at + 1, Call::Auth(Box::new(call)), 1, Body::Auth);
+        }
+        let login = Call::Authenticate { user: user.to_owned(), password: "secret".to_owned() };
         script.ok(29 * S, 29 * S + 1, login, 1, Body::Authenticated { token: "t.1".to_owned() });
         let observe = ConcurrencyCall::Observe { name: Blob::default() };
         let observer = script.invoke(30 * S, Call::Concurrency(Box::new(observe)));

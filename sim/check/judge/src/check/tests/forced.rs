@@ -20,6 +20,9 @@ fn a_truncated_log_keeps_what_each_store_has_not_checked() {
         "whether the raft log matches the history",
         "the responses of a restored cluster",
     ] {
-        assert!(lines.iter().any(|line| line.starts_with(beginning)), "{beginning}: {lines:?}");
+        assert!(
+            lines.iter().any(|line| line.text.starts_with(beginning)),
+            "{beginning}: {lines:?}"
+        );
     }
 }

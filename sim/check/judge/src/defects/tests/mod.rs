@@ -19,8 +19,11 @@ fn release(text: &str) -> Release {
 
 /// Judges a history of three members of a release by one checker, accepting one defect.
 fn judged(script: Script, (version, checker, defect): (&str, &str, &str)) -> RunRecord {
-    let mut run =
-        RunRecord { history: script.history, internals: script.internals, ..RunRecord::of("", 1) };
+    let mut run = detsim_record::Observed {
+        history: script.history,
+        internals: script.internals,
+        ..Default::default()
+    };
     let process =
         |member| ServerProcess { member, release: Release::parse(version), ..Default::default() };
     run.history.processes = MemberIndex::below(3).map(process).collect();
@@ -35,7 +38,7 @@ fn needs_the_bug_on_the_first_member(script: Script, checker: &str, defect: &str
     let mut run = judged(script, ("3.7.5", checker, defect));
     assert_eq!(run.verdict, Verdict::Accepted);
     run.history.processes[0].release = None;
-    let run = crate::judge(run, &[]);
+    let run = crate::judge(run.observed, &[]);
     assert!(run.labels.is_empty() && !run.findings.is_empty(), "{:?}", run.labels);
 }
 

@@ -1,6 +1,6 @@
 //! Tests that a crash or a hang is excused only by its own message and stack, on a stock release.
 
-use detsim_record::{Deviation, Ending, Environment, Observed, ServerBinary, Stack};
+use detsim_record::{Deviation, DeviationKind, Ending, Environment, ServerBinary, Stack};
 
 use super::*;
 
@@ -23,10 +23,11 @@ fn crash(reason: &str, functions: &[&str]) -> RunRecord {
 
 fn hang(functions: &[&str]) -> RunRecord {
     let mut run = judged(Script::new(), ("3.7.5", "process", "unfixed"));
-    let deviation = Deviation::new(us(5), Observed::StillRunning(MemberIndex(0)), String::new());
+    let deviation =
+        Deviation::new(us(5), DeviationKind::StillRunning(MemberIndex(0)), String::new());
     run.execution.deviations.push(Deviation { stacks: stack(functions), ..deviation });
     run.execution.ending = Ending::CutShort("it stopped before `start n1`".to_owned());
-    crate::judge(run, &[])
+    crate::judge(run.observed, &[])
 }
 
 /// The known bug for which a run was accepted.
@@ -78,7 +79,7 @@ fn the_users_own_build_gets_the_label_but_is_excused_only_by_its_name() {
             let mut run = run.clone();
             run.environment = Some(Environment { servers, ..Environment::default() });
             run.policy.accepted = vec![accepted.to_owned()];
-            crate::judge(run, &[])
+            crate::judge(run.observed, &[])
         };
         assert_eq!(again(Some("official"), "unfixed").verdict, Verdict::Accepted);
         let patched = again(None, "unfixed");

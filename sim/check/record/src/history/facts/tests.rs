@@ -35,7 +35,7 @@ fn a_restart_within_one_instant_separates_two_processes() {
     // An event about the whole cluster restarts only the member that it names.
     history.fault_events(10, &[], "heal", vec![FaultEvent::Started(N1)]);
     history.stops(20, &[0], "kill n1");
-    let history = history.run.history;
+    let history = history.run.observed.history;
     let processes = &history.facts().processes;
     let serving = Vec::from_iter(history.operations.iter().map(|op| processes.serving(op)));
     assert_eq!(serving, [Some(ms(0)), None, Some(ms(0)), Some(ms(10))]);

@@ -18,11 +18,11 @@ use detsim_sandbox::Inputs;
 
 use self::archive::{Archive, FILES, FORMAT, PLAN, RECORD, damaged, sha256};
 pub use self::archive::{Entry, Manifest};
+use crate::engine::case::Case;
 use crate::engine::files::write;
-use crate::engine::job::run_in;
 use crate::engine::library::{Loaded, load};
-use crate::engine::output_directory::OutputDirectory;
 use crate::engine::paths::shown;
+use crate::engine::store::Store;
 use crate::engine::worlds::Choice;
 use crate::engine::{About, Context, Named, Usage, header, interrupt};
 
@@ -53,7 +53,7 @@ pub fn save(
     // Other runs may share these inputs, and the bundle must list only what this run reads.
     choice.inputs = Arc::new(choice.inputs.fresh_copy());
     let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
-    let record = run_in(&choice, &plan, run.seed);
+    let record = Case { scenario: &plan, seed: run.seed, choice: &choice }.run();
     if interrupt::is_requested() {
         return Err(Usage("no bundle was written, because the command was interrupted".to_owned()));
     }
@@ -190,7 +190,7 @@ impl Bundle {
     ///
     /// If a file cannot be written, the servers cannot be found, the plan does not match the
     /// manifest, or the plan's own world is not deterministic.
-    pub fn unpack(&self, directory: &OutputDirectory, context: &Context) -> Result<Named, Usage> {
+    pub fn unpack(&self, directory: &Store, context: &Context) -> Result<Named, Usage> {
         let archive = &self.archive;
         directory.put(RECORD, &archive.record)?;
         directory.put(PLAN, &archive.plan)?;
@@ -226,7 +226,7 @@ fn imports(plan: &mut Loaded) -> impl Iterator<Item = &mut String> {
 fn with_carried_files(
     Archive { manifest, files, .. }: &Archive,
     servers: &[ServerBinary],
-    directory: &OutputDirectory,
+    directory: &Store,
     plan: &Loaded,
     context: &Context,
 ) -> Result<Choice, Usage> {

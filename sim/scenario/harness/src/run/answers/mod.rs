@@ -6,7 +6,7 @@ mod metrics;
 
 use detsim_language::ast::{Answer, Operation, Request, WatchEnd};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, History, KeyValue, Observed, OpId, Outcome, Reply, Rule,
+    AlarmEntry, Blob, Body, Call, DeviationKind, History, KeyValue, OpId, Outcome, Reply, Rule,
     TxnOpReply, TxnReply, words,
 };
 use detsim_world::{Detail, RawResponse};
@@ -56,7 +56,7 @@ pub fn require(
     let what = format!("`{operation}`: expected {answer}, found {found}{code}{}", hint(&found));
     let shown = ended.op.map(|op| (op, runner.world.now()));
     let stop =
-        runner.observe_in(Observed::Unmet(Rule::ExpectAnswer.name().to_owned()), what, shown);
+        runner.observe_in(DeviationKind::Unmet(Rule::ExpectAnswer.name().to_owned()), what, shown);
     // Shrinking requires the response to stay the same. The revision is left out of that
     // comparison, because it drops with each write that shrinking removes.
     let matters =

@@ -10,7 +10,7 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::End;
 use detsim_language::value::show_duration;
 use detsim_record::{
-    Blob, Body, Call, FaultKind, MemberIndex, Observed, Outcome, PerMember, Put, QuietPeriod,
+    Blob, Body, Call, DeviationKind, FaultKind, MemberIndex, Outcome, PerMember, Put, QuietPeriod,
     Range, Reply, Time,
 };
 use detsim_spec::errors::{LEARNER, NO_USER};
@@ -299,7 +299,7 @@ fn not_recovered(
             let proof =
                 format!("; {} have intact disks and form a connected quorum", names.join(", "));
             let hint = runner.traffic.stale_token_hint(&runner.history);
-            runner.observe(Observed::NoRecovery(survivors), what + &proof + hint)
+            runner.observe(DeviationKind::NoRecovery(survivors), what + &proof + hint)
         }
         Err(why) => Stop::CutShort(format!("{what}; recovery was not required: {why}")),
     }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use detsim_record::kubernetes::{Object, REGISTRY};
-use detsim_record::{Call, DeleteRange, Deviation, Observed, Time, words};
+use detsim_record::{Call, DeleteRange, Deviation, DeviationKind, Time, words};
 
 use super::resumption::read_prefix;
 use crate::cluster::member::{Member, Restart};
@@ -123,7 +123,7 @@ fn deviation(runner: &Runner<'_>, found: &[Difference], until: Time) -> Deviatio
         detail: Some(format!("{} {kind}", format!("{flaw:?}").to_lowercase())),
         ..Deviation::new(
             at.map_or(until, |at| at.after(POLL)),
-            Observed::OtherObjects,
+            DeviationKind::OtherObjects,
             clauses.join("; "),
         )
     }

@@ -7,7 +7,9 @@ use detsim_language::performance::{Limit, PerformanceExpectation, RequestClass};
 use detsim_language::value::{Value, show_duration};
 use detsim_measure::{NEVER, Requests, WHOLE};
 use detsim_record::words::measured as show_nanos;
-use detsim_record::{History, Observed, OpId, Outage, PerformanceResult, Rule, Time};
+use detsim_record::{
+    DeviationKind, History, OpId, Outage, PerformanceResult, Reason, Rule, Time, Unchecked,
+};
 
 use crate::run::measure::{Sample, cluster_outages, period, requests, samples};
 use crate::run::runner::{Reading, Runner};
@@ -217,7 +219,7 @@ pub fn expect_performance(
     let runs_etcd = runner.world.releases().iter().any(Option::is_some);
     let execution = &mut runner.execution;
     if execution.performance.is_empty() && !runs_etcd {
-        execution.limits.push(NOT_ETCD.to_owned());
+        execution.limits.push(Unchecked::new(Reason::NotAsked, NOT_ETCD.to_owned()));
     }
     let result = PerformanceResult {
         expectation: expectation.to_string(),
@@ -236,5 +238,5 @@ pub fn expect_performance(
     };
     let what = format!("`expect {expectation}` does not hold: {text}");
     let shown = evidence.map(|(op, at)| (op, at.min(now)));
-    Err(runner.observe_in(Observed::Unmet(rule.name().to_owned()), what, shown))
+    Err(runner.observe_in(DeviationKind::Unmet(rule.name().to_owned()), what, shown))
 }

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use detsim_record::{
-    Alarm, Awaited, Body, Call, Checker, Hardware, MemberIndex, Observed, Operation, Outcome,
-    PerMember, Policy, QuietPeriod, Reply, Time, Wait,
+    Alarm, Awaited, Body, Call, Checker, DeviationKind, Hardware, MemberIndex, Operation, Outcome,
+    PerMember, Policy, QuietPeriod, Reason, Reply, Time, Unchecked, Wait,
 };
 use detsim_spec::deadlines;
 use detsim_spec::errors::CORRUPT;
@@ -104,7 +104,10 @@ pub fn quiesce(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> {
     let quorums = match required_quorums(runner) {
         Ok(quorums) => quorums,
         Err(why) => {
-            runner.execution.limits.push(format!("recovery at the end of the run: {why}"));
+            runner.execution.limits.push(Unchecked::new(
+                Reason::NotReached,
+                format!("recovery at the end of the run: {why}"),
+            ));
             return read_after_loss(runner, policy);
         }
     };
@@ -269,8 +272,11 @@ pub fn await_service(
                 // The checkers decide whether the member should have accepted the token.
                 Outcome::Fail(text) if text.contains(LOGGED_OUT) => {}
                 Outcome::Fail(text) if text == CORRUPT || is_denial(&outcome) => {
-                    runner.execution.limits.push(format!(
-                        "recovery: the cluster refused detsim's probe request with {text:?}"
+                    runner.execution.limits.push(Unchecked::new(
+                        Reason::NotReached,
+                        format!(
+                            "recovery: the cluster refused detsim's probe request with {text:?}"
+                        ),
                     ));
                     return Ok(Probing::Refused);
                 }
@@ -295,7 +301,7 @@ pub fn await_service(
                      `option recovery=`{hint}: {state}"
                 );
                 // The `Stop` is dropped, so that the remaining waits and checks still happen.
-                runner.observe(Observed::NoRecovery(survivors), what);
+                runner.observe(DeviationKind::NoRecovery(survivors), what);
             }
             return Ok(Probing::Conclusive);
         }
@@ -359,7 +365,7 @@ fn await_expiries(runner: &mut Runner<'_>, policy: &Policy) -> Result<(), Stop> 
         };
         if !is_over && is_last && lists_corrupt_alarm(runner, member)? {
             let what = "lease expiry: a CORRUPT alarm prevents leases from being revoked";
-            runner.execution.limits.push(what.to_owned());
+            runner.execution.limits.push(Unchecked::new(Reason::NotSpecified, what.to_owned()));
             return Ok(());
         }
         if is_over || is_last {

@@ -7,7 +7,7 @@
 
 use detsim_language::ast::{self, CopySource, Targets};
 use detsim_language::value::Value;
-use detsim_record::{Call, FaultEvent, Imported, MemberIndex, Observed, OpId, Rule};
+use detsim_record::{Call, DeviationKind, FaultEvent, Imported, MemberIndex, OpId, Rule};
 use detsim_world::{Exit, Restore};
 
 use super::offline::{first_mismatch, idle_hosts};
@@ -174,7 +174,7 @@ fn restore_host(
                  empty' error is expected",
                 exit.reason
             );
-            return Err(runner.observe(Observed::RestoreFailedAgain(member), what));
+            return Err(runner.observe(DeviationKind::RestoreFailedAgain(member), what));
         }
         ToolExit::Done(Err(_)) | ToolExit::Killed(_) => {}
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use detsim_language::flags::OWN_NAME;
 use detsim_language::value::show_duration;
-use detsim_record::{Activity, Blob, Call, Deviation, MemberIndex, Observed, Range, Time};
+use detsim_record::{Activity, Blob, Call, Deviation, DeviationKind, MemberIndex, Range, Time};
 
 use crate::run::activity::{LastAttempt, shown};
 use crate::run::runner::Runner;
@@ -103,7 +103,7 @@ fn not_resumed(
         operations: call.iter().map(|call| call.id).collect(),
         apps,
         detail: Some(cause.to_owned()),
-        ..Deviation::new(runner.world.now(), Observed::NotResumed(activity), what)
+        ..Deviation::new(runner.world.now(), DeviationKind::NotResumed(activity), what)
     }
 }
 

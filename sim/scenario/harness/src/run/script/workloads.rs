@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use detsim_language::ast::{Named, Target};
 use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
+use detsim_record::{Reason, Unchecked};
 use detsim_spec::defects::{NEWEST_MINOR, Workaround};
 use detsim_world::options::{KV, MONITOR, Options};
 use litemap::LiteMap;
@@ -113,7 +114,7 @@ impl Workloads {
         for name in runner.options.reproduced().filter(|name| *name != Options::ALL) {
             if defects.iter().all(|defect| defect.name != name) {
                 let what = format!("`{name}`: these servers have no known bug of that name");
-                runner.execution.limits.push(what);
+                runner.execution.limits.push(Unchecked::new(Reason::NotReached, what));
             }
         }
         let newer = runner

@@ -59,7 +59,7 @@ impl Baseline {
             (lifetimes.len() < commands.len()).then(|| runs[0].history.ended.since(Time::ZERO));
         let mut baseline = Baseline { lifetimes, outlasted, ..Baseline::default() };
         let mut periods = Vec::new();
-        for RunRecord { history, execution, .. } in runs {
+        for RunRecord { observed: detsim_record::Observed { history, execution, .. }, .. } in runs {
             let calls = history.apps.iter().flat_map(|app| history.calls_of(app));
             baseline.calls.extend(calls.clone().map(|request| kind_of_call(&request.call)));
             for (_, ttl) in calls.filter_map(|request| request.renewal()) {

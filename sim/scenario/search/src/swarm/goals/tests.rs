@@ -17,7 +17,7 @@ fn ms(at: u64) -> Time {
 fn run() -> RunRecord {
     let members = (1..=3).map(|number| MemberName(format!("n{number}"))).collect();
     let history = History { members, ..History::default() };
-    RunRecord { history, ..RunRecord::of("swarm", 1) }
+    detsim_record::samples::passed(detsim_record::Observed { history, ..Default::default() })
 }
 
 fn nemesis_event(run: &mut RunRecord, at: u64, fault_event: FaultEvent) {

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Awaited, CheckReport, Exemption, History, Internals, MemberIndex, QuietPeriod, RaftRole,
-    RaftState, Rule, Time, Wait,
+    RaftState, Reason, Rule, Time, Wait,
 };
 use detsim_spec::deadlines::TERMS_MAX;
 
@@ -42,7 +42,7 @@ pub(in crate::check) fn check(
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
-    service::check(health, &mut report);
+    service::check(health, internals, &mut report);
     if health.recovery_periods.is_empty() {
         let why = "recovery: the run did not end with all faults healed and a quorum of intact \
                    members running";
@@ -76,7 +76,7 @@ fn skip(health: &Health<'_>, why: &str, report: &mut Report) {
     for rule in OF_PERIODS {
         report.exempt(rule, health.unhealed());
     }
-    report.not_checked(why);
+    report.not_checked(Reason::NotReached, why);
 }
 
 /// One recovery period that is being checked.
@@ -108,7 +108,9 @@ impl Recovery<'_> {
     /// Checks a period that lasted until the deadline for recovery.
     fn check_after_deadline(&self, internals: Option<&Internals>, report: &mut Report) {
         self.note_unrequested(report);
-        let Some(internals) = internals else { return report.not_checked(NO_INTERNALS) };
+        let Some(internals) = internals else {
+            return report.not_checked(Reason::NotRecorded, NO_INTERNALS);
+        };
         self.check_leadership(&internals.raft, report);
         self.check_lag(internals, report);
     }
@@ -121,7 +123,9 @@ impl Recovery<'_> {
         internals: Option<&Internals>,
         report: &mut Report,
     ) {
-        let Some(internals) = internals else { return report.not_checked(NO_INTERNALS) };
+        let Some(internals) = internals else {
+            return report.not_checked(Reason::NotRecorded, NO_INTERNALS);
+        };
         let period = &QuietPeriod { until: steady.until, ..self.period.clone() };
         Recovery { period, due: steady.from, ..*self }.check_leadership(&internals.raft, report);
         // Each survivor should reach what any survivor had applied when the interval began. If
@@ -135,7 +139,7 @@ impl Recovery<'_> {
                 report.count(&[Rule::Lagging], 1);
             } else {
                 report.exempt(Rule::Lagging, Exemption::Unhealed.since(self.period.healed));
-                report.not_checked(format!(
+                report.not_checked(Reason::NotReached, format!(
                     "recovery: whether {} catches up, because a recovery period ended before its \
                      deadline",
                     self.history.member_name(member)
@@ -150,11 +154,14 @@ impl Recovery<'_> {
         let late = operations.filter(|it| it.invoked >= self.due && self.is_before_end(it.invoked));
         let requested: BTreeSet<MemberIndex> = late.map(|operation| operation.member).collect();
         for &member in self.period.survivors.iter().filter(|member| !requested.contains(member)) {
-            report.not_checked(format!(
-                "recovery: whether {} serves, because it got no request after the recovery \
+            report.not_checked(
+                Reason::NotReached,
+                format!(
+                    "recovery: whether {} serves, because it got no request after the recovery \
                  deadline",
-                self.history.member_name(member)
-            ));
+                    self.history.member_name(member)
+                ),
+            );
         }
     }
 
@@ -210,7 +217,10 @@ impl Recovery<'_> {
         let clusters =
             internals.raft.iter().filter(|it| self.is_before_end(it.at)).map(|state| state.cluster);
         if BTreeSet::from_iter(clusters).len() > 1 {
-            return report.not_checked("recovery: applied indices, because there are two clusters");
+            return report.not_checked(
+                Reason::NotSpecified,
+                "recovery: applied indices, because there are two clusters",
+            );
         }
         let target_at = |at: Time| self.highest_applied(internals, at.before(self.within()));
         let target = target_at(*until).unwrap_or(0);
@@ -226,7 +236,7 @@ impl Recovery<'_> {
                     || target_at(reported_at).is_none_or(|index| index <= reached)
             };
             if reached < target && internals.is_inferred && is_inconclusive() {
-                report.not_checked(format!(
+                report.not_checked(Reason::NotReached, format!(
                     "recovery: the applied index of {name}, because the member has not reported \
                      it recently"
                 ));

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    Call, CheckReport, ConcurrencyCall, External, History, Operation, Rule, Unknown,
+    Blob, Call, CheckReport, ConcurrencyCall, External, Internals, Operation, Rule, Unknown,
 };
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_auth_error, meaning, waits};
 use detsim_spec::model::Refusal;
@@ -19,16 +19,18 @@ use crate::check::health::{Health, Needs};
 use crate::check::liveness::excuses::{has_given_up, is_after_recovery};
 use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::Report;
+use crate::check::safety::authorization;
 use crate::check::support::attribution::uses_authentication;
 
 /// Checks the outcome of every request of detsim's own clients.
-pub(super) fn check(health: &Health<'_>, report: &mut Report) {
+pub(super) fn check(health: &Health<'_>, internals: Option<&Internals>, report: &mut Report) {
     let history = health.history;
     report.count(
         &[Rule::NotServing],
         history.own_operations().filter(|it| it.has_succeeded()).count(),
     );
-    let failures = history.own_operations().filter_map(|operation| failure(health, operation));
+    let failures =
+        history.own_operations().filter_map(|operation| failure(health, internals, operation));
     // An application whose calls cannot be decoded may have caused a failure that nothing else
     // explains. Such a failure makes the run undecided, and is not a finding.
     let (hidden, failures): (Vec<_>, Vec<_>) = failures.partition(|obligation| {
@@ -46,10 +48,14 @@ pub(super) fn check(health: &Health<'_>, report: &mut Report) {
 
 /// The obligation that a member has missed by failing this operation. `None` if the error needs no
 /// cause.
-fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligation<'a>> {
+fn failure<'a>(
+    health: &Health<'_>,
+    internals: Option<&Internals>,
+    operation: &'a Operation,
+) -> Option<Obligation<'a>> {
     let Operation { ref call, invoked, completed, .. } = *operation;
     let text = error_of(operation)?;
-    if text == STREAM_ENDED && may_be_refused_observer(health.history, operation) {
+    if text == STREAM_ENDED && may_be_refused_observer(health, internals, operation) {
         return None;
     }
     let has_given_up = has_given_up(health.history, operation);
@@ -83,12 +89,18 @@ fn failure<'a>(health: &Health<'_>, operation: &'a Operation) -> Option<Obligati
     })
 }
 
-/// Whether an operation observes an election whose leader it may lack the permission to read. etcd
-/// refuses such an observer by ending its stream without an error. It never refuses root.
-fn may_be_refused_observer(history: &History, operation: &Operation) -> bool {
-    if !matches!(operation.concurrency_call(), Some(ConcurrencyCall::Observe { .. })) {
+/// Whether an operation observes an election whose leader it may not be allowed to read, for lack of
+/// a permission or of a valid token. etcd refuses such an observer by ending its stream without an
+/// error. It never refuses root.
+fn may_be_refused_observer(
+    health: &Health<'_>,
+    internals: Option<&Internals>,
+    operation: &Operation,
+) -> bool {
+    let history = health.history;
+    let Some(ConcurrencyCall::Observe { name }) = operation.concurrency_call() else {
         return false;
-    }
+    };
     let is_its_login = |login: &&Operation| match operation.login {
         Some(own) => login.id == own,
         None => {
@@ -97,9 +109,19 @@ fn may_be_refused_observer(history: &History, operation: &Operation) -> bool {
             is_shared && login.has_succeeded() && login.precedes(operation)
         }
     };
-    let login = history.operations.iter().rfind(is_its_login).map(|login| &login.call);
-    let is_root = matches!(login, Some(Call::Authenticate { user, .. }) if user == "root");
-    uses_authentication(history) && !is_root
+    let Some(login) = history.operations.iter().rfind(is_its_login) else {
+        return uses_authentication(history);
+    };
+    let is_root = matches!(&login.call, Call::Authenticate { user, .. } if user == "root");
+    // A token can expire, and a change of users or roles can invalidate it.
+    let age = operation.completed.since(login.invoked).as_secs();
+    let mut changes = history.operations.iter().filter(|it| matches!(it.call, Call::Auth(_)));
+    let may_be_invalid = age + 1 >= history.settings.auth_token_ttl_s
+        || changes.any(|it| !it.precedes(login) && !operation.precedes(it));
+    let prefix = Blob([&name.0[..], b"/"].concat().into());
+    uses_authentication(history)
+        && !is_root
+        && (may_be_invalid || authorization::may_lack_read(internals, health, operation, &prefix))
 }
 
 /// The report on an external cluster, whose faults are not recorded. Its errors become remarks

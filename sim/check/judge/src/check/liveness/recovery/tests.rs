@@ -60,10 +60,10 @@ fn led() -> Script {
 fn recovery_is_not_checked_without_healing_or_enough_time() {
     let mut script = healed();
     script.history.healed = None;
-    assert!(report(&script).not_checked[0].starts_with("recovery: the run did not end with"));
+    assert!(report(&script).not_checked[0].text.starts_with("recovery: the run did not end with"));
     let mut script = healed();
     script.history.ended = us(1_500);
-    assert!(report(&script).not_checked[0].starts_with("recovery: the run ended 0 ms after"));
+    assert!(report(&script).not_checked[0].text.starts_with("recovery: the run ended 0 ms after"));
 }
 
 #[test]
@@ -75,8 +75,11 @@ fn a_period_that_ends_early_says_what_it_left_unchecked() {
         vec![Wait { what: Awaited::Service, members, from: us(1_100), until: us(1_400) }];
     assert_eq!(rules(&script), Vec::<String>::new());
     let skipped = report(&script).not_checked;
-    assert_eq!(skipped.iter().filter(|line| line.contains("catches up")).count(), 2);
-    assert_eq!(check(&script.history, None).not_checked, [NO_INTERNALS]);
+    assert_eq!(skipped.iter().filter(|line| line.text.contains("catches up")).count(), 2);
+    assert_eq!(
+        detsim_record::words::texts(&check(&script.history, None).not_checked),
+        [NO_INTERNALS]
+    );
 }
 
 #[test]

@@ -12,7 +12,7 @@ mod observers;
 pub(super) mod tests;
 mod transfers;
 
-use detsim_record::{CheckReport, History, Internals, Outcome, Rule};
+use detsim_record::{CheckReport, History, Internals, Outcome, Reason, Rule};
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::{TOO_LARGE, is_client_timeout, is_no_space_error};
 use detsim_spec::requests::takes_space;
@@ -33,6 +33,7 @@ pub(in crate::check) fn check(
     observers::check(history, health, &mut report);
     if !history.apps.is_empty() {
         report.not_checked(
+            Reason::NotSpecified,
             "how soon applications get responses and events: they set their own deadlines, and \
              read at their own pace",
         );
@@ -69,6 +70,7 @@ pub(in crate::check) fn check(
             transfers::check(history, internals, health, &mut report);
         }
         None => report.not_checked(
+            Reason::NotRecorded,
             "response deadlines during faults: the leader and its voters are not recorded",
         ),
     }

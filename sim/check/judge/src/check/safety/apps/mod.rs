@@ -15,7 +15,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::{
-    App, AssertionKind, CheckReport, ExitCause, FaultKind, History, Internals, Rule, Tenure, Time,
+    App, AssertionKind, CheckReport, ExitCause, FaultKind, History, Internals, Reason, Rule,
+    Tenure, Time,
 };
 
 use self::leases::HeldLease;
@@ -89,11 +90,17 @@ fn note_unchecked(history: &History, report: &mut Report) {
         for callee in app.callees.iter().filter(|it| Some(**it) != api_server) {
             if app.unread_callees.contains(callee) || !decoded.contains(&(index, *callee)) {
                 let to = &history.members[callee.0].0;
-                report.not_checked(format!("the calls of {name} to {to} that were not decoded"));
+                report.not_checked(
+                    Reason::NotDecoded,
+                    format!("the calls of {name} to {to} that were not decoded"),
+                );
             }
         }
         for what in app.refusals.iter().map(|it| &it.what).collect::<BTreeSet<_>>() {
-            report.not_checked(format!("what {name} does on Linux: the sandbox cannot {what}"));
+            report.not_checked(
+                Reason::NotSpecified,
+                format!("what {name} does on Linux: the sandbox cannot {what}"),
+            );
         }
     }
 }
@@ -122,7 +129,10 @@ fn check_assertions(history: &History, report: &mut Report) {
     }
     report.list_checked(evaluated.len(), "assertions of applications");
     for (message, _) in history.app_goals().into_iter().filter(|(_, is_reached)| !is_reached) {
-        report.not_checked(format!("\"{message}\": this run has not reached this assertion"));
+        report.not_checked(
+            Reason::NotReached,
+            format!("\"{message}\": this run has not reached this assertion"),
+        );
     }
 }
 

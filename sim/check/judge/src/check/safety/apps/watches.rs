@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{App, Call, History, Operation, Rule, Time, words};
+use detsim_record::{App, Call, History, Operation, Reason, Rule, Time, words};
 use detsim_spec::model::{Change, Model, Span};
 use detsim_spec::requests::{Step, taken};
 use detsim_spec::watches::{AppWatch, concerns, watches_of};
@@ -47,6 +47,7 @@ pub(super) fn check(history: &History, app: &App, model: Option<&Model>, report:
         let Some((rule, how)) = gap.violation(model) else { continue };
         if rule == Rule::WatchGap && was_reading(history, app, next, exited) {
             report.not_checked(
+                Reason::NotReached,
                 "a resumed watch, because its process ended while it was still trying to read \
                  the keys again",
             );

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, OpId,
-    Operation, Outcome, Restored, Rule, Time, Unknown, Waiver, Watched,
+    Operation, Outcome, Reason, Restored, Rule, Time, Unknown, Waiver, Watched,
 };
 use detsim_spec::errors::{NO_USER, bare};
 use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
@@ -69,7 +69,10 @@ pub(in crate::check) fn check(
         }
     }
     if !history.apps.is_empty() {
-        report.not_checked("permissions of applications: the history does not have their tokens");
+        report.not_checked(
+            Reason::NotRecorded,
+            "permissions of applications: the history does not have their tokens",
+        );
     }
     report.list_rule_total(
         Rule::NotAllowed,
@@ -504,6 +507,24 @@ fn is_local(call: &Call) -> bool {
 /// the keys of a lease.
 fn is_known_in_full(call: &Call) -> bool {
     call.is_about_keys() && leases_of(call).is_empty()
+}
+
+/// Whether the caller of an operation may have lacked the permission to read the keys with this
+/// prefix, at any time while the operation ran.
+pub(in crate::check) fn may_lack_read(
+    internals: Option<&Internals>,
+    health: &Health<'_>,
+    operation: &Operation,
+    prefix: &Blob,
+) -> bool {
+    let authorization = Authorization::of(health.history, internals, health);
+    let from = authorization.oldest_state_time(operation, None);
+    let callers = authorization.callers(operation, operation.completed);
+    let needs = [Need::Read(prefix, &prefix.prefix_end())];
+    let mut states = authorization.states_in(from, operation.completed);
+    health.history.imported > 0
+        || operation.completed >= authorization.checked_until()
+        || states.any(|state| callers.iter().any(|caller| !may(&state.users, *caller, &needs)))
 }
 
 /// The permissions that the caller needs, as far as the operation shows them.

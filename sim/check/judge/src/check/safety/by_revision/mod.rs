@@ -15,8 +15,8 @@ mod tests;
 mod watches;
 
 use detsim_record::{
-    Blob, Call, CheckReport, Checker, History, KeyValue, OpId, Operation, Rule, Sequence, Time,
-    UNRECORDED, Unknown,
+    Blob, Call, CheckReport, Checker, History, KeyValue, OpId, Operation, Reason, Rule, Sequence,
+    Time, UNRECORDED, Unknown,
 };
 use detsim_spec::outcomes::DeletableKeys;
 use detsim_spec::watches::responses;
@@ -68,7 +68,7 @@ pub(in crate::check) fn check(
         cluster_timeline.filter(|timeline| timeline.basis != Basis::ContradictedLog);
     if store.cluster.is_some() && cluster_timeline.is_none() {
         let what = format!("whether {name} agrees with the cluster: no linearization is known");
-        report.not_checked(what);
+        report.not_checked(Reason::Undecidable, what);
     }
     let has_unread_calls = history.apps.iter().any(|app| app.unread_callees.contains(&store.host));
     // The revisions from before a restore say nothing about the restored cluster, whose number is
@@ -108,12 +108,18 @@ pub(in crate::check) fn check(
         Rule::Undelivered,
         "watches on applications required to deliver every event",
     );
-    report.not_checked(format!("the errors of {name}, and its responses that are not about keys"));
+    report.not_checked(
+        Reason::NotSpecified,
+        format!("the errors of {name}, and its responses that are not about keys"),
+    );
     if !server.is_complete(i64::MAX) {
-        report.not_checked(format!(
-            "the versions, create revisions, leases, counts and order of the keys that {name} \
+        report.not_checked(
+            Reason::Undecidable,
+            format!(
+                "the versions, create revisions, leases, counts and order of the keys that {name} \
              returned: not all of its writes are known"
-        ));
+            ),
+        );
     }
     report.finish()
 }

@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Rule, Time};
+use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Reason, Rule, Time};
 
 use super::Leases;
 use super::lifetime::Lifetime;
@@ -139,6 +139,7 @@ impl Leases<'_> {
         // Before 3.6, members keep checkpoints only in memory by default.
         if log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
             return report.not_checked(
+                Reason::NotSpecified,
                 "whether later TTLs respect a checkpoint: a member is older than 3.6",
             );
         }

@@ -21,8 +21,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 use detsim_record::{
-    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Rule,
-    Time, Unknown, Waiver,
+    Blob, Body, Call, CheckReport, Exemption, FaultKind, History, Leadership, Operation, Reason,
+    Rule, Time, Unknown, Waiver,
 };
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{Completion, completion, is_one_cluster};
@@ -193,11 +193,14 @@ impl Leases<'_> {
         let newest = lifetime.renewals_by(invoked).max_by_key(|it| it.invoked);
         let last_election = self.health.no_leader(completed).since;
         if broken.is_none() && !unexpired.is_empty() {
-            report.not_checked(format!(
-                "the last TTL of lease {}: the lease expired early, which etcd allows when a \
+            report.not_checked(
+                Reason::NotSpecified,
+                format!(
+                    "the last TTL of lease {}: the lease expired early, which etcd allows when a \
                  deposed leader acknowledged the renewal (`deposed-renewal`)",
-                lifetime.id
-            ));
+                    lifetime.id
+                ),
+            );
             return report
                 .exempt(Rule::ExpiredEarly, Exemption::DeposedRenewal.since(last_election));
         }

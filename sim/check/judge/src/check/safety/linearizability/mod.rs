@@ -18,7 +18,8 @@ mod witness;
 
 use detsim_record::words::counted;
 use detsim_record::{
-    Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Rule, Time, Unknown,
+    Call, CheckReport, History, Internals, LongestOrder, Moment, Operation, Reason, Rule, Time,
+    Unknown,
 };
 use detsim_spec::model::Model;
 use detsim_spec::outcomes::Completion;
@@ -125,7 +126,10 @@ pub fn longest_order(history: &History) -> Option<LongestOrder> {
 /// Notes as not checked that some member has a lower `--max-txn-ops` than the model.
 fn note_lower_limits(history: &History, report: &mut Report) {
     if history.processes.iter().any(|it| it.settings.max_txn_ops < history.settings.max_txn_ops) {
-        report.not_checked("each member's own --max-txn-ops: only the largest limit was checked");
+        report.not_checked(
+            Reason::NotSpecified,
+            "each member's own --max-txn-ops: only the largest limit was checked",
+        );
     }
 }
 
@@ -153,6 +157,7 @@ fn by_search(
     let count = items.required.len();
     if history.automatic_compaction_since().is_some() {
         report.not_checked(
+            Reason::NotRecorded,
             "whether a revision was compacted: only the raft log shows automatic compactions",
         );
     }

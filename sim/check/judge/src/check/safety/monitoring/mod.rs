@@ -13,7 +13,7 @@ mod tests;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, PerMember,
-    RaftRole, RaftState, Rule, Time,
+    RaftRole, RaftState, Reason, Rule, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 
@@ -41,6 +41,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     );
     if internals.is_none() {
         report.not_checked(
+            Reason::NotRecorded,
             "monitoring: metrics and health checks that depend on the leader, because this world \
              records no internal state",
         );

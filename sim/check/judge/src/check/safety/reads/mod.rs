@@ -6,7 +6,7 @@
 #[cfg(test)]
 mod tests;
 
-use detsim_record::{Call, CheckReport, History, Operation, Range, Reply, Rule};
+use detsim_record::{Call, CheckReport, History, Operation, Range, Reason, Reply, Rule};
 use detsim_spec::answers::Disagreement;
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{Completion, completion};
@@ -37,10 +37,13 @@ pub(in crate::check) fn check(
             let what = format!("serializable reads checked against {}", timeline.basis.name());
             report.count_and_list(&[Rule::WrongLocalRead], reads.len(), &what);
         }
-        None if !reads.is_empty() => report.not_checked(format!(
-            "the results of serializable reads ({}): no linearization is known",
-            reads.len()
-        )),
+        None if !reads.is_empty() => report.not_checked(
+            Reason::Undecidable,
+            format!(
+                "the results of serializable reads ({}): no linearization is known",
+                reads.len()
+            ),
+        ),
         None => {}
     }
     report.finish()

@@ -13,8 +13,8 @@ mod watches;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    CheckReport, ClientId, History, Imported, Internals, Operation, Restored, Rule, ServerProcess,
-    Time,
+    CheckReport, ClientId, History, Imported, Internals, Operation, Reason, Restored, Rule,
+    ServerProcess, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::describe;
@@ -131,7 +131,7 @@ fn check_stale_file(
     // `None` sorts first, so there is no bound if some member has reported no revision.
     let least = history.processes.iter().filter(|it| it.started < began).map(newest).min();
     let Some(least) = least.flatten().filter(|_| is_original) else {
-        return report.not_checked(format!(
+        return report.not_checked(Reason::NotRecorded, format!(
             "whether the snapshot from {save} is stale: a script saved it, so only its file was \
              seen"
         ));
@@ -203,8 +203,10 @@ fn check_revision_at_index(
     // The snapshot's index does not count the `shift` entries that its cluster has inherited.
     let entries = log.and_then(|log| log.effects.get(..(source.shift + index) as usize));
     let Some(logged) = entries.and_then(<[_]>::last) else {
-        return report
-            .not_checked(format!("the raft index of {save}: the log of its cluster is not known"));
+        return report.not_checked(
+            Reason::NotRecorded,
+            format!("the raft index of {save}: the log of its cluster is not known"),
+        );
     };
     report.count_and_list(
         &[Rule::WrongSnapshot],

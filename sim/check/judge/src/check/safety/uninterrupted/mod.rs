@@ -42,7 +42,7 @@ pub struct Uninterrupted<'a> {
 impl<'a> Uninterrupted<'a> {
     /// Indexes the reference run.
     pub fn new(record: &'a RunRecord) -> Uninterrupted<'a> {
-        let RunRecord { history, internals, .. } = record;
+        let detsim_record::Observed { history, internals, .. } = &record.observed;
         let owners = Owners::of(history, Some(internals));
         let mut applied = BTreeMap::new();
         for application in &internals.applied {

@@ -12,7 +12,7 @@ mod state;
 mod tests;
 
 use detsim_record::words::counted;
-use detsim_record::{CheckReport, History, Internals, Rule, Unknown};
+use detsim_record::{CheckReport, History, Internals, Reason, Rule, Unknown};
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::watches::responses;
 
@@ -126,6 +126,7 @@ fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report)
         report.count(&[Rule::Resumable, Rule::Reliable, Rule::WrongEvent], events);
     } else {
         report.not_checked(
+            Reason::Undecidable,
             "whether events match the writes: no linearization is known, so gaps, wrong values and \
              undelivered events cannot be detected",
         );

@@ -455,7 +455,7 @@ fn without_a_timeline_messages_are_checked_against_each_other() {
         script.watched(op, 60 + index as u64, message);
     }
     let report = check(&script.history, None, None);
-    assert!(report.not_checked[0].starts_with("whether events match the writes"));
+    assert!(report.not_checked[0].text.starts_with("whether events match the writes"));
     assert_eq!(rules(report), ["unique", "header", "ordered"]);
 }
 
@@ -620,5 +620,5 @@ fn a_watch_must_not_end_with_no_leader_while_its_member_has_one() {
 fn the_basis_of_the_check_is_reported_as_checked() {
     let report = watch(store(), all(), [vec![created(6)], batches()].concat());
     assert!(report.checked[1].starts_with("6 events of watches, against "), "{report:?}");
-    assert!(!report.not_checked.iter().any(|it| it.contains("against")), "{report:?}");
+    assert!(!report.not_checked.iter().any(|it| it.text.contains("against")), "{report:?}");
 }

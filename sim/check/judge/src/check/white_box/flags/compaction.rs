@@ -3,7 +3,9 @@
 
 use std::time::Duration;
 
-use detsim_record::{Call, Command, Committed, Exemption, PerMember, Retention, Rule, Time};
+use detsim_record::{
+    Call, Command, Committed, Exemption, PerMember, Reason, Retention, Rule, Time,
+};
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
 use super::FlagChecker;
@@ -42,13 +44,17 @@ impl FlagChecker<'_> {
         let Some(retention) = self.internals.flags.first().map(|it| it.retention) else { return };
         if self.internals.flags.iter().any(|it| it.retention != retention) {
             return report.not_checked(
+                Reason::NotSpecified,
                 "automatic compaction: the members have different values of \
                  --auto-compaction-retention",
             );
         }
         let Some(log) = log else {
             if retention != Retention::All {
-                report.not_checked("automatic compaction: there is no verified raft log");
+                report.not_checked(
+                    Reason::Undecidable,
+                    "automatic compaction: there is no verified raft log",
+                );
             }
             return;
         };

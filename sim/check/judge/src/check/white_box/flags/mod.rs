@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use detsim_record::{
     Body, Call, CheckReport, History, Internals, MemberIndex, Operation, ProcessFlags, RaftRole,
-    ResourceSample, Rule, Time, Watch, Watched,
+    Reason, ResourceSample, Rule, Time, Watch, Watched,
 };
 use detsim_spec::deadlines::REDIAL;
 use detsim_spec::requests::payloads;
@@ -35,7 +35,7 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Flags);
     let Some(internals) = internals else {
-        report.not_checked("flags: this world records no internal state");
+        report.not_checked(Reason::NotRecorded, "flags: this world records no internal state");
         return report.finish();
     };
     let loads = internals.loads().map(|(member, at)| (member, at..=at));
@@ -48,7 +48,10 @@ pub(in crate::check) fn check(
     let checker =
         FlagChecker { history, internals, health, loads: loads.chain(installs).collect() };
     if internals.is_inferred {
-        report.not_checked("snapshots and the log's length: this world records no internal state");
+        report.not_checked(
+            Reason::NotRecorded,
+            "snapshots and the log's length: this world records no internal state",
+        );
     }
     for samples in &by_process(internals.measured.iter()) {
         checker.check_snapshot_count(samples, &mut report);

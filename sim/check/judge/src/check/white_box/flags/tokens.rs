@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{AuthCall, Call, Operation, Rule, Time};
+use detsim_record::{AuthCall, Call, Operation, Reason, Rule, Time};
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY};
 use detsim_spec::outcomes::{DENIED, INVALID_TOKEN, revokes_token};
 
@@ -44,6 +44,7 @@ impl FlagChecker<'_> {
             };
             if may_be_disabled {
                 return report.not_checked(
+                    Reason::NotSpecified,
                     "the expiry of tokens: authentication may have been disabled, and members \
                      then ignore tokens",
                 );
@@ -148,7 +149,7 @@ mod tests {
 
             let Script { history, internals, .. } = &script;
             let report = check(history, Some(internals), None, &Health::of(history, None, &[]));
-            let has_line = report.not_checked.iter().any(|it| it.contains("expiry of tokens"));
+            let has_line = report.not_checked.iter().any(|it| it.text.contains("expiry of tokens"));
             assert_eq!(has_line, is_listed, "{report:?}");
         }
     }

@@ -29,6 +29,7 @@ pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     for entry in log.own() {
         if may_be_forced(history, entry) {
             report.not_checked(
+                detsim_record::Reason::Undecidable,
                 "whether clients requested the changes of members after a start with \
                  --force-new-cluster",
             );

@@ -9,7 +9,7 @@ mod replies;
 #[cfg(test)]
 mod tests;
 
-use detsim_record::CheckReport;
+use detsim_record::{CheckReport, Reason};
 
 use crate::check::Checker;
 use crate::check::report::Report;
@@ -25,7 +25,10 @@ pub(in crate::check) fn check(log: Option<&Progress<'_>>, unusable: Option<&str>
         report.list_checked(log.own().len(), "log entries");
     } else {
         let why = unusable.unwrap_or("responses about keys contradict the log");
-        report.not_checked(format!("whether the raft log matches the history: {why}"));
+        report.not_checked(
+            Reason::NotRecorded,
+            format!("whether the raft log matches the history: {why}"),
+        );
     }
     report.finish()
 }

@@ -149,7 +149,7 @@ fn skipped_entries_are_listed_once_as_not_checked() {
     });
     for (report, words) in [(forced, "--force-new-cluster"), (old, "older than 3.6")] {
         assert!(report.findings.is_empty() && report.remarks.is_empty() && !report.undecided);
-        assert_eq!(report.not_checked.iter().filter(|line| line.contains(words)).count(), 1);
+        assert_eq!(report.not_checked.iter().filter(|line| line.text.contains(words)).count(), 1);
     }
 }
 

@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Applied, Body, Call, CheckReport, History, Internals, MemberEntry, MemberIndex, Operation,
-    RaftEvent, Rule, Time,
+    RaftEvent, Reason, Rule, Time,
 };
 use detsim_spec::describe::identities;
 use detsim_spec::errors::error_of;
@@ -41,15 +41,19 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     forced::check(history, &mut report);
     let Some(internals) = internals else {
         report.not_checked(
+            Reason::NotRecorded,
             "whether the membership matches the raft log: this world records no internal state",
         );
         return report.finish();
     };
     let logs = logs(history, internals, &mut report);
     if internals.is_inferred {
-        report.not_checked("each member's configuration: this world records only the raft log");
+        report.not_checked(
+            Reason::NotRecorded,
+            "each member's configuration: this world records only the raft log",
+        );
         if logs.is_empty() {
-            report.not_checked("member lists: no log was recorded");
+            report.not_checked(Reason::NotRecorded, "member lists: no log was recorded");
         }
     } else {
         for log in logs.values() {
@@ -109,7 +113,10 @@ pub(super) fn logs(history: &History, internals: &Internals, report: &mut Report
                 logs.insert(cluster, log);
             }
             Err(why) => {
-                report.not_checked(format!("the members of cluster {cluster:x}: {why}"));
+                report.not_checked(
+                    Reason::Undecidable,
+                    format!("the members of cluster {cluster:x}: {why}"),
+                );
             }
         }
     }

@@ -69,7 +69,7 @@ fn churn() -> Script {
 
 fn rules(script: &Script) -> Vec<String> {
     let report = check(&script.history, Some(&script.internals));
-    assert_eq!(report.not_checked, Vec::<String>::new());
+    assert_eq!(detsim_record::words::texts(&report.not_checked), Vec::<String>::new());
     report.findings.into_iter().map(|finding| finding.rule).collect()
 }
 
@@ -259,6 +259,9 @@ fn a_log_with_a_gap_is_not_checked() {
     script.internals.committed.remove(2);
     *answer_of(&mut script, 2) = voters(&[1]);
     let report = check(&script.history, Some(&script.internals));
-    assert_eq!(report.not_checked, ["the members of cluster 1: its log is incomplete"]);
+    assert_eq!(
+        detsim_record::words::texts(&report.not_checked),
+        ["the members of cluster 1: its log is incomplete"]
+    );
     assert_eq!(report.findings, []);
 }

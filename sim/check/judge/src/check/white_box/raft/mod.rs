@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
     Applied, CheckReport, Command, History, Internals, MemberIndex, MembershipChange, RaftEvent,
-    RaftFact, RaftRole, RaftState, Rule, Time,
+    RaftFact, RaftRole, RaftState, Reason, Rule, Time,
 };
 
 use crate::check::Checker;
@@ -30,7 +30,7 @@ use crate::check::report::{Evidence, Report};
 pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) -> CheckReport {
     let mut report = Report::new(Checker::Raft);
     let Some(internals) = internals else {
-        report.not_checked("this world records no internal state");
+        report.not_checked(Reason::NotRecorded, "this world records no internal state");
         return report.finish();
     };
     let mut raft = Raft { history, report };
@@ -55,6 +55,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         );
         report.list_rule_total(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
         report.not_checked(
+            Reason::NotDecoded,
             "votes, commit indices and raft logs, except what the members have synced: \
              the messages of real servers are not decoded",
         );
@@ -86,11 +87,13 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     count_facts(&internals.facts, &mut report);
     if internals.facts.is_empty() {
         report.not_checked(
+            Reason::NotRecorded,
             "the durability of votes and entries, quorums, configurations, read indices and \
              unapplied entries: this run did not record them",
         );
     }
     report.not_checked(
+        Reason::NotRecorded,
         "the payloads of unapplied entries, and intermediate states within one step of a member",
     );
     report.finish()

@@ -15,7 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, Body, Call, CheckReport, History, Internals, Operation, Rule, Sample, Time,
+    Applied, Body, Call, CheckReport, History, Internals, Operation, Reason, Rule, Sample, Time,
 };
 use detsim_spec::model::Model;
 
@@ -47,8 +47,10 @@ pub(in crate::check) fn check(
             from_model.report(history, health, &mut report);
         }
         None => {
-            report
-                .not_checked("state at every applied index: this world records no internal state");
+            report.not_checked(
+                Reason::NotRecorded,
+                "state at every applied index: this world records no internal state",
+            );
             if let Some(log) = log {
                 let is_damaged = history.facts().faults.has_damaged(Time::NEVER);
                 alarms::check_corrupt(log.internals, is_damaged, &mut report);
@@ -234,7 +236,7 @@ fn against_model(
     let mut samples = 0;
     for (&cluster, log) in &logs_by_cluster(internals) {
         if log.iter().zip(1..).any(|(entry, index)| entry.index != index) {
-            report.not_checked(format!(
+            report.not_checked(Reason::NotRecorded, format!(
                 "whether the state of cluster {cluster:x} matches the model: its log is incomplete"
             ));
             continue;

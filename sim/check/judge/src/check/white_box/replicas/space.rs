@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use detsim_record::{
-    Alarm, Blob, Call, Command, Committed, History, Operation, Rule, ServerProcess, Time,
+    Alarm, Blob, Call, Command, Committed, History, Operation, Reason, Rule, ServerProcess, Time,
 };
 use detsim_spec::deadlines::{COPIED_BYTES, row_bytes};
 use detsim_spec::model::Change;
@@ -204,6 +204,7 @@ fn check_reuse(log: &Progress<'_>, report: &mut Report) {
         let has_paused = space.most_visited as u64 >= history.settings.compaction_batch_limit;
         if bound < quota && is_etcd && (readers > 0 || has_paused) {
             return report.not_checked(
+                Reason::NotSpecified,
                 "NOSPACE alarms: etcd's database may grow without a known bound during a \
                  snapshot or a long compaction",
             );

@@ -17,8 +17,8 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, ResourceSample, Rule,
-    Time,
+    Call, CheckReport, History, Internals, LogStats, MemberIndex, Operation, Reason,
+    ResourceSample, Rule, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::requests::{Step, taken};
@@ -57,7 +57,7 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Resources);
     let Some(internals) = internals else {
-        report.not_checked("resources: this world records no internal state");
+        report.not_checked(Reason::NotRecorded, "resources: this world records no internal state");
         return report.finish();
     };
     for samples in &by_process(&internals.measured) {
@@ -163,6 +163,7 @@ impl Process<'_> {
         let first_shrink = self.first_shrink(above.member);
         if first_shrink.is_some_and(|at| at <= above.at) {
             return report.not_checked(
+                Reason::NotReached,
                 "the quota: the database was defragmented or shrank before it exceeded the quota",
             );
         }

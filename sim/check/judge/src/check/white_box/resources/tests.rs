@@ -205,5 +205,8 @@ fn a_put_that_is_acknowledged_above_the_quota_is_found() {
 fn nothing_is_checked_without_internals() {
     let history = History::default();
     let report = check(&history, None, &Health::of(&history, None, &[]));
-    assert_eq!(report.not_checked, ["resources: this world records no internal state"]);
+    assert_eq!(
+        detsim_record::words::texts(&report.not_checked),
+        ["resources: this world records no internal state"]
+    );
 }

@@ -10,14 +10,14 @@ use std::mem::{swap, take};
 use detsim_record::Verdict;
 use serde::{Deserialize, Serialize};
 
-use super::{Failure, Measured, NOTHING_RAN, Night};
+use super::{Failure, Gap, Measured, Night};
 use crate::tally::{Counted, Tally};
 
 /// The totals of one shard. A nightly run without shards has one part.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Part {
     /// Why the shard is incomplete, if it is.
-    pub gap: Option<String>,
+    pub gap: Option<Gap>,
     /// How many seeds were run.
     pub seeds: u64,
     /// The number of runs of each test, without skipped runs.
@@ -160,9 +160,11 @@ impl Night {
         }
         self.gaps = parts().filter_map(|part| part.gap.clone()).collect();
         if self.gaps.is_empty() && self.runs() == 0 {
-            self.gaps.push(NOTHING_RAN.to_owned());
+            self.gaps.push(Gap::NothingRan);
         }
-        for list in [&mut self.gaps, &mut self.remarks, &mut self.limits] {
+        self.gaps.sort();
+        self.gaps.dedup();
+        for list in [&mut self.remarks, &mut self.limits] {
             list.sort();
             list.dedup();
         }

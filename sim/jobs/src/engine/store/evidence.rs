@@ -4,14 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use detsim_outcomes::command::Command;
 use detsim_process::copy_directory;
 use detsim_record::{Directory, MemberIndex, RunRecord, file_stem, members_directory};
 use detsim_reports::run_report;
-use detsim_results::run_summary::RunSummary;
 
 use super::files::write;
-use super::output_directory::OutputDirectory;
-use crate::engine::paths::{is_inherited, is_same, shown};
+use crate::engine::paths::{is_inherited, is_same};
 use crate::engine::{About, Usage};
 
 /// Writes the report of a run to `file`, and the members' files beside it. `command` replays the
@@ -20,7 +19,8 @@ use crate::engine::{About, Usage};
 /// # Errors
 ///
 /// If a file cannot be written.
-pub fn write_report(file: &Path, record: &RunRecord, command: &str) -> Result<(), Usage> {
+pub fn write_report(file: &Path, record: &RunRecord, command: &Command) -> Result<(), Usage> {
+    let command = &command.to_string();
     // No directory can be created beside a pipe or a terminal.
     let is_stream = is_inherited(file) || file.metadata().is_ok_and(|found| !found.is_file());
     if is_stream || record.evidence.logs.is_empty() {
@@ -55,22 +55,6 @@ pub fn write_logs(target: &Path, record: &RunRecord) -> Result<(), Usage> {
         write(&target.join(name), text.unwrap_or_else(|| log.to_json_lines().into_bytes()))?;
     }
     Ok(())
-}
-
-/// Saves the only run of a command in its output directory. Returns the path of the run's HTML
-/// report, for display.
-///
-/// # Errors
-///
-/// If a file cannot be written.
-pub fn keep_run(
-    target: &OutputDirectory,
-    record: &RunRecord,
-    summary: &mut RunSummary,
-) -> Result<String, Usage> {
-    let name = target.reserve_for(record);
-    target.keep(&name, record, summary)?;
-    Ok(format!("{}/{name}.html", shown(target.path())))
 }
 
 /// Points a record that was read from `file` to the real servers' files, if they were saved beside

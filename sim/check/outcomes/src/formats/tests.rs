@@ -1,7 +1,8 @@
 //! Tests the upgrade of single lines and fields. `sim/cli/tests/stored` runs whole files.
 
 use super::*;
-use crate::{Checker, ClientId, History, Rule};
+use detsim_record::samples::passed;
+use detsim_record::{Caveat, Checker, ClientId, History, Observed, Rule, RunRecord};
 
 fn build(format: u32) -> Build {
     Build { version: "0.3.0".to_owned(), format, simulation: 6, commit: None }
@@ -58,8 +59,16 @@ fn a_script_without_a_header_loses_only_cut() {
 #[test]
 fn a_record_with_calls_that_are_apart_gets_them_appended() {
     let history = History { between_apps: Some(Box::default()), ..History::default() };
-    let mut record = RunRecord { recorded_by: Some(build(2)), history, ..RunRecord::default() };
-    upgrade_record(&mut record);
+    let stored = passed(Observed { recorded_by: Some(build(2)), history, ..Observed::default() });
+    let record = RunRecord::from_json(&stored.to_json()).unwrap();
     assert_eq!(record.history.between_apps, None);
     assert_eq!(record.history.first_caller, Some(ClientId(0)));
+}
+
+#[test]
+fn a_new_plan_keeps_the_caveat_of_an_older_one() {
+    for caveat in [Caveat::MayBeTruncated, Caveat::IdleChecker("locks".to_owned())] {
+        let plan = format!("# {}\n# {RECORDER}{}\n{END}\n", caveat_comment(&caveat), build(3));
+        assert_eq!(StoredScript::read(&plan).unwrap().caveat, Some(caveat));
+    }
 }

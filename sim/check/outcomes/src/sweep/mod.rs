@@ -1,15 +1,19 @@
 //! Aggregates a sweep's results as runs finish. Only each run's summary stays in memory, because
 //! its full result is ten times as large and a nightly run makes 40,000 runs per core-hour.
 
+pub mod features;
+pub mod obligations;
+pub mod reached;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::correlation::FeatureCounts;
-use super::requests::Reached;
-use crate::obligations::{Counts, Totals};
-use detsim_results::code::CodeCoverage;
-use detsim_results::run_summary::RunSummary;
+use self::features::FeatureCounts;
+use self::obligations::{Counts, Totals};
+use self::reached::Reached;
+use crate::code::CodeCoverage;
+use crate::run_summary::RunSummary;
 
 /// The result of one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,9 +60,12 @@ impl SeedResult {
 
 /// Totals over the seeds that chose one feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct FeatureTally {
+pub struct FeatureTally {
+    /// The number of seeds.
     pub seeds: u64,
+    /// How many of them failed.
     pub failed: u64,
+    /// Their CPU time.
     pub cpu_ns: u64,
 }
 
@@ -77,12 +84,15 @@ pub struct Results {
     pub code: Option<CodeCoverage>,
     /// For each profile, the number of seeds that reached its subject, and its total number of
     /// seeds. The JSON export has these pairs as they are.
-    pub(super) subjects: BTreeMap<String, (u64, u64)>,
-    pub(super) features: BTreeMap<String, FeatureTally>,
-    pub(super) obligations: Totals,
-    pub(super) feature_counts: FeatureCounts,
+    pub subjects: BTreeMap<String, (u64, u64)>,
+    /// The totals of each feature that a seed chose.
+    pub features: BTreeMap<String, FeatureTally>,
+    /// What each rule has checked.
+    pub obligations: Totals,
+    /// The features of passing and of failing runs.
+    pub feature_counts: FeatureCounts,
     /// How many runs were repeated and compared.
-    pub(super) repeated: u64,
+    pub repeated: u64,
 }
 
 impl Results {
@@ -116,7 +126,7 @@ impl Results {
     }
 
     /// Seeds per core-hour, based on CPU time so far; `None` if none was measured.
-    pub(super) fn per_core_hour(&self) -> Option<u64> {
+    pub fn per_core_hour(&self) -> Option<u64> {
         let cost: u64 = self.runs.iter().map(|run| run.cpu_ns).sum();
         const HOUR_NS: u128 = 3_600_000_000_000;
         Some((HOUR_NS * self.runs.len() as u128).checked_div(cost.into())? as u64)
@@ -124,7 +134,7 @@ impl Results {
 
     /// The 1-based position, in seed order, of the last run that reached a new coverage goal or
     /// request outcome. It is 0 if no run reached any.
-    pub(super) fn last_new_coverage(&self) -> usize {
+    pub fn last_new_coverage(&self) -> usize {
         let last = self.goals.last_discovery().max(self.requests.last_discovery());
         self.runs.iter().filter(|run| Some(run.key()) <= last).count()
     }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Rule, RunRecord, ServerBinary, Situation, Verdict};
+use detsim_record::{Observed, Reason, Remark, Rule, RunRecord, ServerBinary, Situation, Verdict};
 use serde::{Deserialize, Serialize};
 
-use crate::command;
+use crate::command::Command;
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -34,7 +34,7 @@ pub struct RunSummary {
     pub compat_version: Option<String>,
     /// The verdict.
     pub verdict: Verdict,
-    /// The run's original verdict, if the command's stricter criteria changed it to undecided.
+    /// The run's original verdict, if the user's policy changed it to undecided.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub overruled: Option<Verdict>,
     /// Whether the run checked nothing.
@@ -62,9 +62,12 @@ pub struct RunSummary {
     /// The statements that failed. They are recorded only if every seed runs the same statements.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unmet: Vec<Unmet>,
-    /// Parts of the scenario that never took effect, though the run passed.
+    /// What the user should know even if the run passed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
+    pub remarks: Vec<Remark>,
+    /// The reasons for which something was not checked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub unchecked: BTreeSet<Reason>,
     /// The coverage goals that the applications' assertions define, each with whether this run
     /// reached it.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -91,7 +94,7 @@ pub struct RunSummary {
     /// Client operations that were invoked.
     pub operations: u64,
     /// The replay command.
-    pub command: String,
+    pub command: Command,
     /// The relative path of the run's HTML report, if one was written.
     #[serde(rename = "page")]
     pub html_report: Option<String>,
@@ -261,7 +264,7 @@ pub fn app_goals<'a>(runs: impl IntoIterator<Item = &'a RunSummary>) -> BTreeMap
 }
 
 impl RunSummary {
-    /// Summarizes a run. The caller fills in `html_report`, `small` and `unmet` later.
+    /// Summarizes a run as the judge has left it, without `html_report`, `small` and `unmet`.
     pub fn of(run: &RunRecord) -> RunSummary {
         let (mut explanation, consequences, also) = match Diagnosis::of(run) {
             Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
@@ -293,6 +296,7 @@ impl RunSummary {
             also,
             unmet: Vec::new(),
             remarks: run.remarks.clone(),
+            unchecked: run.not_checked.iter().map(|unchecked| unchecked.reason).collect(),
             app_goals: goals.map(|(goal, is_reached)| (goal.to_owned(), is_reached)).collect(),
             situations: (!run.history.apps.is_empty()).then(|| run.situations.clone()),
             unreached_apps: run.unreached_apps.clone(),
@@ -305,10 +309,17 @@ impl RunSummary {
             simulated_ns: run.simulated_ns,
             cpu_ns: run.cpu_ns,
             operations: run.operations,
-            command: command::replay(run),
+            command: Command::replay(run),
             html_report: None,
             small: None,
         }
+    }
+
+    /// A test case for a verdict about a whole job, such as a missing shard, that belongs to no
+    /// single run.
+    pub fn of_job(name: &str, verdict: Verdict, explanation: String) -> RunSummary {
+        let empty = RunSummary::of(&RunRecord::new(Observed::of(name, 0), verdict));
+        RunSummary { explanation, command: Command::default(), ..empty }
     }
 
     /// The failure in one sentence. The shrunk run's sentence is preferred, because it names the
@@ -330,9 +341,24 @@ impl RunSummary {
         vec![format!("detcd {} as etcd {compat} (simulated)", env!("CARGO_PKG_VERSION"))]
     }
 
-    /// Whether the run was skipped, even if the command then changed its verdict to undecided.
+    /// The verdict of the judge, before the user's policy was applied.
+    pub fn judged_verdict(&self) -> Verdict {
+        self.overruled.unwrap_or(self.verdict)
+    }
+
+    /// Whether the run was skipped, even if the policy then changed its verdict to undecided.
     pub fn was_skipped(&self) -> bool {
-        self.overruled.unwrap_or(self.verdict) == Verdict::Skipped
+        self.judged_verdict() == Verdict::Skipped
+    }
+
+    /// Whether the run was skipped, or has passed the judge without checking anything.
+    pub fn has_tested_nothing(&self) -> bool {
+        self.was_skipped() || (self.is_vacuous && !self.has_finding_or_doubt())
+    }
+
+    /// Whether the run has failed whatever the user's policy.
+    pub fn has_finding_or_doubt(&self) -> bool {
+        self.judged_verdict() > Verdict::Accepted
     }
 
     /// Identifies the run within a sweep, and orders runs by seed.
@@ -409,7 +435,9 @@ pub fn signature(run: &RunRecord) -> String {
 #[cfg(test)]
 mod tests {
     use detsim_record::samples::stale_read;
-    use detsim_record::{Deviation, MemberIndex, Observed, PerformanceResult, ProcessExit, Time};
+    use detsim_record::{
+        Deviation, DeviationKind, MemberIndex, PerformanceResult, ProcessExit, Time,
+    };
 
     use super::*;
 
@@ -434,7 +462,7 @@ mod tests {
     #[test]
     fn each_failed_expectation_gets_its_own_measurement() {
         let measured = "the latency was 3ms";
-        let mut run = RunRecord::default();
+        let mut run = detsim_record::samples::passed(Observed::default());
         for (holds, badness) in [(false, 1), (true, 9), (false, 2), (false, 3)] {
             run.execution.performance.push(PerformanceResult {
                 expectation: String::new(),
@@ -444,7 +472,7 @@ mod tests {
             });
         }
         for (at, kind) in (0..).zip(["latency", "log", "latency", "shortfall"]) {
-            let event = Observed::Unmet(kind.to_owned());
+            let event = DeviationKind::Unmet(kind.to_owned());
             run.execution.deviations.push(Deviation::new(Time(at), event, measured.to_owned()));
         }
         // The scenario allows the first deviation.

@@ -1,30 +1,24 @@
 //! Output directories. Each invocation gets its own: the next numbered directory for its
 //! subcommand, with a `latest` symlink, or an empty directory that the user names. Output is
 //! therefore never overwritten or mixed.
-//!
-//! To bound the output, records and HTML reports are kept only for the first few runs of each
-//! failure, and for any later run that is shorter. Plans are always kept. So are the logs of real
-//! servers, which a replay may not reproduce.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, OnceLock};
 
-use detsim::Json;
+use detsim_outcomes::command::Command;
 use detsim_record::RunRecord;
-use detsim_results::run_summary::RunSummary;
 
 use super::evidence;
 use super::files::{names_in, target_of_partial, write};
+use super::runs::SavedRuns;
 use crate::engine::paths::{DEFAULT_OUTPUT, UNFINISHED, shown};
 use crate::engine::workers::lock;
 use crate::engine::{About, Context, Usage};
 
-/// The number of runs per failure whose records and reports are kept regardless of length.
-const SIMILAR_RUNS_MAX: usize = 10;
 /// The link to the newest of a command's directories.
 const LATEST: &str = "latest";
 
@@ -39,57 +33,36 @@ enum Origin {
     Found,
 }
 
-/// Limits how many runs with the same scenario and failure are saved.
-#[derive(Debug, Default)]
-pub struct SavedRuns {
-    /// The number of operations of each saved run, by scenario and failure.
-    lengths: BTreeMap<(String, String), Vec<u64>>,
-}
-
-impl SavedRuns {
-    /// Returns whether to save a run, and counts it if so. After `limit` similar runs, only a run
-    /// that is shorter than all of them is saved.
-    pub fn admit(&mut self, run: &RunSummary, limit: usize) -> bool {
-        let key = (run.scenario.clone(), run.failure().to_owned());
-        let saved = self.lengths.entry(key).or_default();
-        if saved.len() >= limit && saved.iter().any(|length| *length <= run.operations) {
-            return false;
-        }
-        saved.push(run.operations);
-        true
-    }
-}
-
 /// An open output directory. If newly created and still empty, it is removed on drop.
 #[derive(Debug)]
-pub struct OutputDirectory {
+pub struct Store {
     directory: PathBuf,
     /// The open directory, on which this process holds an exclusive lock.
     _lock: File,
     origin: Origin,
     /// The run names already assigned.
     names: Mutex<BTreeSet<String>>,
-    kept: Mutex<SavedRuns>,
+    pub(super) saved: Mutex<SavedRuns>,
     write_error: OnceLock<String>,
 }
 
-impl OutputDirectory {
+impl Store {
     /// Creates the command's next numbered directory, or opens the named one, which must be empty.
     ///
     /// # Errors
     ///
     /// If the directory cannot be created, is not empty, or is locked by another command.
-    pub fn open(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
+    pub fn open(named: Option<&Path>, command: &str) -> Result<Store, Usage> {
         let Some(directory) = named else {
             let parent = default_parent(command);
             let directory = create_numbered(&parent).map_err(|error| unwritable(&parent, error))?;
-            return OutputDirectory::locked(directory, Origin::Numbered);
+            return Store::locked(directory, Origin::Numbered);
         };
         let origin = if directory.exists() { Origin::Found } else { Origin::Named };
         let fail = |error| unwritable(directory, error);
         fs::create_dir_all(directory).map_err(fail)?;
         // The lock comes first, so that no other command fills the directory after the check.
-        let output = OutputDirectory::locked(directory.to_owned(), origin)?;
+        let output = Store::locked(directory.to_owned(), origin)?;
         // A command that was killed while it wrote its first file has left nothing to protect.
         let is_partial = |name: &String| target_of_partial(name) == Some(UNFINISHED);
         let names = names_in(directory).map_err(fail)?;
@@ -114,11 +87,11 @@ impl OutputDirectory {
     /// # Errors
     ///
     /// If there is no such directory, or another command has locked it.
-    pub fn resume(named: Option<&Path>, command: &str) -> Result<OutputDirectory, Usage> {
+    pub fn resume(named: Option<&Path>, command: &str) -> Result<Store, Usage> {
         let parent = default_parent(command);
         let latest = || Some(parent.join(newest_number(&parent)?.to_string()));
         match named.map(Path::to_owned).or_else(latest) {
-            Some(directory) => OutputDirectory::locked(directory, Origin::Found),
+            Some(directory) => Store::locked(directory, Origin::Found),
             None => Err(Usage(format!(
                 "--resume: nothing to resume in {}; use `--out` to name the directory of the \
                  sweep",
@@ -128,7 +101,7 @@ impl OutputDirectory {
     }
 
     /// Locks the directory; fails if another command holds it.
-    fn locked(directory: PathBuf, origin: Origin) -> Result<OutputDirectory, Usage> {
+    fn locked(directory: PathBuf, origin: Origin) -> Result<Store, Usage> {
         let lock = File::open(&directory).in_file(&directory)?;
         // Any other error means that the file system has no locks, so the command goes on without
         // one.
@@ -138,12 +111,12 @@ impl OutputDirectory {
                 shown(&directory)
             )));
         }
-        Ok(OutputDirectory {
+        Ok(Store {
             directory,
             _lock: lock,
             origin,
             names: Mutex::default(),
-            kept: Mutex::default(),
+            saved: Mutex::default(),
             write_error: OnceLock::new(),
         })
     }
@@ -165,7 +138,7 @@ impl OutputDirectory {
         self.defer_error(self.put(name, contents));
     }
 
-    /// The first write error that [`OutputDirectory::defer_error`] has recorded.
+    /// The first write error that [`Store::defer_error`] has recorded.
     pub fn write_error(&self) -> Option<&str> {
         self.write_error.get().map(String::as_str)
     }
@@ -197,16 +170,26 @@ impl OutputDirectory {
     /// # Errors
     ///
     /// If a file cannot be written.
-    pub fn put_run(&self, name: &str, record: &RunRecord, command: &str) -> Result<PathBuf, Usage> {
+    pub fn put_run(
+        &self,
+        name: &str,
+        record: &RunRecord,
+        command: &Command,
+    ) -> Result<PathBuf, Usage> {
         let path = self.directory.join(name);
         evidence::write_report(&path, record, command)?;
         self.link_latest();
         Ok(path)
     }
 
-    /// Reads a text file in the directory. Returns `None` if it is missing or cannot be read.
-    pub fn read(&self, name: &str) -> Option<String> {
-        fs::read_to_string(self.directory.join(name)).ok()
+    /// Reads a text file in the directory.
+    ///
+    /// # Errors
+    ///
+    /// If it is missing or cannot be read.
+    pub fn read(&self, name: &str) -> Result<String, Usage> {
+        let path = self.directory.join(name);
+        fs::read_to_string(&path).in_file(&path)
     }
 
     /// Points the symlink `latest` to this directory, if it is a numbered one. Errors are ignored,
@@ -229,8 +212,8 @@ impl OutputDirectory {
     }
 
     /// Reserves a unique base name for a run's files, in the subdirectory of its scenario's group.
-    pub fn reserve_for(&self, record: &RunRecord) -> String {
-        self.reserve(file_name(record))
+    pub fn reserve_for(&self, scenario: &str, seed: u64) -> String {
+        self.reserve(file_name(scenario, seed))
     }
 
     /// Reserves `name`, adding a numeric suffix if it is taken.
@@ -242,35 +225,9 @@ impl OutputDirectory {
         taken.insert(free.clone());
         free
     }
-
-    /// Saves the plan of a failed run under `name`. It also saves the record and the report if
-    /// [`SavedRuns`] admits the run, and then stores the report's path in `summary`.
-    ///
-    /// # Errors
-    ///
-    /// If a file cannot be written.
-    pub fn keep(
-        &self,
-        name: &str,
-        record: &RunRecord,
-        summary: &mut RunSummary,
-    ) -> Result<(), Usage> {
-        self.put(&format!("{name}.plan"), &record.plan)?;
-        let report = format!("{name}.html");
-        let is_admitted = lock(&self.kept).admit(summary, SIMILAR_RUNS_MAX);
-        if is_admitted {
-            self.put(&format!("{name}.json"), record.to_json())?;
-            self.put_run(&report, record, &summary.command)?;
-            summary.html_report = Some(report);
-        } else if record.evidence.directory.is_some() {
-            // The members were real servers, whose logs a replay may not reproduce.
-            evidence::write_logs(&evidence::beside(&self.directory.join(report)), record)?;
-        }
-        Ok(())
-    }
 }
 
-impl Drop for OutputDirectory {
+impl Drop for Store {
     fn drop(&mut self) {
         if self.origin != Origin::Found {
             // This succeeds only if the directory is empty.
@@ -284,9 +241,9 @@ impl Context {
     ///
     /// # Errors
     ///
-    /// As [`OutputDirectory::open`].
-    pub fn open_directory(&self, job: &str) -> Result<OutputDirectory, Usage> {
-        OutputDirectory::open(self.out.as_deref(), job)
+    /// As [`Store::open`].
+    pub fn open_directory(&self, job: &str) -> Result<Store, Usage> {
+        Store::open(self.out.as_deref(), job)
     }
 }
 
@@ -334,18 +291,18 @@ fn create_numbered(location: &Path) -> io::Result<PathBuf> {
 /// For a scenario file, only the stem is used, because the file may be in the output directory of
 /// an earlier command. The stem of such a plan or record may already end with the seed, which is
 /// then not repeated. The name of a `.scenario` file always gets the seed.
-fn file_name(record: &RunRecord) -> String {
-    let path = Path::new(&record.scenario);
+fn file_name(scenario: &str, seed: u64) -> String {
+    let path = Path::new(scenario);
     let is_file = path.extension().is_some() || path.is_file();
     let name = match path.file_stem() {
         Some(stem) if is_file => &*stem.to_string_lossy(),
-        _ => &record.scenario,
+        _ => scenario,
     };
     // The name must not lead out of the output directory.
     let parts: Vec<&str> =
         name.split('/').filter(|part| !matches!(*part, "" | "." | "..")).collect();
     let name = parts.join("/");
-    let seed = format!("-{}", record.seed);
+    let seed = format!("-{seed}");
     let has_seed =
         path.extension().is_some_and(|extension| extension != "scenario") && name.ends_with(&seed);
     if has_seed { name } else { name + &seed }
@@ -367,9 +324,7 @@ mod tests {
     #[test]
     fn each_command_gets_its_own_number_and_latest_points_to_the_newest() {
         let location = scratch("numbers");
-        let open = || {
-            OutputDirectory::locked(create_numbered(&location).unwrap(), Origin::Numbered).unwrap()
-        };
+        let open = || Store::locked(create_numbered(&location).unwrap(), Origin::Numbered).unwrap();
         let one = open();
         let other = open();
         one.put("index.html", "one").unwrap();
@@ -387,13 +342,13 @@ mod tests {
     fn a_named_directory_must_be_empty_and_unlocked() {
         let location = scratch("named");
         let out = location.join("out");
-        let refusal = || OutputDirectory::open(Some(&out), "run").unwrap_err().0;
-        let output = OutputDirectory::open(Some(&out), "run").unwrap();
+        let refusal = || Store::open(Some(&out), "run").unwrap_err().0;
+        let output = Store::open(Some(&out), "run").unwrap();
         assert!(refusal().ends_with("is being written by another command"));
         output.put("index.html", "").unwrap();
         drop(output);
         assert!(refusal().ends_with("remove them, or name another directory"), "{}", refusal());
-        assert!(OutputDirectory::resume(Some(&out), "run").is_ok());
+        assert!(Store::resume(Some(&out), "run").is_ok());
         fs::remove_dir_all(location).unwrap();
     }
 }

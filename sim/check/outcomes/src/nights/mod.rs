@@ -9,27 +9,48 @@ mod attempts;
 mod origin;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 
 use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 
+use crate::command::Command;
 use crate::tally::{GENERATED, Tally};
 
 pub use self::attempts::{Part, Superseded};
 pub use self::origin::Origin;
 
-/// The entry in [`Night::gaps`] for a nightly run that a signal ended.
-pub const INTERRUPTED: &str = "the night was interrupted";
-/// The entry in [`Night::gaps`] for a nightly run that is under way, or was killed.
-pub const UNFINISHED: &str = "the night did not finish";
-/// The entry in [`Night::gaps`] for a nightly run in which all runs were skipped.
-pub const NOTHING_RAN: &str = "no scenario could run";
-/// The message for a nightly run whose self-test missed the planted bug.
-pub const BLIND: &str =
-    "the harness failed its self-test: it did not find a deliberately planted bug";
+/// Why a nightly run, a sweep or one of their shards is incomplete. Archives have the stored
+/// names, so those must stay even if a report words them otherwise.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Gap {
+    /// All runs were skipped.
+    #[serde(rename = "no scenario could run")]
+    NothingRan,
+    /// It is under way, or was killed.
+    #[serde(rename = "the night did not finish")]
+    Unfinished,
+    /// A signal ended it.
+    #[serde(rename = "the night was interrupted")]
+    Interrupted,
+    /// A shard is missing or did not finish, as this sentence says.
+    #[serde(untagged)]
+    Shard(String),
+}
 
-/// The prefix of the name of a performance regression.
+impl fmt::Display for Gap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Gap::NothingRan => "no scenario could run",
+            Gap::Unfinished => "the night did not finish",
+            Gap::Interrupted => "the night was interrupted",
+            Gap::Shard(sentence) => sentence,
+        })
+    }
+}
+
+/// The signature of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
 /// In the comment of a mute, this text precedes the number of the nightly run that suggested the
 /// mute.
@@ -100,11 +121,9 @@ pub struct Night {
     /// Whether the self-test missed its planted bug, which fails the nightly run.
     #[serde(default)]
     pub is_blind: bool,
-    /// The reasons why the nightly run is incomplete, such as `shard 2/4 is missing`. Any entry
-    /// fails it. The archive stores these texts, and [`INTERRUPTED`] and [`NOTHING_RAN`] are
-    /// recognized by them, so those two must not be reworded.
+    /// The reasons why the nightly run is incomplete. Any entry fails it.
     #[serde(default)]
-    pub gaps: Vec<String>,
+    pub gaps: Vec<Gap>,
     /// Warnings about anything else that was skipped or repaired.
     pub remarks: Vec<String>,
     /// Notes on what detsim left out. They require no action from the user.
@@ -136,7 +155,7 @@ pub struct Measured {
     /// The lines of the test's scenario.
     pub script: Vec<String>,
     /// The command that measures the same scenario and shows the details.
-    pub command: String,
+    pub command: Command,
     /// The number of the nightly run with which the next one is compared.
     pub baseline: u64,
 }
@@ -155,6 +174,9 @@ pub struct Coverage {
 pub struct Failure {
     /// The test that failed.
     pub test: String,
+    /// Whether this is a regression of the test's performance, and not a failure of its runs.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_regression: bool,
     /// The worst verdict among the runs.
     pub verdict: Verdict,
     /// The number of failed runs. It is 0 if the failure occurred only in a retry or a measurement.
@@ -167,7 +189,7 @@ pub struct Failure {
     /// What the failure requires, if it was shrunk.
     pub needs: String,
     /// The replay command.
-    pub command: String,
+    pub command: Command,
     /// The path of the run's HTML report, relative to the nightly report.
     #[serde(default, rename = "page")]
     pub html_report: Option<String>,
@@ -227,16 +249,11 @@ impl Night {
     pub fn mute_reason(&self, failure: &str) -> Option<&str> {
         self.muted.get(failure).map(String::as_str)
     }
-
-    /// The problems of the nightly run itself. They make it red, and cannot be muted.
-    pub fn own_problems(&self) -> impl Iterator<Item = &str> {
-        self.gaps.iter().map(String::as_str).chain(self.is_blind.then_some(BLIND))
-    }
 }
 
 impl Failure {
     /// A failure of a test that has no run attached yet.
-    pub fn new(test: &str, verdict: Verdict, explanation: String, command: String) -> Failure {
+    pub fn new(test: &str, verdict: Verdict, explanation: String, command: Command) -> Failure {
         Failure { test: test.to_owned(), verdict, explanation, command, ..Failure::default() }
     }
 }
@@ -358,13 +375,24 @@ pub fn failure_histories(nights: &[Night]) -> Vec<FailureHistory<'_>> {
     all
 }
 
-/// The verdict of the latest nightly run: the worst among its red failures and its own problems.
+/// The verdict of the latest nightly run: the worst among its red failures, its gaps and its
+/// self-test. Only failures can be muted.
 pub fn verdict(nights: &[Night]) -> Verdict {
+    let is_interrupted = nights.last().is_some_and(|last| last.gaps.contains(&Gap::Interrupted));
+    let so_far = verdict_so_far(nights);
+    if is_interrupted { so_far.max(Verdict::Harness) } else { so_far }
+}
+
+/// Like [`verdict`], but an interruption does not count, because it has an exit code of its own.
+pub fn verdict_so_far(nights: &[Night]) -> Verdict {
     let red = failure_histories(nights).into_iter().filter(|history| history.is_red);
-    let problems = nights.last().into_iter().flat_map(Night::own_problems);
-    let of_problem =
-        |problem| if problem == NOTHING_RAN { Verdict::Undecided } else { Verdict::Harness };
-    let verdicts = red.map(|history| history.failure.verdict).chain(problems.map(of_problem));
+    let gaps = nights.last().into_iter().flat_map(|last| &last.gaps).map(|gap| match gap {
+        Gap::Interrupted => Verdict::Passed,
+        Gap::NothingRan => Verdict::Undecided,
+        Gap::Unfinished | Gap::Shard(_) => Verdict::Harness,
+    });
+    let blind = nights.last().filter(|last| last.is_blind).map(|_| Verdict::Harness);
+    let verdicts = red.map(|history| history.failure.verdict).chain(gaps).chain(blind);
     verdicts.max().unwrap_or(Verdict::Passed)
 }
 
@@ -400,7 +428,7 @@ impl<'a> FailureHistory<'a> {
     pub fn mute_line(&self) -> String {
         let worst = self.failure.expectations.values().max();
         // A statement that measures nothing has a badness of 0.
-        let worst = worst.filter(|value| **value != 0 && !self.name.starts_with(REGRESSION));
+        let worst = worst.filter(|value| **value != 0 && !self.failure.is_regression);
         let value = worst.map(|value| format!(", {VALUE}{value}")).unwrap_or_default();
         format!("{}  # {SEEN_IN}{}{value}", self.name, self.last)
     }

@@ -1,12 +1,17 @@
 //! Upgrades the text of a plan. Each line keeps its number, so errors point into the stored file.
 
+use detsim_record::{Build, Caveat};
+
 use super::{FORMAT_WITH_END, has_former_names, names};
-use crate::{Build, RunRecord, Verdict};
 
 /// Begins the comment that names the build which wrote a plan.
 pub const RECORDER: &str = "Recorded by ";
 /// The last line of a plan.
 pub const END: &str = "# End of file.";
+/// Begins a [`caveat_comment`].
+pub const INHERITED: &str = "Inherited from an older plan: ";
+const MAY_BE_TRUNCATED: &str = "may-be-truncated";
+const IDLE_CHECKER: &str = "idle-checker=";
 
 /// The text of a scenario's or a plan's file, in the current format.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,16 +24,6 @@ pub struct StoredScript {
     pub caveat: Option<Caveat>,
 }
 
-/// A reason why a run of an older plan does not simply pass. No statement of today can express it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Caveat {
-    /// The plan is too old to have an end marker, and has no `check` line. Those lines come last,
-    /// so it may pass only because it was truncated.
-    MayBeTruncated,
-    /// The plan checks with this former checker, but lacks the workload that the checker was about.
-    IdleChecker(&'static str),
-}
-
 impl StoredScript {
     /// Reads the text of a file.
     ///
@@ -36,39 +31,37 @@ impl StoredScript {
     ///
     /// If its header names a malformed build or a newer format, or if it is a truncated plan.
     pub fn read(stored: &str) -> Result<StoredScript, String> {
-        let comments = stored.lines().filter_map(|line| line.strip_prefix('#'));
+        let comments = stored.lines().filter_map(|line| line.strip_prefix('#')).map(str::trim);
         let recorded_by: Option<Build> =
-            comments.map(str::trim).find_map(build_in).map(str::parse).transpose()?;
-        let mut caveat = None;
+            comments.clone().find_map(build_in).map(str::parse).transpose()?;
+        let mut caveat = comments.clone().find_map(caveat_in);
         if let Some(recorder) = &recorded_by {
             require_complete(stored, recorder)?;
             let checkers = arguments(stored, "check");
             if recorder.format < FORMAT_WITH_END && checkers.is_empty() {
                 caveat = Some(Caveat::MayBeTruncated);
             } else if has_former_names(Some(recorder)) {
-                caveat = idle_checker(stored, &checkers).map(Caveat::IdleChecker);
+                caveat = idle_checker(stored, &checkers)
+                    .map(|name| Caveat::IdleChecker(name.to_owned()));
             }
         }
         Ok(StoredScript { text: upgrade(stored, recorded_by.as_ref()), recorded_by, caveat })
     }
 }
 
-impl Caveat {
-    /// Applies the caveat to a judged run of the plan. A failure stays as it is.
-    pub fn apply(self, run: &mut RunRecord) {
-        match self {
-            Caveat::MayBeTruncated if run.verdict == Verdict::Passed => {
-                run.verdict = Verdict::Undecided;
-                "this plan has no `check` line, and its format is too old to show whether the file \
-                 was truncated. If the file is complete, add `check all`"
-                    .clone_into(&mut run.reason);
-            }
-            Caveat::IdleChecker(name) if run.verdict.is_green() && !run.is_vacuous => {
-                run.is_vacuous = true;
-                run.remarks.push(format!("`check {name}` checked nothing"));
-            }
-            Caveat::MayBeTruncated | Caveat::IdleChecker(_) => {}
-        }
+/// The comment, without its `#`, with which a new plan keeps the caveat of the plan that it repeats.
+pub fn caveat_comment(caveat: &Caveat) -> String {
+    match caveat {
+        Caveat::MayBeTruncated => format!("{INHERITED}{MAY_BE_TRUNCATED}"),
+        Caveat::IdleChecker(name) => format!("{INHERITED}{IDLE_CHECKER}{name}"),
+    }
+}
+
+/// Reads a [`caveat_comment`].
+fn caveat_in(comment: &str) -> Option<Caveat> {
+    match comment.strip_prefix(INHERITED)? {
+        MAY_BE_TRUNCATED => Some(Caveat::MayBeTruncated),
+        other => Some(Caveat::IdleChecker(other.strip_prefix(IDLE_CHECKER)?.to_owned())),
     }
 }
 

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use detsim_record::words::counted;
-use detsim_record::{Policy, Verdict};
+use detsim_record::{Policy, Remark, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::run_summary::{DefectMet, RunSummary};
@@ -99,10 +99,10 @@ pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
     let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
     all.sort_by_key(|(_, runs)| Reverse(runs.len()));
     let (shown, rest) = all.split_at(all.len().min(REMARKS_MAX));
-    let is_left_out = |remark: &String| shown.iter().all(|(listed, _)| *listed != remark);
+    let is_left_out = |remark: &Remark| shown.iter().all(|(listed, _)| *listed != remark);
     let others = runs.iter().copied().filter(|run| run.remarks.iter().any(is_left_out));
     let more = format!("`detsim replay` shows {}", counted(rest.len(), "more remarks"));
-    let shown = shown.iter().filter_map(|(remark, runs)| Counted::of((*remark).clone(), runs));
+    let shown = shown.iter().filter_map(|(remark, runs)| Counted::of(remark.to_string(), runs));
     // If nothing is left out, `others` is empty, and so there is no last entry.
     shown.chain(Counted::of(more, &Vec::from_iter(others))).collect()
 }

@@ -1,6 +1,6 @@
 //! The names that checkers and rules had in 0.2.0, and what each of them means today.
 
-use crate::{Finding, Rule, nameable_rules};
+use detsim_record::{Finding, Rule, nameable_rules};
 
 /// Former checkers, each with the workload that it was about.
 pub(super) const WORKLOADS: [(&str, &str); 4] = [

@@ -1,0 +1,92 @@
+//! What a verdict does not say: the things that a run has not checked, and remarks on it. Code
+//! decides by the reason or the kind. The text is only shown.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// Something that a run has not checked.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Unchecked {
+    /// Why it was not checked.
+    pub reason: Reason,
+    /// What was not checked, with the details of the reason.
+    pub text: String,
+}
+
+/// Why something was not checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Reason {
+    /// The scenario does not ask for the check.
+    NotAsked,
+    /// The run ended early, or never came into the situation that the rule is about.
+    NotReached,
+    /// The world does not record what the rule needs, such as the Raft log.
+    NotRecorded,
+    /// Requests or responses could not be decoded.
+    NotDecoded,
+    /// A setting of a server could not be read.
+    NotRead,
+    /// etcd promises nothing in this situation, or detsim has no model of it.
+    NotSpecified,
+    /// The record allows both a right and a wrong explanation.
+    Undecidable,
+    /// The file is from a version that stored no reasons.
+    Unstated,
+}
+
+impl Unchecked {
+    /// Says that `text` was not checked.
+    pub fn new(reason: Reason, text: impl Into<String>) -> Unchecked {
+        Unchecked { reason, text: text.into() }
+    }
+}
+
+impl fmt::Display for Unchecked {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+/// Something that the user should know about a run, even if it passes.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Remark {
+    /// What the remark is about.
+    pub kind: RemarkKind,
+    /// The remark as a clause.
+    pub text: String,
+}
+
+/// What a remark is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum RemarkKind {
+    /// A rule was violated, but the scenario only warns of it.
+    Warning,
+    /// A statement had no effect.
+    Omission,
+    /// The run tested nothing, or its history was not checked.
+    Untested,
+    /// Responses were not checked, for a cause that the user has accepted.
+    Accepted,
+    /// A checker has seen something that breaks no rule.
+    Observation,
+    /// The run's world, servers or files are not those that its scenario names.
+    Setup,
+    /// The file is from a version that stored no kinds.
+    Unstated,
+}
+
+impl Remark {
+    /// A remark of this kind.
+    pub fn new(kind: RemarkKind, text: impl Into<String>) -> Remark {
+        Remark { kind, text: text.into() }
+    }
+}
+
+impl fmt::Display for Remark {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}

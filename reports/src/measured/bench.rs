@@ -8,18 +8,16 @@ use detsim_outcomes::tally::Tally;
 use detsim_record::PerformanceResult;
 use detsim_record::words::counted;
 use maud::html;
-use serde::Deserialize;
 use serde_json::{Map, Value, json};
 
-pub use super::comparison::Comparison;
+pub use super::comparison::conclusion;
 use super::layout::{Layout, Part};
-use super::{answer, causes, largest, plots, show};
+use super::{answer, causes, comparison, largest, plots, show};
 use crate::cells;
 use crate::render::html::address;
 use crate::render::table::{Cell, Table};
-
-/// The format name in the JSON export. `read_baseline` refuses files with any other name.
-const FORMAT: &str = "detsim bench 1";
+use detsim_measure::comparison::Comparison;
+use detsim_outcomes::formats::baseline::FORMAT;
 
 /// The results of a benchmark.
 #[derive(Clone, Debug, Default)]
@@ -174,25 +172,6 @@ pub fn csv(subjects: &[Subject]) -> String {
     table.csv()
 }
 
-/// Reads the subjects from a file that [`Report::json`] wrote.
-///
-/// # Errors
-///
-/// Fails if the text is not JSON in that format.
-pub fn read_baseline(text: &str) -> Result<Vec<Subject>, String> {
-    #[derive(Deserialize)]
-    struct Stored {
-        format: String,
-        subjects: Vec<Subject>,
-    }
-    let wrong = |why: String| format!("the file was not written by `detsim bench --json`: {why}");
-    let stored: Stored = serde_json::from_str(text).map_err(|error| wrong(error.to_string()))?;
-    if stored.format != FORMAT {
-        return Err(wrong(format!("its format is `{}`", stored.format)));
-    }
-    Ok(stored.subjects)
-}
-
 impl Report {
     fn layout(&self) -> Layout<'_> {
         let mut parts = vec![Part {
@@ -200,7 +179,7 @@ impl Report {
             answer: self.fit.clone(),
             tables: Vec::new(),
         }];
-        parts.extend(self.comparisons.iter().map(Comparison::part));
+        parts.extend(self.comparisons.iter().map(comparison::part));
         parts.extend(self.subjects.iter().map(|subject| Part {
             heading: subject.title(),
             answer: [answer::sentences(subject), alerts(subject)].concat(),
@@ -254,7 +233,7 @@ impl Report {
             value
         };
         let subjects = Value::from_iter(self.subjects.iter().map(of_subject));
-        let comparisons = Value::from_iter(self.comparisons.iter().map(Comparison::json));
+        let comparisons = Value::from_iter(self.comparisons.iter().map(comparison::json));
         format!(
             "{:#}\n",
             json!({"format": FORMAT, "subjects": subjects, "comparisons": comparisons})
@@ -265,6 +244,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use detsim_measure::benchmark::Run;
+    use detsim_outcomes::formats::baseline::read_baseline;
     use detsim_record::Verdict;
 
     use super::*;
@@ -305,7 +285,7 @@ mod tests {
         in_two_zones.runs[0].leader_zone = Some("b".to_owned());
         let comparison = Comparison::with_baseline(&in_two_zones, &in_one_zone, 0.05);
         assert_eq!(comparison.verdict(), Some(Verdict::Undecided));
-        assert_eq!(comparison.conclusion(), "B lacks the baseline's figures for the leader in b.");
+        assert_eq!(conclusion(&comparison), "B lacks the baseline's figures for the leader in b.");
         assert_eq!(Comparison::with_baseline(&unplaced, &in_two_zones, 0.05).verdict(), None);
     }
 
@@ -322,7 +302,7 @@ mod tests {
         let undecided = Some(Verdict::Undecided);
         assert_eq!(verdicts, [None, None, None, unmet, undecided, undecided]);
         assert_eq!(
-            Comparison::of(then, &subject(1_001, 10)).conclusion(),
+            conclusion(&Comparison::of(then, &subject(1_001, 10))),
             "A and B show no significant difference."
         );
         assert!(read_baseline("{}").unwrap_err().contains("--json"));

@@ -6,7 +6,6 @@ mod causes;
 mod comparison;
 mod layout;
 mod plots;
-mod recovery;
 pub mod servers;
 pub mod sizing;
 

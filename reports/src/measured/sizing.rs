@@ -1,129 +1,31 @@
 //! Renders the results of `detsim bench --outages`. It compares election timeouts and heartbeat
 //! intervals, and recommends a setting if the measurements support one.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use detsim_measure::Latencies;
 use detsim_measure::benchmark::{Subject, Unit};
-use detsim_measure::statistics::{Estimate, is_rarer};
-use detsim_measure::{Latencies, NEVER};
+use detsim_measure::outages::{Fault, MESSAGE_COST, Outages, SYNC_COST, Setting, observed};
+use detsim_measure::statistics::Estimate;
 use detsim_outcomes::tally::Tally;
 use detsim_record::words::counted;
-use detsim_record::{Call, RunRecord};
 use maud::html;
 use serde_json::json;
 
 use super::layout::{Layout, Part};
-use super::recovery::{Recovery, cost, elections};
 use super::{answer, bench, interval, largest, plots, rounded, show};
 use crate::cells;
 use crate::render::table::Table;
-
-/// The keys of the figures that a run without faults yields.
-const ELECTIONS: &str = "spurious_elections";
-const OBSERVED: &str = "observed_s";
-const MESSAGE_COST: &str = "peer messages per request";
-const SYNC_COST: &str = "disk syncs per write, all members";
 
 /// Explains the words that a table shows in place of a number.
 const LEGEND: &str = "`none` means that no request to the other members stalled or failed, and \
     `never` that service did not resume.";
 
-/// A cluster's timing configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Setting {
-    /// `--election-timeout`.
-    pub election: Duration,
-    /// `--heartbeat-interval`.
-    pub heartbeat: Duration,
-}
-
-/// An injected fault.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
-    /// A description: `the leader is killed`.
-    pub description: String,
-    /// The target of the fault, which determines what is measured.
-    pub kind: FaultKind,
-}
-
-/// The target of a fault.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FaultKind {
-    /// A member with a given role. The metric is the write outage.
-    Member,
-    /// A whole zone. The write outage is reported separately for runs with the leader in that zone.
-    Zone,
-    /// A member that goes down and returns. The metric is its catch-up time.
-    Absence,
-}
-
-impl Fault {
-    /// The name of the figure that a run with this fault yields. Only the name for a zone depends
-    /// on whether the fault hit the leader.
-    fn figure_name(&self, hits_leader: bool) -> String {
-        let description = &self.description;
-        match self.kind {
-            FaultKind::Member => format!("write outage after {description}"),
-            FaultKind::Zone => {
-                let word = if hits_leader { "with" } else { "without" };
-                format!("write outage after {description}, {word} the leader")
-            }
-            FaultKind::Absence => format!("catch-up of {description}"),
-        }
-    }
-
-    /// The names of all figures that this fault can yield.
-    fn figure_names(&self) -> Vec<String> {
-        let mut names = Vec::from([true, false].map(|hits_leader| self.figure_name(hits_leader)));
-        names.dedup();
-        names
-    }
-
-    /// Measures a run with this fault. The map has at most one entry, in nanoseconds. Its value is
-    /// `None` if service never resumed.
-    pub fn figures(&self, run: &RunRecord) -> BTreeMap<String, Option<f64>> {
-        let Some(recovery) = Recovery::of(run) else { return BTreeMap::new() };
-        let name = self.figure_name(recovery.hits_leader);
-        let time =
-            if self.kind == FaultKind::Absence { recovery.catch_up } else { recovery.outage };
-        [(name, time.map(|nanos| nanos as f64))].into()
-    }
-}
-
-/// Measures the elections and the costs per request of a run that had no fault for the time
-/// `lasts`.
-pub fn fault_free_figures(
-    run: &RunRecord,
-    lasts: Duration,
-) -> impl Iterator<Item = (String, Option<f64>)> + use<> {
-    let figures = [
-        (ELECTIONS, Some(elections(run) as f64)),
-        (OBSERVED, Some(lasts.as_secs_f64())),
-        (MESSAGE_COST, cost(run, |sample| sample.sent, Call::is_linearizable)),
-        (SYNC_COST, cost(run, |sample| sample.syncs, Call::is_write)),
-    ];
-    // A cost that is not known is left out, because a figure of `None` stands for infinity.
-    figures
-        .into_iter()
-        .filter(|(_, value)| value.is_some())
-        .map(|(key, value)| (key.to_owned(), value))
-}
-
-/// The results of a sizing experiment.
+/// The results of `detsim bench --outages`.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// The settings compared.
-    pub settings: Vec<Setting>,
-    /// The measurements of each setting, at the same index as in `settings`. Their `requests` come
-    /// only from the runs without faults.
-    pub subjects: Vec<Subject>,
-    /// The faults injected. Settings are ranked by the write outage after the first, which
-    /// therefore must not be a [`FaultKind::Absence`].
-    pub faults: Vec<Fault>,
-    /// A setting is stable if it has less than one spurious election in this time. With `None`, the
-    /// report gives no advice.
-    pub tolerated: Option<Duration>,
+    /// What was measured.
+    pub outages: Outages,
     /// The server and the verdicts of all runs, including those that yielded no measurement.
     pub tally: Tally,
 }
@@ -147,20 +49,11 @@ fn show_outage(nanos: f64) -> String {
     }
 }
 
-impl Setting {
-    /// A description for display.
-    pub fn describe(self) -> String {
-        let election = show_as_flag(self.election);
-        let heartbeat = show_as_flag(self.heartbeat);
-        format!("election timeout {election}, heartbeats every {heartbeat}")
-    }
-}
-
-/// The number of spurious elections of a setting, and the time for which it was observed.
-fn observed(subject: &Subject) -> (u64, Duration) {
-    let [elections, seconds] =
-        [ELECTIONS, OBSERVED].map(|key| subject.samples(key).iter().sum::<f64>());
-    (elections as u64, Duration::from_secs(seconds as u64))
+/// Describes a setting.
+pub fn describe(setting: Setting) -> String {
+    let election = show_as_flag(setting.election);
+    let heartbeat = show_as_flag(setting.heartbeat);
+    format!("election timeout {election}, heartbeats every {heartbeat}")
 }
 
 fn describe_elections(subject: &Subject) -> String {
@@ -173,43 +66,14 @@ fn describe_elections(subject: &Subject) -> String {
 }
 
 impl Report {
-    /// The write outage after the first fault, by which the setting with this index is ranked. If
-    /// that fault hits a zone, only the runs with the leader in that zone count. Returns `None` if
-    /// there is no fault, or if no run measured that outage.
-    fn outage(&self, setting: usize) -> Option<Estimate> {
-        let hits_leader = true;
-        self.subjects[setting].estimate(&self.faults.first()?.figure_name(hits_leader))
-    }
-
-    /// The indices of the settings that sustain the load and recover from the first fault, sorted
-    /// by their write outage.
-    pub fn candidates(&self) -> Vec<usize> {
-        let serving = (0..self.settings.len())
-            .filter(|setting| self.subjects[*setting].unsustained_rate().is_none());
-        // The median is infinite if service never resumed, and the cast saturates it to `NEVER`.
-        let ranked =
-            serving.filter_map(|setting| Some((self.outage(setting)?.median as u64, setting)));
-        let mut ranked = Vec::from_iter(ranked.filter(|(outage, _)| *outage != NEVER));
-        ranked.sort_unstable();
-        ranked.into_iter().map(|(_, setting)| setting).collect()
-    }
-
-    /// Whether the setting with this index has fewer spurious elections than tolerated, with 95%
-    /// confidence. Returns `None` if the observation was too short to decide, or if no rate is
-    /// given as tolerated.
-    pub fn is_stable(&self, setting: usize) -> Option<bool> {
-        let (elections, time) = observed(&self.subjects[setting]);
-        is_rarer(elections, time.div_duration_f64(self.tolerated?))
-    }
-
     /// Sentences that recommend a setting, or say why none is recommended.
     pub fn advice(&self) -> Vec<String> {
-        let Some(limit) = self.tolerated.map(show_as_flag) else { return Vec::new() };
+        let Some(limit) = self.outages.tolerated.map(show_as_flag) else { return Vec::new() };
         let mut advice = Vec::new();
-        for setting in self.candidates() {
-            let name = self.settings[setting].describe();
-            let seen = describe_elections(&self.subjects[setting]);
-            match self.is_stable(setting) {
+        for setting in self.outages.candidates() {
+            let name = describe(self.outages.settings[setting]);
+            let seen = describe_elections(&self.outages.subjects[setting]);
+            match self.outages.is_stable(setting) {
                 Some(false) => advice.push(format!(
                     "Do not use {name}: it had {seen}, which is more than one in {limit}."
                 )),
@@ -220,12 +84,12 @@ impl Report {
                 )),
                 Some(true) => {
                     let outage = show_outage(
-                        self.outage(setting).expect("every candidate has an outage").median,
+                        self.outages.outage(setting).expect("every candidate has an outage").median,
                     );
                     advice.push(format!(
                         "Use {name}: it had {seen}, which shows less than one in {limit} with 95% \
                          confidence. After {}, its median write outage is {outage}.",
-                        self.faults[0].description
+                        self.outages.faults[0].description
                     ));
                     return advice;
                 }
@@ -253,7 +117,7 @@ impl Report {
             };
             table.row(cells![name, samples.len() as u64, show(estimate.median), range, show(max)]);
         };
-        for name in self.faults.iter().flat_map(Fault::figure_names) {
+        for name in self.outages.faults.iter().flat_map(Fault::figure_names) {
             add_row(&name, &show_outage);
         }
         for name in [MESSAGE_COST, SYNC_COST] {
@@ -267,9 +131,9 @@ impl Report {
     fn layout(&self) -> Layout<'_> {
         let mut parts =
             vec![Part { heading: "Advice".to_owned(), answer: self.advice(), tables: Vec::new() }];
-        for (setting, subject) in self.subjects.iter().enumerate() {
-            let outage = self.outage(setting).map(|outage| {
-                let fault = &self.faults[0].description;
+        for (setting, subject) in self.outages.subjects.iter().enumerate() {
+            let outage = self.outages.outage(setting).map(|outage| {
+                let fault = &self.outages.faults[0].description;
                 format!("After {fault}, the median write outage is {}.", show_outage(outage.median))
             });
             parts.push(Part {
@@ -278,7 +142,7 @@ impl Report {
                 tables: vec![bench::requests(subject), self.table(subject)],
             });
         }
-        Layout::new(parts, &self.subjects, &self.tally)
+        Layout::new(parts, &self.outages.subjects, &self.tally)
     }
 
     /// Renders the report for a terminal.
@@ -288,7 +152,7 @@ impl Report {
 
     /// Renders the advice and the figures of every run as JSON.
     pub fn json(&self) -> String {
-        format!("{:#}\n", json!({"advice": self.advice(), "subjects": self.subjects}))
+        format!("{:#}\n", json!({"advice": self.advice(), "subjects": self.outages.subjects}))
     }
 
     /// Renders the HTML report, which also plots the distribution of each figure.
@@ -298,15 +162,19 @@ impl Report {
             let samples = |subject: &Subject| {
                 Latencies::from_iter(subject.samples(name).into_iter().map(|sample| sample as u64))
             };
-            let all = Vec::from_iter(self.subjects.iter().map(samples));
+            let all = Vec::from_iter(self.outages.subjects.iter().map(samples));
             plots::percentiles(&Vec::from_iter(
-                self.subjects.iter().map(|subject| subject.variant.clone()).zip(&all),
+                self.outages.subjects.iter().map(|subject| subject.variant.clone()).zip(&all),
             ))
         };
-        let outages =
-            self.faults.iter().flat_map(Fault::figure_names).map(|name| (curves(&name), name));
+        let outages = self
+            .outages
+            .faults
+            .iter()
+            .flat_map(Fault::figure_names)
+            .map(|name| (curves(&name), name));
         let plots = html! {
-            (plots::of_requests(&self.subjects, |subject| subject.variant.clone()))
+            (plots::of_requests(&self.outages.subjects, |subject| subject.variant.clone()))
             @for (curves, name) in outages.filter(|(plot, _)| !plot.0.is_empty()) {
                 details { summary { (name) } (curves) }
             }
@@ -318,6 +186,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use detsim_measure::benchmark::Run;
+    use detsim_measure::outages::{ELECTIONS, FaultKind, OBSERVED};
 
     use super::*;
 
@@ -348,13 +217,15 @@ mod tests {
                 11,
                 &[(ELECTIONS, Some(elections.into())), (OBSERVED, Some((minutes * 60).into()))],
             ));
-            subjects.push(Subject { variant: setting.describe(), runs, ..Subject::default() });
+            subjects.push(Subject { variant: describe(*setting), runs, ..Subject::default() });
         }
         Report {
-            settings,
-            subjects,
-            faults,
-            tolerated: Some(Duration::from_secs(3_600)),
+            outages: Outages {
+                settings,
+                subjects,
+                faults,
+                tolerated: Some(Duration::from_secs(3_600)),
+            },
             tally: Tally::default(),
         }
     }

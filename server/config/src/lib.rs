@@ -16,6 +16,7 @@ pub mod url;
 mod v2;
 pub mod value;
 pub mod version;
+pub mod yaml;
 
 use std::time::Duration;
 

@@ -129,6 +129,8 @@ impl Identity {
         })?;
         let leaf = certificate::parse(leaf)
             .map_err(|why| CredentialError(format!("{path}: {why}; issue it again")))?;
+        // AWS-LC gathers entropy when it first needs some, which would stall the first handshake.
+        provider().secure_random.fill(&mut [0]).expect("AWS-LC aborts if it finds no entropy");
         let Ok(signer) = provider().key_provider.load_private_key(key.private_key()?) else {
             let why = match KeyType::of(leaf.public_key()) {
                 Ok(KeyType::Rsa(bits)) if !(RSA_BITS_MIN..=RSA_BITS_MAX).contains(&bits) => {

@@ -225,11 +225,12 @@ fn a_bisection_says_why_it_cannot_test_a_build() {
 #[test]
 fn a_load_and_its_outages_are_measured() {
     let files = Files::new();
-    let load = vec!["50/s".to_owned(), "watchers=0".to_owned()];
+    let load = bench::Load::read(&["50/s", "watchers=0"].map(str::to_owned)).unwrap();
     let cluster = ClusterOptions { zones: vec![("a".to_owned(), 1)], ..ClusterOptions::default() };
     let seeds = Some(Seeds::one(1));
     let time = Some(Duration::from_secs(2));
-    let setup = Setup { load: load.clone(), cluster: cluster.clone(), time, ..Setup::default() };
+    let setup =
+        Setup { load: Some(load.clone()), cluster: cluster.clone(), time, ..Setup::default() };
     let options = bench::Options { setup, seeds, ..bench::Options::default() };
     let measured = bench::bench(&files.context("load"), &options).unwrap();
     let served = measured.report.subjects[0].requests_of("all").unwrap().served;
@@ -237,7 +238,7 @@ fn a_load_and_its_outages_are_measured() {
 
     let options = OutageOptions { load, cluster, seeds, ..OutageOptions::default() };
     let measured = bench::outages(&files.context("outages"), &options).unwrap();
-    assert_eq!(measured.report.faults[0].description, "the leader is restarted");
+    assert_eq!(measured.report.outages.faults[0].description, "the leader is restarted");
     assert_eq!(measured.conclusion.exit_code, 0);
 }
 

@@ -1,7 +1,5 @@
 //! Command-line handling: help, version and the configuration file.
 
-mod yaml;
-
 use std::path::Path;
 
 use detcd::config::flags::{ConfigError, TABLE, find, parse_file};
@@ -98,7 +96,8 @@ pub fn from_file(
 ) -> Result<Config, ConfigError> {
     let unreadable = |text| ConfigError::unreadable(path, text);
     let bytes = files::read(path).map_err(|error| unreadable(error.to_string()))?;
-    let file = yaml::to_json(&bytes)
+    let file = detcd::config::yaml::read(&bytes)
+        .map(|document| document.value)
         .map_err(|error| unreadable(format!("error converting YAML to JSON: yaml: {error}")))?;
     let config = parse_file(path, &file, compat, default_host, lines)?;
     let loaded = "loaded server configuration, other configuration command line flags and \

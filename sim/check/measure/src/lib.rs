@@ -4,14 +4,18 @@
 //! their results. [`statistics`] distinguishes real differences from noise, and [`benchmark`]
 //! applies that to the runs of several servers or settings. [`alerts`] evaluates etcd's standard
 //! alerts, and [`disk`] reads measurements of real disks. [`saturation`] finds the rate that
-//! overloads a cluster, and [`resources`] finds the bottleneck. This crate neither runs a cluster
+//! overloads a cluster, and [`resources`] finds the bottleneck. [`comparison`] decides whether figures
+//! have regressed, and [`outages`] which election timeout is best. This crate neither runs a cluster
 //! nor renders reports.
 
 pub mod alerts;
 mod arrivals;
 pub mod benchmark;
+pub mod comparison;
 pub mod disk;
 mod latencies;
+pub mod outages;
+mod recovery;
 mod requests;
 pub mod resources;
 pub mod saturation;

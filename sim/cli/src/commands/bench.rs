@@ -9,7 +9,7 @@ use clap::{Args, Subcommand, value_parser};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::FIO_OPTIONS;
 use detsim_jobs::bench::{
-    self, ClusterOptions, Distance, Measured, Options, OutageOptions, Preload, Processor,
+    self, ClusterOptions, Distance, Load, Measured, Options, OutageOptions, Preload, Processor,
     ServerOptions, Setup,
 };
 use detsim_jobs::disks::{read_disk, usual_disks};
@@ -18,7 +18,6 @@ use detsim_jobs::engine::{Context, Seeds, Usage, interrupt, seeds};
 
 use crate::args::{
     DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured, share, time,
-    time_or_zero,
 };
 use crate::output::{self, INTERRUPTED, junit};
 
@@ -164,7 +163,7 @@ fn distance(text: &str) -> Result<(Distance, Duration), Usage> {
 
 impl ClusterArgs {
     /// Converts the arguments for the job. Fails if `--cores` has two counts or two speeds.
-    fn options(self, client_zone: Option<String>) -> Result<ClusterOptions, Usage> {
+    fn options(self) -> Result<ClusterOptions, Usage> {
         let ClusterArgs { zones, rtt, tail, flag: flags, .. } = self;
         let preload = self.preload.map(|text| match ValueType::Size.read(&text) {
             Some(Value::Size(bytes)) => Preload::Bytes(bytes),
@@ -182,7 +181,7 @@ impl ClusterArgs {
             }
         }
         let disk = self.disks.disk();
-        Ok(ClusterOptions { zones, rtt, client_zone, disk, tail, cores, cpu, preload, flags })
+        Ok(ClusterOptions { zones, rtt, client_zone: None, disk, tail, cores, cpu, preload, flags })
     }
 }
 
@@ -329,30 +328,15 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
 fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.job, &command.running])?;
     let Bench { scenarios, seeds, outages, comparison, .. } = command;
-    let LoadArgs { mut load, time } = command.load;
-    // The jobs have fields for these two settings, so they are taken out of the load's list.
-    let warm_up =
-        take_setting(&mut load, "warm-up=").map(|text| time_or_zero(&text)).transpose()?;
-    let client_zone = take_setting(&mut load, "zone=");
-    if client_zone.is_some() && command.cluster.rtt.is_empty() {
-        return Err(Usage(
-            "--load: `zone=` needs --rtt, to give the round-trip times from the clients' zone \
-             to the members"
-                .to_owned(),
-        ));
-    }
+    let LoadArgs { load, time } = command.load;
+    let load = (!load.is_empty()).then(|| Load::read(&load)).transpose()?;
     let format = command.job.format();
     let csv = command.csv.as_deref();
     let leader = command.cluster.leader.clone();
-    let cluster = command.cluster.options(client_zone)?;
+    let cluster = command.cluster.options()?;
     if outages != OutageArgs::default() {
-        if warm_up.is_some() {
-            return Err(Usage(
-                "--load: `warm-up=` has no effect with --outages; leave it out".to_owned(),
-            ));
-        }
         let options = OutageOptions {
-            load,
+            load: load.unwrap_or_default(),
             cluster,
             election_timeouts: outages.election_timeout,
             heartbeat_intervals: outages.heartbeat_interval,
@@ -365,7 +349,7 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     }
     let options = Options {
         scenarios,
-        setup: Setup { load, cluster, leader, time, warm_up },
+        setup: Setup { load, cluster, leader, time },
         seeds,
         variants: comparison.variant,
         compare: comparison.compare,
@@ -374,12 +358,6 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         may_become_baseline: format.json,
     };
     Ok(print(bench::bench(context, &options)?, format, csv))
-}
-
-/// Removes the settings that begin with `prefix`, and returns the value of the last one.
-fn take_setting(settings: &mut Vec<String>, prefix: &str) -> Option<String> {
-    let last = settings.extract_if(.., |word| word.starts_with(prefix)).last()?;
-    Some(last[prefix.len()..].to_owned())
 }
 
 /// Prints and writes the figures, and returns the exit code.

@@ -8,8 +8,9 @@ use std::path::Path;
 use detsim::Json;
 use detsim_jobs::engine::bundle::Bundle;
 use detsim_jobs::engine::{Context, library};
+use detsim_outcomes::formats::baseline::read_baseline;
 use detsim_record::RunRecord;
-use detsim_reports::measured::bench::{Report, read_baseline};
+use detsim_reports::measured::bench::Report;
 use serde_json::json;
 
 use super::losses::{Dropped, Losses};

@@ -149,7 +149,7 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
             ("advertise-client-urls", "listen-client-urls"),
         ] {
             let with_port = |flag, port: &str| {
-                member.list(flag).into_iter().find(|address| url::port(address) == port)
+                member.list(flag).into_iter().find(|address| url::port(address) == Some(port))
             };
             if with_port(advertise_flag, &outer).is_some()
                 && with_port(listen_flag, &outer).is_none()

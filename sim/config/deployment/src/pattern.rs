@@ -304,13 +304,13 @@ fn other_ports(pattern: &Member, peer_url: &str, number: usize) -> BTreeMap<Stri
     let mut ports = BTreeMap::new();
     for flag in OWN_URL_FLAGS {
         for own_url in pattern.list(flag) {
-            let Ok(port) = url::port(&own_url).parse::<u16>() else { continue };
-            let new = if flag.ends_with("peer-urls") {
-                url::port(peer_url).to_owned()
-            } else {
-                (usize::from(port) + PORT_STEP * number).to_string()
+            let Some(own) = url::port(&own_url) else { continue };
+            let Ok(port) = own.parse::<u16>() else { continue };
+            let new = match url::port(peer_url) {
+                Some(peer_port) if flag.ends_with("peer-urls") => peer_port.to_owned(),
+                _ => (usize::from(port) + PORT_STEP * number).to_string(),
             };
-            ports.insert(url::port(&own_url).to_owned(), new);
+            ports.insert(own.to_owned(), new);
         }
     }
     ports

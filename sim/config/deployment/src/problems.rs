@@ -223,7 +223,7 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
 /// the files do not say which addresses the host has.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let mut published = member.container.iter().flat_map(|container| &container.published);
-    let dialed = match published.find(|port| port.outer == url::port(dialed)) {
+    let dialed = match published.find(|port| Some(&*port.outer) == url::port(dialed)) {
         Some(Published { outer, inner }) => {
             dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
         }

@@ -2,16 +2,18 @@
 
 use std::net::IpAddr;
 
+use detsim_settings::url::{split_host_port, strip_scheme};
+
 /// A URL's host, without the brackets of an IPv6 address.
 pub fn host(url: &str) -> &str {
-    let rest = url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/');
-    rest.rsplit_once(':').map_or(rest, |(host, _)| host).trim_matches(['[', ']'])
+    let address = strip_scheme(url).split('/').next().unwrap_or_default();
+    split_host_port(address).map_or(address, |(host, _)| host).trim_matches(['[', ']'])
 }
 
-/// A URL's port, which is the text after its last colon. It is not validated: for a URL without a
-/// port, which etcd refuses, the result is some other part of the URL.
-pub fn port(url: &str) -> &str {
-    url.trim_end_matches('/').rsplit(':').next().unwrap_or_default()
+/// A URL's port, if it has one.
+pub fn port(url: &str) -> Option<&str> {
+    let address = strip_scheme(url).split('/').next()?;
+    split_host_port(address).map(|(_, port)| port).filter(|port| !port.is_empty())
 }
 
 /// Whether a host is reachable only from itself.
@@ -69,5 +71,24 @@ pub fn is_alike(one: &str, other: &str) -> bool {
 /// Replaces the host of a URL.
 pub fn with_host(url: &str, host: &str) -> String {
     let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
-    format!("{}://{host}:{}", url.split(':').next().unwrap_or_default(), port(url))
+    let port = port(url).map(|port| format!(":{port}")).unwrap_or_default();
+    format!("{}://{host}{port}", url.split(':').next().unwrap_or_default())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_without_a_port_has_none() {
+        for (url, parts) in [
+            ("https://a:2379/health", ("a", Some("2379"))),
+            ("http://[::1]:2380/", ("::1", Some("2380"))),
+            ("http://[::1]", ("::1", None)),
+            ("http://a", ("a", None)),
+        ] {
+            assert_eq!((host(url), port(url)), parts, "{url}");
+        }
+        assert_eq!(with_host("http://a", "b"), "http://b");
+    }
 }

@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+pub use detcd_config::{url, yaml};
 use detsim_language::flags::{self, CONFIG_FILE, SERVER};
 use serde_json::Value;
-use serde_saphyr::DuplicateKeyPolicy;
 
 /// Flags or variables in order, each a name without dashes and a value.
 pub type Flags = Vec<(String, String)>;
@@ -51,7 +51,8 @@ pub fn unread_file<'a>(
 }
 
 fn read_file(path: &str, files: &BTreeMap<String, String>) -> Option<Value> {
-    yaml(files.get(&format!("/{}", path.trim_start_matches('/')))?).ok()
+    let text = files.get(&format!("/{}", path.trim_start_matches('/')))?;
+    Some(yaml::read(text.as_bytes()).ok()?.value)
 }
 
 /// The settings of a server as flags. `files` are the texts of its host's files, by path.
@@ -115,27 +116,6 @@ fn get_or_insert(settings: &mut Flags, name: &str, default: &str) -> String {
     }
     settings.push((name.to_owned(), default.to_owned()));
     default.to_owned()
-}
-
-/// Why a text is not valid YAML.
-pub struct YamlError {
-    /// The number of the line, counted from 1. It is 1 if the parser names no line.
-    pub line: usize,
-    /// The parser's message.
-    pub reason: String,
-}
-
-/// Reads YAML as etcd does: of two equal keys, the last one counts.
-///
-/// # Errors
-///
-/// Fails if the text is not valid YAML.
-pub fn yaml(text: &str) -> Result<Value, YamlError> {
-    let options = serde_saphyr::options! { duplicate_keys: DuplicateKeyPolicy::LastWins };
-    serde_saphyr::from_str_with_options(text, options).map_err(|error| YamlError {
-        line: error.location().map_or(1, |location| location.line() as usize),
-        reason: error.without_snippet().to_string(),
-    })
 }
 
 /// The keys of a configuration file that are not null, with their values as a flag would have them.

@@ -14,31 +14,36 @@ use crate::settings::{self, ANY, Legal};
 /// A cluster and its load.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Setup {
-    /// A rate (`500/s`), a ramp (`1000/s..20000/s`) or the name of a load (`check-perf-s`,
-    /// `small`), and settings: those of `workload kv`, `connections=` and `watchers=`. The default
-    /// is 200/s.
-    pub load: Vec<String>,
+    /// The load. `None` means the default.
+    pub load: Option<Load>,
     /// The cluster.
     pub cluster: ClusterOptions,
     /// The zone of the leader. With `None`, each zone is tried in turn if the zones differ.
     pub leader: Option<String>,
     /// For how long the load is measured. `None` means 10 s.
     pub time: Option<Duration>,
-    /// For how long the load runs before it is measured. `None` means 1 s.
-    pub warm_up: Option<Duration>,
 }
 
-/// The parsed value of `--load`.
-pub(super) struct Load {
+/// The requests that clients send. The default is 200 per second.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Load {
     name: String,
     /// A rate or a ramp.
     rate: Value,
     kind: Kind,
     settings: Settings,
+    /// For how long the load runs before it is measured. `None` means 1 s.
+    pub(super) warm_up: Option<Duration>,
+}
+
+impl Default for Load {
+    fn default() -> Load {
+        Load::read(&[]).expect("every setting has a default")
+    }
 }
 
 /// What a load prescribes besides its rate.
-#[derive(Clone, Copy, PartialEq)]
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     /// Nothing, because the user has given the rate.
     Plain,
@@ -49,7 +54,9 @@ enum Kind {
 }
 
 /// The settings that `--load` accepts.
-const SETTINGS: [Legal; 9] = [
+const SETTINGS: [Legal; 11] = [
+    ("warm-up", ValueType::Duration, ANY),
+    ("zone", ValueType::Text, ANY),
     ("reads", ValueType::Percent, ANY),
     ("size", ValueType::Size, 0..=10 << 20),
     ("key-size", ValueType::Size, 0..=10 << 20),
@@ -111,7 +118,9 @@ impl Placed {
 }
 
 impl Load {
-    /// Reads the words of [`Setup::load`].
+    /// Reads the words of `--load`: a rate (`500/s`), a ramp (`1000/s..20000/s`) or the name of a
+    /// load (`check-perf-s`, `small`), and settings. These are those of `workload kv`,
+    /// `connections=`, `watchers=`, `warm-up=` and `zone=`.
     ///
     /// # Errors
     ///
@@ -130,27 +139,28 @@ impl Load {
             Some(&(_, rate, kind)) => (Value::Rate(rate), kind),
             None => (read_rate(name)?, Kind::Plain),
         };
-        Ok(Load { name: name.to_owned(), rate, kind, settings })
+        let warm_up = settings.duration("warm-up");
+        Ok(Load { name: name.to_owned(), rate, kind, settings, warm_up })
     }
 
     /// Whether the requests arrive at a constant rate, regardless of how fast the cluster responds.
-    pub fn is_steady(&self) -> bool {
+    pub(super) fn is_steady(&self) -> bool {
         matches!(self.rate, Value::Rate(_)) && !self.is_closed_loop()
     }
 
     /// Whether each client waits for its response before it sends the next request.
-    pub fn is_closed_loop(&self) -> bool {
+    pub(super) fn is_closed_loop(&self) -> bool {
         self.settings.has("clients")
     }
 
     /// Whether some requests are puts.
-    pub fn has_writes(&self) -> bool {
+    pub(super) fn has_writes(&self) -> bool {
         // Percentages are stored in parts of 10,000.
         self.settings.number("reads") != Some(10_000)
     }
 
     /// A caveat that the report must show for this load, if there is one.
-    pub fn note(&self) -> Option<String> {
+    pub(super) fn note(&self) -> Option<String> {
         let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies \
             the same criteria. The real check can still fail on a cluster that passes here, \
             because it is also limited by etcdctl's own rate limiter and CPU.";
@@ -164,8 +174,22 @@ impl Load {
     ///
     /// If the options are invalid or try to describe a running cluster, or `via=` does not fit the
     /// cluster.
-    pub fn cluster(&self, options: &ClusterOptions, endpoints: usize) -> Result<Cluster, Usage> {
+    pub(super) fn cluster(
+        &self,
+        options: &ClusterOptions,
+        endpoints: usize,
+    ) -> Result<Cluster, Usage> {
         let mut options = options.clone();
+        if let Some(zone) = self.settings.text("zone") {
+            if options.rtt.is_empty() {
+                return Err(Usage(
+                    "--load: `zone=` needs --rtt, to give the round-trip times from the clients' \
+                     zone to the members"
+                        .to_owned(),
+                ));
+            }
+            options.client_zone = Some(zone.to_owned());
+        }
         if let Kind::HardwareClass { megabytes } = self.kind {
             options.preload.get_or_insert(Preload::Bytes(megabytes << 20));
         }
@@ -199,7 +223,7 @@ impl Load {
     }
 
     /// The `option` statements that configure the load's clients.
-    pub fn options(&self) -> impl Iterator<Item = String> {
+    pub(super) fn options(&self) -> impl Iterator<Item = String> {
         let connections = self.settings.number("connections");
         // The clients of etcd's `benchmark` never time out, so ours get a long timeout.
         let long_timeout = self.is_closed_loop().then(|| "option client-timeout=1m".to_owned());
@@ -210,7 +234,7 @@ impl Load {
     }
 
     /// The statements that start the load. `watchers` is the default for `watchers=`.
-    pub fn workloads(&self, watchers: u64) -> Vec<String> {
+    pub(super) fn workloads(&self, watchers: u64) -> Vec<String> {
         let mut requests = match self.settings.number("clients") {
             Some(clients) => format!("workload kv clients={clients}"),
             None => format!("workload kv rate={}", self.rate),
@@ -263,7 +287,7 @@ impl Setup {
         endpoints: usize,
         registry: Registry,
     ) -> Result<Vec<Placed>, Usage> {
-        let load = Load::read(&self.load)?;
+        let load = self.load.clone().unwrap_or_default();
         let cluster = load.cluster(&self.cluster, endpoints)?;
         // The leader's zone matters if the zones differ, or if the clients use one fixed member.
         let is_via_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
@@ -293,7 +317,7 @@ impl Setup {
                 format!("move-leader {0}; expect any\nexpect leader in {0}", zone.hosts[0])
             }));
             lines.extend(load.workloads(0));
-            let warm_up = show_duration(self.warm_up.unwrap_or(Duration::from_secs(1)));
+            let warm_up = show_duration(load.warm_up.unwrap_or(Duration::from_secs(1)));
             let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
             lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
             lines.extend(load.expectations());
@@ -312,7 +336,8 @@ mod tests {
     fn every_named_load_is_a_scenario_with_its_limits_or_its_database() {
         for (name, _, kind) in NAMED {
             let is_check_perf = kind == Kind::CheckPerf;
-            let options = Setup { load: vec![name.to_owned()], ..Setup::default() };
+            let options =
+                Setup { load: Some(Load::read(&[name.to_owned()]).unwrap()), ..Setup::default() };
             let text =
                 options.scenarios(0, Registry::BUILT_IN).expect("it is legal")[0].scenario.text();
             assert_eq!(text.contains("preload"), !is_check_perf, "{text}");

@@ -23,7 +23,7 @@ use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Call, History, Outcome, ServerBinary};
 
 pub use self::cluster::{ClusterOptions, Distance, Preload};
-pub use self::load::Setup;
+pub use self::load::{Load, Setup};
 pub use self::outages::{OutageOptions, outages};
 pub use self::processor::Processor;
 pub use self::scenarios::{Options, bench};

@@ -10,12 +10,13 @@ use detsim::language::Script;
 use detsim::language::value::show_duration;
 use detsim::measure::Requests;
 use detsim::measure::benchmark::Run;
+use detsim::measure::outages::{Fault, FaultKind, Outages, Setting, fault_free_figures};
 use detsim::run::measure::measurement;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::tally::Tally;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::csv;
-use detsim_reports::measured::sizing::{self, Fault, FaultKind, Report, Setting};
+use detsim_reports::measured::sizing::{self, Report};
 
 use super::cluster::{Cluster, ClusterOptions};
 use super::load::Load;
@@ -38,7 +39,7 @@ const WATCHERS: u64 = 10;
 #[derive(Clone, Debug, Default)]
 pub struct OutageOptions {
     /// A steady load with some writes, as in [`Setup::load`](super::Setup::load).
-    pub load: Vec<String>,
+    pub load: Load,
     /// The cluster.
     pub cluster: ClusterOptions,
     /// The election timeouts to compare. If there is none, etcd's default is measured.
@@ -70,9 +71,14 @@ struct Plan<'a> {
 
 impl<'a> Plan<'a> {
     fn of(context: &'a Context, options: &'a OutageOptions) -> Result<Plan<'a>, Usage> {
-        let load = Load::read(&options.load)?;
+        let load = options.load.clone();
         if !load.is_steady() || !load.has_writes() {
             return Err(Usage("--load: --outages needs a steady rate, with some writes".into()));
+        }
+        if load.warm_up.is_some() {
+            return Err(Usage(
+                "--load: `warm-up=` has no effect with --outages; leave it out".into(),
+            ));
         }
         Ok(Plan { context, options, cluster: load.cluster(&options.cluster, 0)?, load })
     }
@@ -187,7 +193,7 @@ impl Sample {
         }
         let measured = measurement(&record.history);
         let mut run = Run::of(seed, &measured);
-        run.figures.extend(sizing::fault_free_figures(record, FAULT_FREE));
+        run.figures.extend(fault_free_figures(record, FAULT_FREE));
         Sample { run, requests: measured.requests }
     }
 }
@@ -199,7 +205,7 @@ struct Experiment<'a> {
     campaign: Campaign,
     /// The statements that inject each of the report's faults.
     scripts: Vec<String>,
-    report: Report,
+    report: Outages,
     summaries: Vec<RunSummary>,
 }
 
@@ -271,15 +277,19 @@ impl Experiment<'_> {
         let notes = inputs::notes(&report.subjects[0], given, &choice);
         report.subjects[0].notes.extend(notes);
         note_interrupt(&mut report.subjects);
-        report.tally = Tally::of(&summaries);
+        let tally = Tally::of(&summaries);
         for subject in report.subjects.iter().filter(|subject| subject.unsustained_rate().is_some())
         {
             let why = "The cluster does not keep up with the load.".to_owned();
             summaries.push(RunSummary::of_job(&subject.title(), Verdict::Unmet, why));
         }
+        let report = Report { outages: report, tally };
         let html_report = report.html(&plan.context.command_line.to_string());
-        let rendered =
-            Rendered { text: report.text(), json: report.json(), csv: csv(&report.subjects) };
+        let rendered = Rendered {
+            text: report.text(),
+            json: report.json(),
+            csv: csv(&report.outages.subjects),
+        };
         conclude(&campaign, report, html_report, rendered, summaries)
     }
 }
@@ -309,11 +319,11 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
     }
     let tolerated = options.tolerate.or((settings.len() > 1).then_some(Duration::from_secs(3_600)));
     let subjects = Vec::from_iter(
-        settings.iter().map(|setting| subject("size", &setting.describe(), &choice)),
+        settings.iter().map(|setting| subject("size", &sizing::describe(*setting), &choice)),
     );
     // The notes on the inputs need a script without the defaults that detsim adds.
     let given = plan.scenario(settings[0], None, 0)?.script;
-    let report = Report { settings, subjects, faults, tolerated, tally: Tally::default() };
+    let report = Outages { settings, subjects, faults, tolerated };
     let mut experiment =
         Experiment { plan, choice, campaign, scripts, report, summaries: Vec::new() };
     experiment.run(&cases, seeds);
@@ -369,7 +379,11 @@ mod tests {
             ("", limited, 8),
         ] {
             let context = Context::default();
-            let options = OutageOptions { load: words(load), cluster, ..OutageOptions::default() };
+            let options = OutageOptions {
+                load: Load::read(&words(load)).unwrap(),
+                cluster,
+                ..OutageOptions::default()
+            };
             let plan = Plan::of(&context, &options).expect("it is legal");
             assert_eq!(plan.faults().len(), faults, "{options:?}");
             for (_, fault) in plan.faults() {

@@ -86,7 +86,7 @@ impl Fit {
     /// world does not simulate cores, or the simulated cluster serves no request.
     pub fn new(context: &Context, setup: &Setup, file: &Path) -> Result<Fit, Usage> {
         let real = read_benchmark(file).in_file(file).about("--cores")?;
-        if !Load::read(&setup.load)?.is_closed_loop() {
+        if !setup.load.as_ref().is_some_and(Load::is_closed_loop) {
             return Err(Usage(FIT_REQUIREMENTS.to_owned()));
         }
         context.monitor.note("fitting the speed of the processor");
@@ -156,12 +156,14 @@ fn speed(cost: f64) -> NonZeroU32 {
 /// Simulates the load briefly with seed 1, and returns the requests per second. `cost` is the
 /// inverse of the processor's speed. If the leader's zone matters, only the first zone is tried.
 fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Usage> {
+    let mut load = setup.load.clone().unwrap_or_default();
+    load.warm_up = Some(Duration::from_millis(300));
     let short = Setup {
         cluster: ClusterOptions {
             cpu: Some(Processor::Percent(speed(cost))),
             ..setup.cluster.clone()
         },
-        warm_up: Some(Duration::from_millis(300)),
+        load: Some(load),
         time: Some(Duration::from_secs(1)),
         ..setup.clone()
     };

@@ -12,14 +12,16 @@ use detsim::capability::Capability;
 use detsim::language::Script;
 use detsim::language::flags::SERVER;
 use detsim::measure::benchmark::{Mark, Run, Subject};
+use detsim::measure::comparison::Comparison;
 use detsim::measure::{Requests, alerts};
 use detsim::run::measure::measurement;
+use detsim_outcomes::formats::baseline::read_baseline;
 use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::tally::Tally;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
-use detsim_reports::measured::bench::{Comparison, Report};
+use detsim_reports::measured::bench::Report;
 use detsim_reports::summary;
 
 use super::load::{Load, Placed, Setup};
@@ -112,7 +114,7 @@ impl Options {
         context: &Context,
         scenarios: &[Vec<Placed>],
     ) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
-        let load_note = Load::read(&self.setup.load)?.note();
+        let load_note = self.setup.load.as_ref().and_then(Load::note);
         let mut cases = Vec::new();
         let mut subjects = Vec::<Subject>::new();
         for plain in scenarios {
@@ -189,7 +191,7 @@ fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, String> 
             it, so send the new figures to another file";
         return Err(why.to_owned());
     }
-    let stored = report::read_baseline(&text)?;
+    let stored = read_baseline(&text)?;
     let counterpart = |now: &Subject| {
         let alike = stored
             .iter()
@@ -380,7 +382,8 @@ fn cases_of_figures(report: &Report) -> Vec<RunSummary> {
         }
     }
     for comparison in &report.comparisons {
-        let case = |verdict| RunSummary::of_job("baseline", verdict, comparison.conclusion());
+        let case =
+            |verdict| RunSummary::of_job("baseline", verdict, report::conclusion(comparison));
         cases.extend(comparison.verdict().map(case));
     }
     cases

@@ -206,9 +206,8 @@ fn lock(directory: &Path, monitor: &dyn Monitor) -> io::Result<File> {
 /// Fails unless the directory is missing, is an archive of the current format, or holds only names
 /// that an archive or a file system would create.
 fn require_archive(directory: &Path) -> io::Result<()> {
-    // A user's directory may also contain `db` or `nights`. Only sled's settings file identifies an
-    // archive reliably.
-    let is_archive = database::has_settings(directory);
+    // A user's directory may also contain `conf` or `nights`, but hardly both.
+    let is_archive = database::exists(directory) && directory.join(NIGHTS).is_dir();
     let is_harmless = |name: &str| {
         [GITIGNORE, ".gitkeep", "lost+found", NIGHTS].contains(&name)
             || target_of_partial(name) == Some(GITIGNORE)

@@ -121,15 +121,15 @@ pub fn owns(name: &str) -> bool {
     [LOG, SETTINGS, BLOBS].contains(&name) || name.starts_with("snap.0")
 }
 
-/// Whether a directory has sled's file of settings.
-pub fn has_settings(directory: &Path) -> bool {
-    fs::read(directory.join(SETTINGS)).is_ok_and(|settings| settings.starts_with(b"segment_size:"))
+/// Whether a directory has a database, or at least the first file of one.
+pub fn exists(directory: &Path) -> bool {
+    directory.join(SETTINGS).is_file()
 }
 
 /// Removes what sled was writing when it was killed, and would take for a damaged database.
 fn remove_torn_files(directory: &Path) -> io::Result<()> {
     // sled writes its settings in place, before it creates its log.
-    if has_settings(directory) && !directory.join(LOG).exists() {
+    if exists(directory) && !directory.join(LOG).exists() {
         fs::remove_file(directory.join(SETTINGS))?;
     }
     // It renames a snapshot when that is complete, but reads it under either name.

@@ -25,10 +25,9 @@ impl Step {
     }
 }
 
-/// Parses the plan of a run. The runner writes only valid plans, so one that does not parse needs
-/// another vocabulary or another version of detsim. It then counts as having no statements.
+/// Parses the plan of a run that this program has done with this vocabulary.
 pub(crate) fn plan_of(record: &RunRecord, vocabulary: Vocabulary) -> Script {
-    parse("", &record.plan, vocabulary).unwrap_or_default()
+    parse("", &record.plan, vocabulary).expect("the runner writes only valid plans")
 }
 
 /// The steps of a run in their order, without `seed`, `nemesis`, `run` and `wait`.

@@ -7,7 +7,6 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
 
 use rustix::fs::{SeekFrom, seek};
 use rustix::io::Errno;
@@ -17,7 +16,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// A new directory in the temporary directory. It is removed on drop, with all that is in it.
 #[derive(Debug)]
-pub struct Scratch(PathBuf);
+pub struct Scratch(tempfile::TempDir);
 
 impl Scratch {
     /// Creates a directory. It never takes over one that exists.
@@ -26,35 +25,19 @@ impl Scratch {
     ///
     /// If the temporary directory cannot be written.
     pub fn create() -> io::Result<Scratch> {
-        static DIRECTORIES: AtomicU32 = AtomicU32::new(0);
-        let parent = std::path::absolute(std::env::temp_dir())?;
-        loop {
-            let number = DIRECTORIES.fetch_add(1, Ordering::Relaxed);
-            let path = parent.join(format!("detsim-{}-{number}", std::process::id()));
-            match fs::create_dir(&path) {
-                Ok(()) => return Ok(Scratch(path)),
-                Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
-                Err(error) => return Err(io::Error::other(format!("{}: {error}", path.display()))),
-            }
-        }
+        let prefix = format!("detsim-{}-", std::process::id());
+        tempfile::Builder::new().prefix(&prefix).tempdir().map(Scratch)
     }
 
     /// The path of an entry.
     pub fn join(&self, name: impl AsRef<Path>) -> PathBuf {
-        self.0.join(name)
+        self.0.path().join(name)
     }
 }
 
 impl AsRef<Path> for Scratch {
     fn as_ref(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for Scratch {
-    fn drop(&mut self) {
-        // Errors are ignored: leftovers stay in the temporary directory.
-        let _ = fs::remove_dir_all(&self.0);
+        self.0.path()
     }
 }
 

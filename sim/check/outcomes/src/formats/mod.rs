@@ -9,6 +9,7 @@
 //! [`Build::FORMAT`] is the current format.
 
 pub mod archive;
+pub mod baseline;
 mod names;
 mod notes;
 mod record;

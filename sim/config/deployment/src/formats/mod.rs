@@ -391,8 +391,12 @@ pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
 
 /// Parses a YAML file whose top level is a mapping.
 fn map_of(text: &Text) -> Result<Map<String, Value>, Unreadable> {
-    match yaml(&text.text) {
-        Ok(Value::Object(keys)) => Ok(keys),
+    match yaml::read(text.text.as_bytes()) {
+        // etcd ignores later documents, but Compose merges them.
+        Ok(yaml::Document { value, is_followed: true }) if value.get("services").is_some() => text
+            .at(0)
+            .refuse("this file has several documents: pass what `docker compose config` prints"),
+        Ok(yaml::Document { value: Value::Object(keys), .. }) => Ok(keys),
         Ok(_) => text.at(0).refuse(UNKNOWN_FORMAT),
         Err(error) => text.at(error.line).refuse(format!("this is not YAML: {}", error.reason)),
     }

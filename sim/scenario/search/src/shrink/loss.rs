@@ -148,7 +148,6 @@ fn cluster_size(at: Time, record: &RunRecord, plan: &Script) -> usize {
         Statement::Cluster { members, .. } => Some(members.len()),
         _ => None,
     });
-    // A plan that does not parse has no statements, and so no founders. See `plan_of`.
     let first = (Time::ZERO, founders.unwrap_or_default());
     let (since, founders) = restored.filter(|(since, _)| *since <= at).max().unwrap_or(first);
     let operations = record.history.operations.iter();

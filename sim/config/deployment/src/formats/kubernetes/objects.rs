@@ -61,12 +61,17 @@ pub fn read(text: &Text) -> Result<Vec<Object>, Unreadable> {
         if !document.text.lines().any(has_kind) {
             continue;
         }
-        let value = yaml(&document.text).or_else(|error| match document.find("{{ ", 0) {
-            Place { line: 0, .. } => {
-                text.at(error.line).refuse(format!("this is not YAML: {}", error.reason))
-            }
-            template => template.refuse("this is a template: pass what `helm template` prints"),
-        })?;
+        let value =
+            yaml::read(document.text.as_bytes()).map(|read| read.value).or_else(|error| {
+                match document.find("{{ ", 0) {
+                    Place { line: 0, .. } => {
+                        text.at(error.line).refuse(format!("this is not YAML: {}", error.reason))
+                    }
+                    template => {
+                        template.refuse("this is a template: pass what `helm template` prints")
+                    }
+                }
+            })?;
         let Some(listed) = value.get("items") else {
             all.push(Object { text: document, value });
             continue;

@@ -48,8 +48,10 @@ impl Reader<'_> {
             } else {
                 "etcd does not serve it there"
             };
-            let what =
-                format!("The {key} on port {} always fails, since {why}.", url::port(&dialed));
+            let what = format!(
+                "The {key} on port {} always fails, since {why}.",
+                url::port(&dialed).unwrap_or("80")
+            );
             let host = request["host"].as_str().unwrap_or("0.0.0.0");
             self.reject(place, what, plain_port_remedy(member, &dialed, host));
         } else if !is_served && !probe.is_command {
@@ -103,7 +105,7 @@ fn reaches(request: &Value, dialed: &str, listening: &[String]) -> bool {
 /// port. It has no edit if the probe uses TLS or etcd already uses that port.
 fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
     let flag = "listen-metrics-urls";
-    let port = format!(":{}", url::port(dialed));
+    let port = format!(":{}", url::port(dialed).unwrap_or("80"));
     // The port is searched as text. A longer port that begins alike only withholds the edit.
     let is_free = dialed.starts_with("http:")
         && member

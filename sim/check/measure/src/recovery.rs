@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use detsim_measure::Latencies;
+use crate::Latencies;
 use detsim_record::{
     Call, MemberIndex, Operation, Processes, ResourceSample, RunRecord, Time, outages,
 };

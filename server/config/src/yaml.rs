@@ -8,32 +8,55 @@ use std::collections::BTreeMap;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use detcd::config::value::{parse_int, parse_uint};
 use serde_json::{Map, Value};
 use serde_saphyr::granit_parser::{Event, Parser, ScalarStyle, Span};
+
+use crate::value::{parse_int, parse_uint};
 
 /// Aliases can multiply a small file. It may expand to this many bytes of JSON.
 const ALIASED_BYTES_MAX: usize = 4 << 20;
 
 /// Why a file is not YAML that etcd would read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct YamlError(String);
+#[error("line {line}: {reason}")]
+pub struct YamlError {
+    /// The number of the line, counted from 1.
+    pub line: usize,
+    /// What is wrong there.
+    pub reason: String,
+}
 
-/// Converts the content of a file.
+impl YamlError {
+    fn at(line: usize, reason: impl Into<String>) -> YamlError {
+        YamlError { line, reason: reason.into() }
+    }
+}
+
+/// The first document of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Document {
+    /// Its content. That of an empty file is null.
+    pub value: Value,
+    /// Whether anything follows that is not empty. etcd ignores that.
+    pub is_followed: bool,
+}
+
+/// Reads the content of a file.
 ///
 /// # Errors
 ///
 /// If the text cannot be decoded, is not valid YAML, or expands too many aliases.
-pub fn to_json(bytes: &[u8]) -> Result<Value, YamlError> {
-    let text = space_comments(decode(bytes).map_err(YamlError)?);
-    let events = Parser::new_from_str(&text).map(|event| event.map_err(|error| error.to_string()));
+pub fn read(bytes: &[u8]) -> Result<Document, YamlError> {
+    let text = space_comments(decode(bytes)?);
+    let events = Parser::new_from_str(&text)
+        .map(|event| event.map_err(|error| YamlError::at(error.marker().line(), error.info())));
     let is_unterminated = !text.trim_end_matches(' ').ends_with(['\n', '\r']);
     let unterminated_end = is_unterminated.then(|| text.chars().count());
     let mut reader =
         Reader { events, unterminated_end, anchors: BTreeMap::new(), aliased_bytes: 0 };
-    // An empty file is null.
-    Ok(reader.node().map_err(YamlError)?.unwrap_or_default())
+    let value = reader.node()?.unwrap_or_default();
+    let mut later = std::iter::from_fn(|| reader.node().transpose());
+    Ok(Document { value, is_followed: later.any(|document| document != Ok(Value::Null)) })
 }
 
 /// Inserts the space that YAML requires, and etcd does not, between a quote or bracket and `#`.
@@ -51,21 +74,13 @@ fn space_comments(mut text: String) -> String {
 }
 
 /// Decodes UTF-8, or UTF-16 after a byte order mark.
-fn decode(bytes: &[u8]) -> Result<String, String> {
-    let wide = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
-        let (pairs, []) = rest.as_chunks() else {
-            return Err("incomplete UTF-16 character".to_owned());
-        };
-        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
-        String::from_utf16(&units).map_err(|error| error.to_string())
-    };
-    match bytes {
-        [0xff, 0xfe, rest @ ..] => wide(rest, u16::from_le_bytes),
-        [0xfe, 0xff, rest @ ..] => wide(rest, u16::from_be_bytes),
-        [0xef, 0xbb, 0xbf, rest @ ..] | rest => String::from_utf8(rest.to_vec()).map_err(|error| {
-            let valid = &rest[..error.utf8_error().valid_up_to()];
-            format!("line {}: invalid UTF-8", valid.split(|byte| *byte == b'\n').count())
-        }),
+fn decode(bytes: &[u8]) -> Result<String, YamlError> {
+    match encoding_rs::UTF_8.decode(bytes) {
+        (text, _, false) => Ok(text.into_owned()),
+        (text, encoding, true) => {
+            let valid = text.split(char::REPLACEMENT_CHARACTER).next().unwrap_or_default();
+            Err(YamlError::at(valid.split('\n').count(), format!("invalid {}", encoding.name())))
+        }
     }
 }
 
@@ -80,14 +95,14 @@ struct Reader<I> {
     aliased_bytes: usize,
 }
 
-impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
+impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), YamlError>>> Reader<I> {
     /// The next value, or `None` at the end of the enclosing collection or of the file.
-    fn node(&mut self) -> Result<Option<Value>, String> {
+    fn node(&mut self) -> Result<Option<Value>, YamlError> {
         self.next()?.map(|(event, span)| self.value(event, span)).transpose()
     }
 
     /// The first event of the next value, or `None` at the end of the collection or of the file.
-    fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, String> {
+    fn next(&mut self) -> Result<Option<(Event<'a>, Span)>, YamlError> {
         while let Some((event, span)) = self.events.next().transpose()? {
             match event {
                 Event::SequenceEnd { .. } | Event::MappingEnd { .. } => break,
@@ -98,8 +113,8 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
         Ok(None)
     }
 
-    fn value(&mut self, event: Event<'a>, span: Span) -> Result<Value, String> {
-        let at = |error: String| format!("line {}: {error}", span.start.line());
+    fn value(&mut self, event: Event<'a>, span: Span) -> Result<Value, YamlError> {
+        let at = |error: String| YamlError::at(span.start.line(), error);
         let value = match &event {
             Event::Scalar { value, style, .. } => match event.tag() {
                 Some(tag) => {
@@ -149,10 +164,10 @@ impl<'a, I: Iterator<Item = Result<(Event<'a>, Span), String>>> Reader<I> {
 
     /// Reads the pairs of a mapping. A later key overrides an earlier one, even if a merge key
     /// (`<<`) brings it in.
-    fn mapping(&mut self) -> Result<Map<String, Value>, String> {
+    fn mapping(&mut self) -> Result<Map<String, Value>, YamlError> {
         let mut map = Map::new();
         while let Some((event, span)) = self.next()? {
-            let at = |error| format!("line {}: {error}", span.start.line());
+            let at = |error| YamlError::at(span.start.line(), error);
             let is_merge = matches!(event.scalar(), Some(("<<", ScalarStyle::Plain { .. })));
             let key = self.value(event, span)?;
             let value = self.node()?.unwrap_or_default();
@@ -231,6 +246,19 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    fn to_json(bytes: &[u8]) -> Result<Value, YamlError> {
+        read(bytes).map(|document| document.value)
+    }
+
+    #[test]
+    fn only_a_later_document_with_content_is_noted() {
+        for (text, is_followed) in
+            [("a: 1\n---\n", false), ("a: 1\n---\n---\nb: 2", true), ("a: 1\n---\n[", true)]
+        {
+            assert_eq!(read(text.as_bytes()).unwrap().is_followed, is_followed, "{text}");
+        }
+    }
 
     #[test]
     fn scalars_have_the_types_of_yaml_1_1() {

@@ -4,6 +4,7 @@
 //! A report lists the recommended actions, the most urgent first. It then shows what clients saw in
 //! each step, before and after the recommended patch.
 
+pub mod advice;
 mod backup;
 mod cluster;
 mod exports;

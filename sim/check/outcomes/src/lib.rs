@@ -4,6 +4,7 @@
 //!
 //! `detsim_jobs` collects and stores these values, and `detsim_reports` renders them.
 
+pub mod advice;
 pub mod code;
 pub mod command;
 pub mod formats;

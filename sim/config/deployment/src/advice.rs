@@ -3,6 +3,7 @@
 
 use std::fmt;
 
+use detsim_outcomes::advice::Advice;
 use detsim_record::Located;
 
 use crate::{Place, Setting};
@@ -66,7 +67,7 @@ impl Guess {
 }
 
 /// A mistake in a configuration.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Problem {
     /// The file and line of the mistake.
     pub place: Place,
@@ -81,10 +82,10 @@ pub struct Problem {
 }
 
 /// The fix for a problem.
-#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Remedy {
-    /// What to do, as one imperative sentence.
-    pub title: String,
+    /// What to do.
+    pub advice: Advice,
     /// The edits of the files that implement the fix. They are empty if no edit can be derived.
     pub edits: Vec<Edit>,
     /// Further instructions for the operator, in order.
@@ -113,8 +114,13 @@ pub enum Edit {
 
 impl Remedy {
     /// A remedy that consists of these edits.
-    pub fn new(title: impl Into<String>, edits: impl IntoIterator<Item = Edit>) -> Remedy {
-        Remedy { title: title.into(), edits: edits.into_iter().collect(), ..Remedy::default() }
+    pub fn new(advice: Advice, edits: impl IntoIterator<Item = Edit>) -> Remedy {
+        Remedy {
+            advice,
+            edits: edits.into_iter().collect(),
+            procedure: Vec::new(),
+            is_guard: false,
+        }
     }
 
     /// Appends an instruction for the operator.
@@ -134,7 +140,13 @@ impl fmt::Display for Problem {
 impl Place {
     /// A problem at this place that is only a warning, unless a run fails because of it.
     pub(crate) fn warn(&self, what: impl Into<String>, remedy: Remedy) -> Problem {
-        Problem { place: self.clone(), what: what.into(), remedy, ..Problem::default() }
+        Problem {
+            place: self.clone(),
+            what: what.into(),
+            is_fatal: false,
+            topic: Topic::default(),
+            remedy,
+        }
     }
 
     /// A problem at this place with which a real cluster certainly fails.

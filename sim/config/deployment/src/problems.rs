@@ -7,6 +7,7 @@ use std::path::Path;
 
 use detcd_config::DEFAULT_CLUSTER_TOKEN;
 use detsim_language::flags::is_flag;
+use detsim_outcomes::advice::Advice;
 
 use crate::access::ReadOnly;
 use crate::container::{Network, Published, bytes};
@@ -47,11 +48,11 @@ pub fn find(deployment: &Deployment) -> Vec<Problem> {
         );
         all.extend(members[..index].iter().find_map(|other| conflict_between(member, other)));
     }
-    all.sort_by_key(|problem| (problem.place.clone(), problem.remedy.title.clone()));
+    all.sort_by_key(|problem| (problem.place.clone(), problem.remedy.advice.clone()));
     // Line 0 stands for a whole file, which can have several problems with one remedy.
     all.dedup_by(|later, first| {
         let is_same = later.place == first.place
-            && later.remedy.title == first.remedy.title
+            && later.remedy.advice == first.remedy.advice
             && (later.place.line > 0 || later.what == first.what);
         if is_same {
             first.remedy.edits.append(&mut later.remedy.edits);
@@ -77,10 +78,7 @@ fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Pro
         // If the flag takes its value from the variable, remove the flag instead of the variable.
         let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
         let removed = if is_used && variable.value == flag.value { flag } else { variable };
-        let remedy = Remedy::new(
-            "Give each setting as a flag or as a variable, not as both.",
-            [Edit::Remove(removed.clone())],
-        );
+        let remedy = Remedy::new(Advice::SetOnce, [Edit::Remove(removed.clone())]);
         let what = format!("etcd exits if both {} and --{} are given.", variable.name, flag.name);
         all.push(variable.place.warn(what, remedy));
     }
@@ -97,23 +95,19 @@ fn malformed(member: &Member) -> Vec<Problem> {
             continue;
         }
         let name = setting.spelled();
-        let mut report = |what: &str, title: String, value: &str| {
-            let remedy = Remedy::new(title, [member.edit(&flag, value)]);
+        let mut report = |what: &str, advice: Advice, value: &str| {
+            let remedy = Remedy::new(advice, [member.edit(&flag, value)]);
             all.push(setting.place.warn(format!("{name} {what}."), remedy));
         };
         let needs_number = flag.ends_with("-bytes") && setting.source != Source::Key;
         if let Some((value, _)) = setting.value.split_once(" #") {
             let what = "has a comment, which systemd takes as part of the value";
-            report(what, format!("Remove the comment after {name}."), value.trim());
+            report(what, Advice::RemoveComment { name: name.to_string() }, value.trim());
         } else if needs_number
             && setting.value.parse::<u128>().is_err()
             && let Some(bytes) = bytes(&setting.value)
         {
-            report(
-                "takes only a whole number",
-                format!("Set {flag} to {bytes}."),
-                &bytes.to_string(),
-            );
+            report("takes only a whole number", Advice::set(&flag, bytes), &bytes.to_string());
         }
     }
     all
@@ -126,7 +120,7 @@ fn short_election_timeout(member: &Member) -> Option<Problem> {
     let election = member.number("election-timeout", DEFAULT_ELECTION_MS)?;
     let longer = heartbeat.saturating_mul(DEFAULT_ELECTION_MS / DEFAULT_HEARTBEAT_MS).to_string();
     let remedy = Remedy::new(
-        format!("Set election-timeout to {longer}."),
+        Advice::set("election-timeout", &longer),
         [member.edit("election-timeout", &longer)],
     );
     let what = "etcd exits if election-timeout is less than five times heartbeat-interval.";
@@ -141,18 +135,13 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
     let name = member.name();
     let own = member.peer_url();
     let entry = member.own_entry();
-    let list_all = Remedy::new(
-        "List each member in initial-cluster, with its name and peer URL.",
-        [member.edit(FLAG, &initial_cluster(members))],
-    );
+    let list_all =
+        Remedy::new(Advice::ListAllMembers, [member.edit(FLAG, &initial_cluster(members))]);
     let place = member.place_of(FLAG);
     Some(match &entry {
         None => match listed.iter().find(|listed| listed.url == own) {
             Some(Listed { name: listed_name, .. }) => {
-                let remedy = Remedy::new(
-                    "Give each member the name that it has in initial-cluster.",
-                    [member.edit("name", listed_name)],
-                );
+                let remedy = Remedy::new(Advice::UseListedName, [member.edit("name", listed_name)]);
                 member
                     .place_of("name")
                     .warn(format!("{FLAG} lists {name} as {listed_name}."), remedy)
@@ -161,10 +150,7 @@ fn wrong_initial_cluster(member: &Member, members: &[Member]) -> Option<Problem>
         },
         Some(entry) if !url::has_routable_host(&own) && url::has_routable_host(entry) => {
             let edit = member.edit("initial-advertise-peer-urls", entry);
-            let remedy = Remedy::new(
-                "Set initial-advertise-peer-urls to the URL in initial-cluster.",
-                [edit],
-            );
+            let remedy = Remedy::new(Advice::AdvertiseListedUrl, [edit]);
             place.warn(format!("{name} is listed as {entry}, but advertises {own}."), remedy)
         }
         Some(entry) if !member.peer_urls().contains(entry) && !may_match(entry, &own) => {
@@ -206,7 +192,7 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
                 .map_or(own.clone(), |other| url::with_host(other, "0.0.0.0"))
         });
         let remedy = Remedy::new(
-            format!("Use an address in {flag}."),
+            Advice::ListenOnAddress { flag: flag.to_string() },
             [member.edit(flag, &distinct(corrected).join(","))],
         );
         Some(
@@ -248,10 +234,7 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
     let own = member.peer_url();
     let is_unreachable =
         member.listed().len() > 1 && url::has_routable_host(&own) && !serves(member, flag, &own);
-    let remedy = Remedy::new(
-        "Set listen-peer-urls to the address that peers dial.",
-        [member.edit(flag, &listener(member, &own))],
-    );
+    let remedy = Remedy::new(Advice::ListenForPeers, [member.edit(flag, &listener(member, &own))]);
     let what =
         format!("Peers dial {own}, but etcd listens on {}.", member.list(flag).join(" and "));
     is_unreachable.then(|| member.place_of(flag).warn(what, remedy))
@@ -264,7 +247,7 @@ fn invalid_log_settings(member: &Member) -> Option<Problem> {
     let place = LOG_FLAGS.iter().find_map(|flag| member.setting(flag))?.place;
     Some(place.reject(
         format!("etcd exits, because it refuses its log settings: {error}."),
-        Remedy::new("Correct the log settings.", []),
+        Remedy::new(Advice::CorrectLogSettings, []),
     ))
 }
 
@@ -309,8 +292,8 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
         // A wildcard address includes the loopback address, so it replaces the existing URLs.
         let added = listener(member, wrong);
         let all = if added == *wrong { format!("{added},{}", member.get(listen)?) } else { added };
-        let title = "Add the advertised URL to listen-client-urls.";
-        let remedy = Remedy::new(title, [member.edit(listen, &all)]);
+        let advice = Advice::ListenOnAdvertisedUrl;
+        let remedy = Remedy::new(advice, [member.edit(listen, &all)]);
         return Some(member.place_of(listen).reject(what, remedy));
     };
     // The remedy keeps the URLs that work. If none does, it looks for a host that clients can dial.
@@ -322,8 +305,8 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
         right.extend(host.map(|host| url::with_host(&listening, host)));
     }
     let edit = (!right.is_empty()).then(|| member.edit(advertise, &right.join(",")));
-    let title = "Set advertise-client-urls to where other hosts reach the member.";
-    Some(member.place_of(advertise).reject(what, Remedy::new(title, edit)))
+    let advice = Advice::AdvertiseReachableUrl;
+    Some(member.place_of(advertise).reject(what, Remedy::new(advice, edit)))
 }
 
 /// Reports a member that cannot write to its data directory or its WAL directory.
@@ -341,7 +324,7 @@ fn unwritable(member: &Member) -> Option<Problem> {
         };
         Some(place.reject(
             format!("etcd exits, because {setting} keeps it from writing to {}.", full.display()),
-            Remedy::new("Let etcd write to its data directory.", []).then(how),
+            Remedy::new(Advice::AllowWriting, []).then(how),
         ))
     })
 }
@@ -362,7 +345,7 @@ fn container_problems(member: &Member) -> Vec<Problem> {
             && let Some(setting) = member.setting(flag)
         {
             let what = format!("Without hostNetwork, the pod cannot listen on {url}.");
-            all.push(setting.place.reject(what, Remedy::new("Set hostNetwork to true.", [])));
+            all.push(setting.place.reject(what, Remedy::new(Advice::set("hostNetwork", true), [])));
         }
     }
     let is_file = |flag: &str| {
@@ -373,7 +356,7 @@ fn container_problems(member: &Member) -> Vec<Problem> {
         if is_file(&setting.flag()) && !path.is_empty() && container.mount_of(path).is_none() {
             all.push(setting.place.warn(
                 format!("No volume holds {path}, so it must be in the image."),
-                Remedy::new("Mount the certificates into the container.", []),
+                Remedy::new(Advice::MountCertificates, []),
             ));
         }
     }
@@ -388,7 +371,7 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let token_of = |member: &Member| member.get(token).unwrap_or(DEFAULT_CLUSTER_TOKEN.into());
     if are_founders && token_of(member) != token_of(other) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
-        let remedy = Remedy::new(format!("Give all members the same {token}."), [edit]);
+        let remedy = Remedy::new(Advice::Equalize { name: token.to_string() }, [edit]);
         return Some(
             member
                 .place_of(token)
@@ -401,13 +384,13 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
             "{} lists more members than {name}, so with `new` it creates another cluster.",
             member.name()
         );
-        let title = format!("Set {flag} to existing for {}.", member.name());
-        let remedy = Remedy::new(title, [member.edit(flag, "existing")])
+        let advice = Advice::JoinExisting { member: member.name().to_string() };
+        let remedy = Remedy::new(advice, [member.edit(flag, "existing")])
             .then("Run `etcdctl member add` before its first start.");
         return Some(member.place_of(flag).warn(what, remedy));
     }
     if member.name() == name {
-        let remedy = Remedy::new("Give each member a name of its own.", []);
+        let remedy = Remedy::new(Advice::UseOwnName, []);
         return Some(
             member.place_of("name").reject(format!("Two members are called {name}."), remedy),
         );
@@ -426,7 +409,7 @@ fn conflict_on_one_machine(member: &Member, other: &Member) -> Option<Problem> {
     }
     let data = member.mounted_from("data-dir");
     if data.is_some() && data == other.mounted_from("data-dir") {
-        let remedy = Remedy::new("Give each member a volume of its own.", []);
+        let remedy = Remedy::new(Advice::UseOwnVolume, []);
         return Some(member.place.reject(format!("{name} has the same data directory."), remedy));
     }
     let (Network::Named(own), Network::Named(theirs)) = (&own.network, &theirs.network) else {
@@ -438,7 +421,7 @@ fn conflict_on_one_machine(member: &Member, other: &Member) -> Option<Problem> {
     (is_by_name && !own.iter().any(|network| theirs.contains(network))).then(|| {
         member.place.reject(
             format!("This member has no network in common with {name}."),
-            Remedy::new("Attach all members to one network.", []),
+            Remedy::new(Advice::ShareNetwork, []),
         )
     })
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use detsim::defects;
 use detsim::language::value::{show_duration, show_size};
 use detsim_deployment::{Edit, LauncherKind, Member, Probe, Remedy, Topic, initial_cluster, url};
+use detsim_outcomes::advice::Advice;
 use detsim_record::words::{and, counted};
 use detsim_servers::Release;
 
@@ -163,7 +164,7 @@ impl Subject<'_> {
 
     /// Advises removing a flag from all members.
     fn removal(&self, flag: &str) -> Remedy {
-        Remedy::new(format!("Remove {flag}."), self.deployment.set(flag, ""))
+        Remedy::new(Advice::Remove { name: flag.to_string() }, self.deployment.set(flag, ""))
     }
 
     /// The concerns that are specific to one step.
@@ -188,12 +189,15 @@ impl Subject<'_> {
             Step::Expiry => {
                 if let Some((file, days @ 0..SOON_DAYS)) = self.deployment.first_expiry() {
                     let why = format!("The certificate expires in {}.", counted(days, "days"));
-                    all.push(Concern::manual(why, format!("Renew {file}.")));
+                    all.push(Concern::manual(
+                        why,
+                        Advice::RenewCertificate { file: file.to_string() },
+                    ));
                 }
             }
             Step::Restore if !self.can_bump() => all.push(Concern::manual(
                 "This release cannot bump the revision, so clients see it go back.",
-                "Restart all clients after a restore.",
+                Advice::RestartClients,
             )),
             Step::Backup => all.extend(self.backup_concerns()),
             Step::Change | Step::Upgrade if self.changes_release(step) => {
@@ -212,7 +216,7 @@ impl Subject<'_> {
     fn upgrade_requirements(&self) -> Option<Concern> {
         let (old, new) = self.minors()?;
         if old.abs_diff(new) > 1 {
-            let action = "Change the release by one minor version at a time.";
+            let action = Advice::UpgradeInSteps;
             return Some(
                 Concern::manual("etcd does not support skipping a minor version.", action).fatal(),
             );
@@ -220,8 +224,7 @@ impl Subject<'_> {
         ((old, new) == (5, 6)).then(|| {
             Concern::manual(
                 "etcd 3.6 does not start on v2 data, and detsim has not looked for any.",
-                "Before the upgrade, run etcd 3.5.26 or later, and run `etcdutl check v2store \
-                 --data-dir DIR` of 3.5 on each stopped member.",
+                Advice::CheckV2Store,
             )
         })
     }
@@ -244,7 +247,7 @@ impl Subject<'_> {
         let unset = affected.iter().filter(|member| member.launcher.start_timeout.is_none());
         let starts = unset.filter_map(|member| member.launcher.exec_start.as_ref());
         let edits = starts.map(|line| line.insert("ExecStart", "TimeoutStartSec=infinity"));
-        Some(Concern::warning(why, Remedy::new("Set TimeoutStartSec to infinity.", edits)))
+        Some(Concern::warning(why, Remedy::new(Advice::set("TimeoutStartSec", "infinity"), edits)))
     }
 
     /// Says what to change for a step whose run failed, had an election, or had too long an outage.
@@ -289,7 +292,7 @@ impl Subject<'_> {
                 let unsupervised =
                     members.iter().filter(|member| member.launcher.restart.is_none());
                 Remedy::new(
-                    "Have etcd restarted when it fails.",
+                    Advice::Supervise,
                     unsupervised.filter_map(|member| member.launcher.enable_restart.clone()),
                 )
             }
@@ -299,19 +302,19 @@ impl Subject<'_> {
             {
                 // At least half of the allowed outage is left for the start itself.
                 let delay_s = (self.conditions.max_outage.as_secs() / 2).min(RESTART_DELAY_S);
-                Remedy::new(format!("Lower RestartSec to {delay_s}."), [])
+                Remedy::new(Advice::RestartSooner { seconds: delay_s.to_string() }, [])
             }
             // A cluster of one or two members has no quorum without the affected member.
             Step::DiskLoss | Step::Replacement if self.size() < 3 => self.more_members(),
             Step::DiskLoss | Step::Replacement | Step::SecondCluster if guard.is_some() => guard?,
             Step::Partition if members.iter().any(|member| self.lacks_pre_vote(member)) => {
-                Remedy::new("Set pre-vote to true.", self.deployment.set("pre-vote", "true"))
+                Remedy::new(Advice::set("pre-vote", true), self.deployment.set("pre-vote", "true"))
             }
             Step::SlowDisk | Step::Partition if election_ms < advised_ms => self.timeouts(),
             Step::FullRestart | Step::PowerLoss
                 if is_slow && self.size() > 1 && members.iter().any(Member::checks_at_start) =>
             {
-                Remedy::new("Start the members a second apart.", []).then(STAGGER)
+                Remedy::new(Advice::StaggerStarts, []).then(STAGGER)
             }
             _ if is_election_too_long || is_election_too_short => self.timeouts(),
             _ => return None,
@@ -364,10 +367,7 @@ impl Subject<'_> {
                 .place_of(first.volatile_flag)
                 .locate(format!("The data of {names} {}.", loss.of(first)?)),
             is_fatal: true,
-            remedy: Remedy::new(
-                "Move the data to a persistent volume. Restart no member before that.",
-                [Edit::KeepData],
-            ),
+            remedy: Remedy::new(Advice::PersistData, [Edit::KeepData]),
         })
     }
 
@@ -399,8 +399,8 @@ impl Subject<'_> {
         } else {
             "give it an initial-cluster for that one start"
         };
-        let title = "Keep etcd from starting with an empty data directory.";
-        let remedy = Remedy { is_guard: true, ..Remedy::new(title, edits) };
+        let advice = Advice::GuardEmptyDirectory;
+        let remedy = Remedy { is_guard: true, ..Remedy::new(advice, edits) };
         (!remedy.edits.is_empty()).then(|| {
             remedy.then(format!(
                 "Do this after the cluster was formed. To start a new or replaced member, \
@@ -413,8 +413,7 @@ impl Subject<'_> {
     fn more_members(&self) -> Remedy {
         // The next odd size, because an even one survives no more failures.
         let size = (self.size() + 1) | 1;
-        let remedy =
-            Remedy::new(format!("Run {size} members, and save snapshots on another host."), []);
+        let remedy = Remedy::new(Advice::AddMembers { size: size.to_string() }, []);
         let first = &self.understood()[0];
         let remedy = if first.launcher.kind == LauncherKind::Pod {
             remedy.then("Use a StatefulSet, and raise its replicas by one at a time.")
@@ -439,7 +438,7 @@ impl Subject<'_> {
             self.deployment.set("heartbeat-interval", &heartbeat),
         ];
         Remedy::new(
-            format!("Set election-timeout to {election}, and heartbeat-interval to {heartbeat}."),
+            Advice::SetTiming { election: election.to_string(), heartbeat: heartbeat.to_string() },
             edits.concat(),
         )
     }
@@ -466,7 +465,7 @@ impl Subject<'_> {
         Some(Concern::warning(
             why,
             Remedy::new(
-                format!("Give all members the same {flag}."),
+                Advice::Equalize { name: flag.to_string() },
                 self.deployment.set(flag, &largest.to_string()),
             ),
         ))
@@ -482,16 +481,16 @@ impl Subject<'_> {
         };
         // Another path does not help in a defragmentation, which blocks every health check.
         if self.probes().all(|probe| probe.path == path) || step == Step::Defragmentation {
-            return Remedy::new(
-                "Raise the failureThreshold of the probes, or add a startupProbe.",
-                [],
-            );
+            return Remedy::new(Advice::RelaxProbes, []);
         }
         let edits = self
             .probes()
             .filter(|probe| !probe.is_command)
             .map(|probe| probe.place.replace(&probe.path, path));
-        let remedy = Remedy::new(format!("Let the livenessProbe request {path}."), edits);
+        let remedy = Remedy::new(
+            Advice::ProbePath { probe: "livenessProbe".to_string(), path: path.to_string() },
+            edits,
+        );
         if remedy.edits.is_empty() {
             remedy.then("Replace its command by an httpGet on a port of listen-metrics-urls.")
         } else {
@@ -516,7 +515,7 @@ impl Subject<'_> {
         let [old, new] =
             [probe.failures.into(), needed].map(|count| format!("failureThreshold: {count}"));
         let remedy = Remedy::new(
-            format!("Raise the failureThreshold of the livenessProbe to {needed}."),
+            Advice::RaiseFailureThreshold { needed: needed.to_string() },
             probe.has_threshold.then(|| probe.place.replace(&old, &new)),
         );
         (probe.tolerance().as_secs() < takes_s).then(|| Concern::warning(why, remedy))
@@ -534,7 +533,7 @@ impl Subject<'_> {
             "That release fixes {} of {release}. A rehearsal with one seed seldom triggers them.",
             counted(fixes.len(), "known bugs")
         );
-        Some(Concern::manual(why, format!("Upgrade to etcd {} or later.", fixes.iter().max()?)))
+        Some(Concern::manual(why, Advice::Upgrade { release: fixes.iter().max()?.to_string() }))
     }
 
     /// The concerns about the user's backup: its own risks, and those that depend on this cluster's
@@ -556,11 +555,9 @@ impl Subject<'_> {
         }
         let too_new = self.newer_backup().map(|minor| {
             let why = format!("The cluster that saved the backup had version 3.{minor}.");
-            Concern::manual(why, format!("Restore this backup with etcd 3.{minor}.")).fatal()
+            Concern::manual(why, Advice::RestoreWithRelease { minor: minor.to_string() }).fatal()
         });
-        let warnings = risks
-            .into_iter()
-            .map(|why| Concern::manual(why, "Look at your backup before you need it."));
+        let warnings = risks.into_iter().map(|why| Concern::manual(why, Advice::InspectBackup));
         too_new.into_iter().chain(warnings).collect()
     }
 }

@@ -1,6 +1,7 @@
 //! A problem that a step has found, with its remedy.
 
 use detsim_deployment::{Problem, Remedy};
+use detsim_outcomes::advice::Advice;
 use detsim_record::Located;
 
 /// One reason to change something, and that change.
@@ -21,8 +22,8 @@ impl Concern {
     }
 
     /// A warning whose remedy the operator applies by hand, because it changes no file.
-    pub fn manual(why: impl Into<Located>, action: impl Into<String>) -> Concern {
-        Concern::warning(why, Remedy::new(action, []))
+    pub fn manual(why: impl Into<Located>, advice: Advice) -> Concern {
+        Concern::warning(why, Remedy::new(advice, []))
     }
 
     /// Makes this concern fail its step.

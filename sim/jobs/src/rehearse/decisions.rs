@@ -3,17 +3,21 @@
 
 use crate::engine::interrupt;
 use detsim_deployment::{Deployment, Edit};
+use detsim_outcomes::advice::Advice;
 use detsim_record::Located;
+use detsim_reports::rehearsal::advice::sentence;
 use detsim_reports::rehearsal::{Decision, Lost, Outcome};
 
 use super::concern::Concern;
 use super::round::Judged;
 use super::steps::Step;
 
-/// The decisions of all rounds so far. Concerns whose remedies have the same title share one.
+/// The decisions of all rounds so far. Concerns whose remedies have the same advice share one.
 #[derive(Default)]
 pub struct Decisions {
     all: Vec<Decision>,
+    /// The advice of each decision.
+    advice: Vec<Advice>,
     /// The edits of files, in the order in which the rounds make them.
     edits: Vec<Proposed>,
 }
@@ -21,8 +25,8 @@ pub struct Decisions {
 /// An edit that a decision needs.
 struct Proposed {
     edit: Edit,
-    /// The title of the decision.
-    title: String,
+    /// The index of the decision.
+    decision: usize,
     /// The description of the edit for the user.
     words: Option<Located>,
 }
@@ -44,12 +48,12 @@ fn concerns(Judged { step, row, concerns, .. }: &Judged) -> Vec<(Outcome, Concer
         && row.outcome > Outcome::Warning
         && all.iter().all(|(outcome, _)| *outcome != row.outcome)
     {
-        let title = if step.is_change() {
-            "Do not make this change as it is: detsim knows no safe way.".to_owned()
+        let advice = if step.is_change() {
+            Advice::AvoidChange
         } else {
-            format!("Look at the step {}: detsim knows no remedy.", row.name)
+            Advice::InspectStep { step: row.name.to_string() }
         };
-        all.push((row.outcome, Concern::manual("", title)));
+        all.push((row.outcome, Concern::manual("", advice)));
     }
     all
 }
@@ -116,12 +120,13 @@ impl Decisions {
         }
         for judged in steps {
             for (outcome, concern) in concerns(judged) {
-                let title = &concern.remedy.title;
-                let found = self.all.iter().position(|decision| decision.title == *title);
+                let advice = &concern.remedy.advice;
+                let found = self.advice.iter().position(|known| known == advice);
                 let at = found.unwrap_or(self.all.len());
                 if found.is_none() {
+                    self.advice.push(advice.clone());
                     self.all.push(Decision {
-                        title: title.clone(),
+                        title: sentence(advice),
                         follows_patch: earlier_count > 0,
                         ..Decision::default()
                     });
@@ -138,7 +143,7 @@ impl Decisions {
                         self.edits.push(Proposed {
                             words: edit.words(deployment),
                             edit: edit.clone(),
-                            title: title.clone(),
+                            decision: at,
                         });
                     }
                 }
@@ -151,9 +156,10 @@ impl Decisions {
     /// Returns the decisions, worst first. `patched` is the deployment after the first
     /// `edit_count` edits.
     pub fn ranked(mut self, patched: &Deployment, edit_count: usize) -> Vec<Decision> {
-        for decision in &mut self.all {
-            for (index, Proposed { edit, title, words }) in self.edits.iter().enumerate() {
-                if *title != decision.title {
+        for (at, decision) in self.all.iter_mut().enumerate() {
+            for (index, Proposed { edit, decision: owner, words }) in self.edits.iter().enumerate()
+            {
+                if *owner != at {
                     continue;
                 }
                 let is_in_patch = index < edit_count && !patched.by_hand.contains(edit);
@@ -164,10 +170,11 @@ impl Decisions {
         }
         // Drop a decision that has no edits of its own, and that another decision's edits have
         // fixed.
-        self.all.retain(|decision| {
-            !decision.is_fixed || self.edits.iter().any(|edit| edit.title == decision.title)
-        });
-        self.all.sort_by_key(|decision| std::cmp::Reverse((decision.outcome, decision.loses_data)));
-        self.all
+        let has_edits = |at| self.edits.iter().any(|edit| edit.decision == at);
+        let kept =
+            self.all.into_iter().enumerate().filter(|(at, it)| !it.is_fixed || has_edits(*at));
+        let mut all = Vec::from_iter(kept.map(|(_, decision)| decision));
+        all.sort_by_key(|decision| std::cmp::Reverse((decision.outcome, decision.loses_data)));
+        all
     }
 }

@@ -2,6 +2,7 @@
 
 use detsim::language::value::show_size;
 use detsim_deployment::{LauncherKind, Member, Remedy};
+use detsim_outcomes::advice::Advice;
 use detsim_record::words::counted;
 use detsim_reports::rehearsal::Unseen;
 
@@ -221,8 +222,8 @@ impl<'a> Growth<'a> {
     fn shorter_history(&self, retention: &str) -> Remedy {
         let deployment = self.subject.deployment;
         let edits = [deployment.set(MODE, "periodic"), deployment.set(RETENTION, retention)];
-        let title = format!("Set {RETENTION} to {retention}, in the mode periodic.");
-        Remedy::new(title, edits.concat()).then(
+        let advice = Advice::Compact { retention: retention.to_string() };
+        Remedy::new(advice, edits.concat()).then(
             "Clients can then no longer read or watch older revisions. If a client already \
              compacts the history, say so with --load compacted-every=TIME instead.",
         )
@@ -232,10 +233,10 @@ impl<'a> Growth<'a> {
     fn larger_quota(&self, needed: f64) -> Remedy {
         match [DEFAULT_QUOTA, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
             Some(raised) => Remedy::new(
-                format!("Raise {QUOTA} to {}.", show_size(raised)),
+                Advice::Raise { name: QUOTA.to_string(), value: show_size(raised).to_string() },
                 self.subject.deployment.set(QUOTA, &raised.to_string()),
             ),
-            None => Remedy::new("Write less, or divide the data among clusters.", []),
+            None => Remedy::new(Advice::WriteLess, []),
         }
     }
 
@@ -262,16 +263,13 @@ impl<'a> Growth<'a> {
         let request = number(self.member, "max-request-bytes", DEFAULT_REQUEST_BYTES);
         if value >= request {
             let why = format!("etcd refuses a request of more than {}.", show_size(request));
-            return Some(
-                Concern::manual(why, "Write smaller values, or raise max-request-bytes.").fatal(),
-            );
+            return Some(Concern::manual(why, Advice::WriteSmallerValues).fatal());
         }
         let why = self
             .member
             .place_of(QUOTA)
             .locate("etcd suggests at most 8GB, since it maps the database into memory.");
-        (quota(self.member) > QUOTA_MAX)
-            .then(|| Concern::manual(why, format!("Lower {QUOTA}, if the data fits.")))
+        (quota(self.member) > QUOTA_MAX).then(|| Concern::manual(why, Advice::LowerQuota))
     }
 
     /// Warns if the smallest volume is too small. The quota must stop writes while every volume
@@ -287,9 +285,8 @@ impl<'a> Growth<'a> {
             capacity >> 20,
             show_size(quota)
         );
-        let title =
-            format!("Enlarge the volumes to {}Gi, or lower {QUOTA}.", needed.div_ceil(1 << 30));
-        (capacity < needed).then(|| Concern::manual(why, title))
+        let advice = Advice::EnlargeVolumes { gibibytes: needed.div_ceil(1 << 30).to_string() };
+        (capacity < needed).then(|| Concern::manual(why, advice))
     }
 }
 

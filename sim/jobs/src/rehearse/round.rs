@@ -13,6 +13,7 @@ use crate::engine::{
 };
 use detsim::language::value::show_duration;
 use detsim_deployment::{Guess, Topic};
+use detsim_outcomes::advice::Advice;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
 use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};
@@ -158,7 +159,7 @@ impl<'a> Round<'a> {
         for (own, other) in self.judge_all(&steps)?.into_iter().zip(others) {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
                 own.concerns.iter().any(|(old_outcome, old)| {
-                    old_outcome >= outcome && old.remedy.title == concern.remedy.title
+                    old_outcome >= outcome && old.remedy.advice == concern.remedy.advice
                 })
             };
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
@@ -302,7 +303,10 @@ impl<'a> Round<'a> {
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))
             {
-                judged.add(Outcome::Undecided, Concern::manual(what.clone(), settled_by));
+                judged.add(
+                    Outcome::Undecided,
+                    Concern::manual(what.clone(), Advice::SettleGuess { how: settled_by.clone() }),
+                );
             }
         }
         // `--accept` excuses a step, but must not hide that the rehearsal was interrupted.
@@ -381,14 +385,14 @@ impl<'a> Round<'a> {
             Step::RestartsOnly if !self.has_passed(Step::Change) => Vec::new(),
             Step::RestartsOnly => {
                 let why = if has_failed { "" } else { "Otherwise the member list is out of date." };
-                vec![Concern::manual(why, "Take the further steps above, in that order.")]
+                vec![Concern::manual(why, Advice::TakeFurtherSteps)]
             }
             _ if has_failed => self.subject.remedies(step, observed),
             _ => Vec::new(),
         };
         let fixes =
             summary.defects.iter().filter(|defect| !defect.is_accepted).filter_map(|defect| {
-                let action = format!("Upgrade to etcd {} or later.", defect.fixed_in.as_ref()?);
+                let action = Advice::Upgrade { release: defect.fixed_in.as_ref()?.to_string() };
                 Some(Concern::manual(
                     format!("That release fixes the known bug {}.", defect.name),
                     action,

@@ -1,5 +1,6 @@
 //! Says why the step `runbook` has failed, and whether that is the scripts' fault.
 
+use detsim_outcomes::advice::Advice;
 use detsim_record::words::cut;
 use detsim_record::{RunRecord, ScriptCommand};
 
@@ -149,22 +150,21 @@ impl Scripts {
         let (why, action) = match (&self.restore, &self.sandbox_limit, runbook.guessed_answer()) {
             (_, Some(limit), _) => (
                 format!("The script needs something that the sandbox lacks: {limit}."),
-                "Try the script on a real host, or without that part.",
+                Advice::TryScriptOnHost,
             ),
             (None, _, Some(answer)) => (
                 format!(
                     "The script restored nothing after detsim answered its question with \
                      `{answer}`."
                 ),
-                "Give the script its arguments, and its answers with --answer.",
+                Advice::AnswerScript,
             ),
             _ if lacks_snapshot && (has_stopped_itself || self.restore.is_some()) => (
                 format!(
                     "The script may not have found its snapshot, which is {}.",
                     runbook.snapshot()
                 ),
-                "Give the script its arguments, or name its snapshot with --backup-dir and \
-                 --backup-name.",
+                Advice::NameSnapshot,
             ),
             _ => return None,
         };
@@ -176,16 +176,16 @@ impl Scripts {
         (self.is_bumped == Some(false) && subject.can_bump()).then(|| {
             Concern::manual(
                 "Without these flags, clients see the revision go back after a restore.",
-                "Add --bump-revision and --mark-compacted to your restore.",
+                Advice::BumpRevision,
             )
         })
     }
 
     /// Says what to change in the scripts after their step has failed.
     pub fn remedy(&self, subject: &Subject<'_>) -> Concern {
-        let (why, title) = match &self.restore {
+        let (why, advice) = match &self.restore {
             Some(restore) if program(restore) == "etcdctl" && !subject.is_older_than(6, 0) => {
-                ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", "Restore with etcdutl.")
+                ("From etcd 3.6 on, etcdctl cannot restore a snapshot.", Advice::RestoreWithEtcdutl)
             }
             // The separator tells this flag from `--initial-cluster-token`.
             Some(restore)
@@ -194,7 +194,7 @@ impl Scripts {
             {
                 (
                     "Without these flags, each restored member becomes a cluster of its own.",
-                    "Restore with --name, --initial-cluster and --initial-advertise-peer-urls.",
+                    Advice::RestoreWithIdentity,
                 )
             }
             Some(restore)
@@ -202,12 +202,12 @@ impl Scripts {
             {
                 (
                     "The script restores the snapshot, but no member starts from the result.",
-                    "Restore into the data directory that etcd uses, and restart etcd.",
+                    Advice::RestoreIntoDataDirectory,
                 )
             }
-            _ => ("", "Fix the script."),
+            _ => ("", Advice::FixScript),
         };
-        Concern::manual(why, title)
+        Concern::manual(why, advice)
     }
 }
 

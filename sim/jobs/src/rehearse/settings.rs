@@ -10,6 +10,7 @@ use detsim::language::flags::is_flag;
 use detsim::language::nearest;
 use detsim::world::Launch;
 use detsim_deployment::{CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, is_tuning};
+use detsim_outcomes::advice::Advice;
 use detsim_servers::Server;
 
 use super::concern::Concern;
@@ -276,7 +277,7 @@ pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>
             _ => replaced.push(found),
         }
     }
-    let review = Remedy::new("Correct or remove the settings without an effect.", []).then(CAUTION);
+    let review = Remedy::new(Advice::CorrectIneffective, []).then(CAUTION);
     for (group, remedy) in [
         (&deferred, replacing_at_upgrade(deployment, &deferred)),
         (&replaced, replacing_now(deployment, &replaced)),
@@ -291,14 +292,16 @@ pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>
 /// has hidden the value as a secret.
 fn renaming(Setting { place, name, source, .. }: &Setting, flag: &str) -> Remedy {
     let correct = source.name_of(flag);
-    Remedy::new(format!("Rename {name} to {correct}."), [place.replace(name, &correct)])
+    Remedy::new(
+        Advice::Rename { name: name.to_string(), correct: correct.to_string() },
+        [place.replace(name, &correct)],
+    )
 }
 
 /// The remedy for settings whose successors the current release lacks. It has no edits, because a
 /// patch would turn the settings off until the upgrade.
 fn replacing_at_upgrade(deployment: &Deployment, all: &[Ineffective]) -> Remedy {
-    let mut remedy =
-        Remedy::new("Replace these settings at the moment that you upgrade each member.", []);
+    let mut remedy = Remedy::new(Advice::ReplaceAtUpgrade, []);
     remedy.procedure =
         replacements(deployment, all).iter().filter_map(|edit| edit.words(deployment)).collect();
     remedy
@@ -307,7 +310,7 @@ fn replacing_at_upgrade(deployment: &Deployment, all: &[Ineffective]) -> Remedy 
 /// The remedy that patches settings, with a warning about each that it only removes.
 fn replacing_now(deployment: &Deployment, all: &[Ineffective]) -> Remedy {
     let edits = replacements(deployment, all);
-    let mut remedy = Remedy::new("Replace the settings that etcd does not accept.", edits);
+    let mut remedy = Remedy::new(Advice::ReplaceRefused, edits);
     for removed in all.iter().filter(|found| found.successor.is_none()) {
         let name = removed.setting.spelled();
         remedy = remedy.then(format!(

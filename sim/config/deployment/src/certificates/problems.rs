@@ -2,13 +2,14 @@
 
 use crate::stand_ins::{Certificate, Expiry, Side};
 use crate::{Deployment, Member, Place, Problem, Remedy, url};
+use detsim_outcomes::advice::Advice;
 
 impl Deployment {
     /// Finds the problems of the certificates that were read.
     pub(crate) fn certificate_problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         let reissue = |file: &str| {
-            Remedy::new(format!("Issue a new certificate for {file}."), []).then(
+            Remedy::new(Advice::IssueCertificate { file: file.to_string() }, []).then(
                 "Include each name and address of the member's URLs, and the usages for a server \
                  and a client. etcd reads a new certificate without a restart.",
             )

@@ -11,6 +11,7 @@ use crate::files::Text;
 use crate::{
     Launcher, LauncherKind, Member, Place, Remedy, Restart, Setting, Unreadable, for_each_string,
 };
+use detsim_outcomes::advice::Advice;
 
 /// The host port and the container port of an item of `ports`, or `None` if the item has
 /// no host port or the two are equal.
@@ -216,7 +217,7 @@ impl Reader<'_> {
             .chain(networks().map(|network| &network["aliases"]))
             .flat_map(strings);
         if service["network_mode"] == "none" {
-            let remedy = Remedy::new("Attach all members to one network.", []);
+            let remedy = Remedy::new(Advice::ShareNetwork, []);
             self.reject(&text.at(line), "This container has no network.", remedy);
         }
         self.note_container(text, service, &Value::Null);

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use detsim_language::flags::{self, CONFIG_FILE};
+use detsim_outcomes::advice::Advice;
 use detsim_settings::yaml;
 use serde_json::{Map, Value};
 
@@ -319,7 +320,7 @@ impl Reader<'_> {
                 "The data directory {data} depends on the working directory. In a container, that \
                  is usually on no volume, and a restart deletes the data."
             );
-            let remedy = Remedy::new("Find out where the data is before you restart a member.", [])
+            let remedy = Remedy::new(Advice::FindData, [])
                 .then("If it is on no volume, rehearse its move with --to.");
             self.found.problems.push(member.place_of("data-dir").warn(what, remedy));
         }

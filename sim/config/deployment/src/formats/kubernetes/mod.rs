@@ -20,6 +20,7 @@ use super::{Reader, locate};
 use crate::{
     LauncherKind, Member, Origin, Remedy, Restart, Topic, Unreadable, initial_cluster, url,
 };
+use detsim_outcomes::advice::Advice;
 
 /// The kinds of object that can run etcd.
 const WORKLOADS: [&str; 4] = ["Pod", "StatefulSet", "Deployment", "ReplicationController"];
@@ -190,7 +191,7 @@ impl Reader<'_> {
         }
         for setting in member.written().iter().filter(|setting| setting.value.contains("$(")) {
             let what = format!("etcd gets {} with its `$(...)` unexpanded.", setting.spelled());
-            let remedy = Remedy::new("Define each variable in `env`, above its first use.", []);
+            let remedy = Remedy::new(Advice::DefineVariables, []);
             self.reject(&setting.place, what, remedy);
         }
     }
@@ -208,7 +209,7 @@ impl Reader<'_> {
             let what = format!(
                 "initial-cluster lists {wanted} members, but the StatefulSet runs {replicas}."
             );
-            self.reject(&place, what, Remedy::new(format!("Set replicas to {wanted}."), [edit]));
+            self.reject(&place, what, Remedy::new(Advice::set("replicas", wanted), [edit]));
         }
         if replicas == 1 {
             // A single pod has no peers to discover, so only the probe's own problems matter.
@@ -220,14 +221,13 @@ impl Reader<'_> {
             && let Some(claim) = first.shared_claim(&data)
         {
             let what = format!("All replicas have the same data directory, in the claim {claim}.");
-            let remedy =
-                Remedy::new("Give each member a volume of its own, with volumeClaimTemplates.", []);
+            let remedy = Remedy::new(Advice::UseClaimTemplates, []);
             self.reject(&owner.at("claimName"), what, remedy);
         }
         if !owner.is("StatefulSet") {
             let what = "These pods get new names whenever they are replaced, so they cannot list \
                 each other.";
-            let remedy = Remedy::new("Run the members as a StatefulSet.", []);
+            let remedy = Remedy::new(Advice::UseStatefulSet, []);
             return self.reject(&owner.at("replicas"), what, remedy);
         }
         for (pod, member) in pods.iter().zip(members) {

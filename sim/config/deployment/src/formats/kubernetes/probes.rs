@@ -8,6 +8,7 @@ use super::pod::Pod;
 use crate::formats::Reader;
 use crate::formats::images::{items, plain, strings};
 use crate::{Member, Probe, Remedy, Topic, url};
+use detsim_outcomes::advice::Advice;
 
 /// The first path components of etcd's HTTP endpoints, without the leading slash.
 const ENDPOINTS: [&str; 6] = ["health", "livez", "readyz", "metrics", "version", "debug"];
@@ -63,7 +64,7 @@ impl Reader<'_> {
         {
             let suitable = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
-                format!("Let the {key} request {suitable}."),
+                Advice::ProbePath { probe: key.to_string(), path: suitable.to_string() },
                 request["path"].is_string().then(|| place.replace(path, suitable)),
             );
             self.reject(place, format!("etcd has no endpoint {path}."), remedy);
@@ -117,7 +118,7 @@ fn plain_port_remedy(member: &Member, dialed: &str, host: &str) -> Remedy {
     let mut urls = if url::is_loopback(host) { member.list(flag) } else { Vec::new() };
     urls.push(url::with_host(dialed, host));
     let edit = is_free.then(|| member.edit(flag, &urls.join(",")));
-    Remedy::new(format!("Let the probes use a plain HTTP port of {flag}."), edit)
+    Remedy::new(Advice::ProbePlainPort { flag: flag.to_string() }, edit)
 }
 
 /// Reads the probe under `key` as an HTTP request, with the timing of the manifest or Kubernetes'

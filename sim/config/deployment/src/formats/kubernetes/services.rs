@@ -6,6 +6,7 @@ use super::pod::Pod;
 use crate::formats::Reader;
 use crate::formats::images::plain;
 use crate::{Edit, Member, Remedy, Topic};
+use detsim_outcomes::advice::Advice;
 
 /// The edit that sets a key in an object's `spec`. A missing key is inserted next to the key
 /// `beside`.
@@ -32,7 +33,7 @@ impl Reader<'_> {
             let what = "If all pods are recreated, the second is created only when the first is \
                 ready, which needs a quorum.";
             let remedy = Remedy::new(
-                "Set podManagementPolicy to Parallel.",
+                Advice::set("podManagementPolicy", "Parallel"),
                 [set(owner, "podManagementPolicy", "Parallel", "serviceName")],
             );
             let recreate = format!(
@@ -53,10 +54,7 @@ impl Reader<'_> {
             || !host.split('.').zip(full.split('.')).all(|(one, other)| one == other)
         {
             let what = format!("Peers dial {host}, but the pod's name in DNS is {full}.");
-            let remedy = Remedy::new(
-                "Use the StatefulSet's serviceName and namespace in all peer URLs.",
-                [],
-            );
+            let remedy = Remedy::new(Advice::UseServiceName, []);
             self.reject(&member.place_of("initial-cluster"), what, remedy);
         }
         self.check_service(pod, readiness_needs_quorum);
@@ -77,16 +75,14 @@ impl Reader<'_> {
             );
         };
         if !pod.is_selected_by(service) {
-            let remedy = Remedy::new("Give the Service the selector of the StatefulSet.", []);
+            let remedy = Remedy::new(Advice::UseSelector, []);
             let what = "This Service selects none of the pods, so their names do not resolve.";
             self.reject(&service.at("selector"), what, remedy);
         }
         if service.value["spec"]["clusterIP"] != "None" {
-            let remedy = Remedy::new(
-                "Make the governing Service headless.",
-                [set(service, "clusterIP", "None", "selector")],
-            )
-            .then("That field is immutable, so delete the Service and create it again.");
+            let remedy =
+                Remedy::new(Advice::MakeHeadless, [set(service, "clusterIP", "None", "selector")])
+                    .then("That field is immutable, so delete the Service and create it again.");
             self.found.problems.push(service.at("spec").warn(
                 "Kubernetes guarantees DNS names for pods only with a headless Service.",
                 remedy,
@@ -96,7 +92,7 @@ impl Reader<'_> {
             let what = "A pod's name resolves only once the pod is ready, but it becomes ready \
                 only after its peers have resolved that name.";
             let edit = set(service, "publishNotReadyAddresses", "true", "selector");
-            let remedy = Remedy::new("Set publishNotReadyAddresses to true.", [edit]);
+            let remedy = Remedy::new(Advice::set("publishNotReadyAddresses", true), [edit]);
             self.reject(&service.at("spec"), what, remedy);
         }
     }

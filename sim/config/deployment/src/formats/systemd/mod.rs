@@ -22,6 +22,7 @@ use crate::{
     CAUTION, Launcher, LauncherKind, Member, Place, Problem, Remedy, Restart, Setting, Topic,
     Unreadable, is_tuning,
 };
+use detsim_outcomes::advice::Advice;
 
 /// The directories that hold drop-ins, from the lowest precedence to the highest.
 const UNIT_DIRECTORIES: [&str; 4] =
@@ -293,7 +294,7 @@ fn ignored_exports(file: &Text) -> impl Iterator<Item = Problem> {
         let place = file.at(number);
         let flag = Setting::variable(place.clone(), name, "").flag();
         let edit = is_tuning(&flag).then(|| place.replace("export ", ""));
-        let remedy = Remedy::new("Remove `export` from the environment file.", edit).then(CAUTION);
+        let remedy = Remedy::new(Advice::RemoveExport, edit).then(CAUTION);
         Some(Problem {
             topic: Topic::Settings,
             ..place.reject("systemd ignores a line that begins with `export`.", remedy)
@@ -320,10 +321,9 @@ fn fatal_directives(all: &[Directive]) -> impl Iterator<Item = Problem> {
             _ => ("RuntimeMaxSec makes systemd stop every member after this time.", "infinity"),
         };
         let place = directive.place();
-        Some(place.reject(
-            what,
-            Remedy::new(format!("Set {key} to {right}."), [place.replace(value, right)]),
-        ))
+        Some(
+            place.reject(what, Remedy::new(Advice::set(key, right), [place.replace(value, right)])),
+        )
     })
 }
 

@@ -5,6 +5,7 @@ use std::path::Path;
 use super::{Directive, effective};
 use crate::access::{Access, ReadOnly};
 use crate::{Problem, Remedy};
+use detsim_outcomes::advice::Advice;
 
 const YES: &[&str] = &["yes", "true", "on", "1"];
 const HOMES: &[&str] = &["/home", "/root"];
@@ -142,6 +143,9 @@ pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
     };
     let key = &directive.key;
     let place = directive.place();
-    let remedy = Remedy::new(format!("Remove {key}."), [place.replace(key, &format!("#{key}"))]);
+    let remedy = Remedy::new(
+        Advice::Remove { name: key.to_string() },
+        [place.replace(key, &format!("#{key}"))],
+    );
     Some(place.reject(format!("With this {key}, no peer and no client can reach etcd."), remedy))
 }

@@ -1,0 +1,83 @@
+//! What a rehearsal can tell an operator to do.
+
+/// One thing to do. Problems with equal advice are fixed together, and a problem is old if earlier
+/// files got the same advice. `detsim_reports` has the sentence for each.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[allow(missing_docs, reason = "the sentences say what each means")]
+pub enum Advice {
+    Set { name: String, value: String },
+    Raise { name: String, value: String },
+    Remove { name: String },
+    Rename { name: String, correct: String },
+    Equalize { name: String },
+    RemoveComment { name: String },
+    RemoveExport,
+    SetOnce,
+    DefineVariables,
+    CorrectLogSettings,
+    CorrectIneffective,
+    ReplaceAtUpgrade,
+    ReplaceRefused,
+    ListAllMembers,
+    UseListedName,
+    UseOwnName,
+    JoinExisting { member: String },
+    AdvertiseListedUrl,
+    AdvertiseReachableUrl,
+    ListenOnAddress { flag: String },
+    ListenForPeers,
+    ListenOnAdvertisedUrl,
+    ShareNetwork,
+    IssueCertificate { file: String },
+    RenewCertificate { file: String },
+    MountCertificates,
+    AllowWriting,
+    FindData,
+    UseOwnVolume,
+    UseClaimTemplates,
+    PersistData,
+    GuardEmptyDirectory,
+    UseStatefulSet,
+    UseServiceName,
+    UseSelector,
+    MakeHeadless,
+    ProbePath { probe: String, path: String },
+    ProbePlainPort { flag: String },
+    RelaxProbes,
+    RaiseFailureThreshold { needed: String },
+    Supervise,
+    RestartSooner { seconds: String },
+    StaggerStarts,
+    AddMembers { size: String },
+    SetTiming { election: String, heartbeat: String },
+    Compact { retention: String },
+    WriteLess,
+    WriteSmallerValues,
+    LowerQuota,
+    EnlargeVolumes { gibibytes: String },
+    Upgrade { release: String },
+    UpgradeInSteps,
+    CheckV2Store,
+    TakeFurtherSteps,
+    InspectBackup,
+    RestoreWithRelease { minor: String },
+    RestoreWithEtcdutl,
+    RestoreWithIdentity,
+    RestoreIntoDataDirectory,
+    BumpRevision,
+    RestartClients,
+    TryScriptOnHost,
+    AnswerScript,
+    NameSnapshot,
+    FixScript,
+    AvoidChange,
+    InspectStep { step: String },
+    SettleGuess { how: String },
+}
+
+impl Advice {
+    /// The advice to give a setting this value.
+    pub fn set(name: &str, value: impl ToString) -> Advice {
+        Advice::Set { name: name.to_owned(), value: value.to_string() }
+    }
+}

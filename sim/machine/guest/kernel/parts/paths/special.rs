@@ -145,6 +145,9 @@ impl PathCalls<'_> {
             ["dev"] => directory("claims fd full null random shm stderr stdin stdout urandom zero"),
             ["dev", "null"] => Special::Device(Device::Null),
             ["dev", "zero"] => Special::Device(Device::Zero),
+            // The generation number of a virtual machine that is never cloned. Without this device,
+            // AWS-LC seeds itself from the processor's jitter, and aborts because there is none.
+            ["dev", "sysgenid"] => Special::Device(Device::Zero),
             ["dev", "full"] => Special::Device(Device::Full),
             ["dev", "random" | "urandom"] => Special::Device(Device::Random),
             // For the SDKs with which applications make assertions.

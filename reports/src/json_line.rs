@@ -52,13 +52,12 @@ struct Line<'a> {
     remarks: Vec<&'a str>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     warnings: &'a [String],
-    /// The replay command, for failed runs.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    command: Option<&'a Command>,
+    /// The replay command.
+    command: &'a Command,
 }
 
-/// A run as one line of JSON, with what was and was not checked, and the replay command if it
-/// failed. The trace hash is a hex string because a JSON number would lose precision.
+/// A run as one line of JSON, with what was and was not checked, and its replay command. The
+/// trace hash is a hex string because a JSON number would lose precision.
 pub fn json_line(run: &RunSummary, details: &Details) -> String {
     let has_finding = details.sentence.is_some();
     let line = Line {
@@ -86,7 +85,7 @@ pub fn json_line(run: &RunSummary, details: &Details) -> String {
         not_checked_reasons: details.not_checked.iter().map(|unchecked| unchecked.reason).collect(),
         remarks: run.remarks.iter().map(|remark| &*remark.text).collect(),
         warnings: &run.warnings,
-        command: run.has_failed().then_some(&run.command),
+        command: &run.command,
     };
     serde_json::to_string(&line).expect("a line is plain data")
 }
@@ -109,7 +108,7 @@ mod tests {
     #[test]
     fn a_json_line_has_the_verdict_and_statistics() {
         assert!(!line(stale_read()).contains('\n'));
-        assert!(!line(healthy()).contains("command"));
+        assert!(line(healthy()).contains("\"command\":\"detsim replay it\""));
         let line: serde_json::Value = serde_json::from_str(&line(stale_read())).unwrap();
         assert_eq!(line["verdict"], "safety");
         assert_eq!(line["signature"], "linearizability/stale-read");

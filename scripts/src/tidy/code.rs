@@ -87,6 +87,14 @@ const BANS: &[Ban] = &[
         instead: "the runner only records: add a fact to the record, and a rule to sim/check/judge",
     },
     Ban {
+        rule: "judgement",
+        words: &[".verdict = ", ".overruled = "],
+        within: &["sim/jobs/src/", "sim/cli/src/"],
+        // A step of a rehearsal is no run, and has a verdict of its own.
+        except: &["/tests.rs", "sim/jobs/src/rehearse/round.rs"],
+        instead: "only the judge and `UserPolicy` set a run's verdict: add the rule to one of them",
+    },
+    Ban {
         rule: "prose",
         words: &["event.what"],
         within: &["sim/check/judge/", "sim/scenario/search/src/swarm/"],

@@ -30,6 +30,8 @@ mod nights;
 mod profiles;
 #[cfg(test)]
 mod rehearsals;
+#[cfg(test)]
+mod replays;
 // All of these tests need the sandbox.
 #[cfg(test)]
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]

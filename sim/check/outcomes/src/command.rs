@@ -6,7 +6,9 @@ use std::path::Path;
 use detsim_record::Observed;
 use serde::{Deserialize, Serialize};
 
-use crate::policy::UNTESTED;
+/// `--accept untested=SCENARIO` allows a scenario to be always skipped, or to check nothing. It is
+/// also the signature of the runs of a scenario that has no such excuse.
+pub const UNTESTED: &str = "untested";
 
 /// A command line. It is shown and stored with a shell's quoting. A test case that no command
 /// repeats has the default, which has no words.

@@ -9,12 +9,10 @@ use std::collections::BTreeSet;
 use detsim_record::{RemarkKind, Verdict};
 use serde::{Deserialize, Serialize};
 
+use crate::command::UNTESTED;
 use crate::nights::failure_name;
 use crate::run_summary::RunSummary;
 
-/// `--accept untested=SCENARIO` allows a scenario to be always skipped, or to check nothing. It is
-/// also the signature of the runs of a scenario that has no such excuse.
-pub const UNTESTED: &str = "untested";
 /// `--fail-on caveats` fails a run that was skipped, hit an accepted bug, or has a remark or a
 /// warning.
 pub const CAVEATS: &str = "caveats";

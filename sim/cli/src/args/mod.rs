@@ -28,6 +28,18 @@ pub fn configured(program: &Context, groups: &[&dyn Configure]) -> Result<Contex
     Ok(context)
 }
 
+/// Like [`configured`], for a command whose JSON is one document, without a line for each run.
+pub fn configured_for_document(
+    program: &Context,
+    groups: &[&dyn Configure],
+) -> Result<Context, Usage> {
+    let mut context = configured(program, groups)?;
+    if context.monitor.wants_runs() {
+        context.monitor = &crate::console::Console::Json;
+    }
+    Ok(context)
+}
+
 /// Parses a duration that may be zero.
 pub fn time_or_zero(text: &str) -> Result<Duration, Usage> {
     if duration(text) == Some(Duration::ZERO) { Ok(Duration::ZERO) } else { time(text) }

@@ -17,7 +17,8 @@ use detsim_jobs::engine::files::write;
 use detsim_jobs::engine::{Context, Seeds, Usage, interrupt, seeds};
 
 use crate::args::{
-    DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured, share, time,
+    DiskArgs, EndpointArgs, FormatArgs, JobArgs, ReportArgs, WorldArgs, configured_for_document,
+    share, time,
 };
 use crate::output::{self, INTERRUPTED, junit};
 
@@ -302,7 +303,7 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
         None => return measure_cluster(context, command),
         Some(BenchCommand::Process(servers)) => {
             let Servers { server, load, tls, members, time, seeds, report, csv } = servers;
-            let context = &Context { server, tls, ..configured(context, &[&report])? };
+            let context = &Context { server, tls, ..configured_for_document(context, &[&report])? };
             let measured = bench::servers(context, &ServerOptions { load, members, time, seeds })?;
             return Ok(print(measured, &report.format, csv.as_deref()));
         }
@@ -326,7 +327,8 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
 
 /// Measures scenarios, a load, or outages.
 fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
-    let context = &configured(context, &[&command.world, &command.job, &command.running])?;
+    let context =
+        &configured_for_document(context, &[&command.world, &command.job, &command.running])?;
     let Bench { scenarios, seeds, outages, comparison, .. } = command;
     let LoadArgs { load, time } = command.load;
     let load = (!load.is_empty()).then(|| Load::read(&load)).transpose()?;

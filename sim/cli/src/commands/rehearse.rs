@@ -10,7 +10,7 @@ use detsim::language::apps;
 use detsim_jobs::engine::{Context, Seeds, Usage, seeds};
 use detsim_jobs::rehearse::{self, Options, Rehearsed, Runbook, STEPS, is_release};
 
-use crate::args::{DiskArgs, JobArgs, configured, time};
+use crate::args::{DiskArgs, JobArgs, configured_for_document, time};
 use crate::output;
 
 #[derive(Args, Debug)]
@@ -170,7 +170,7 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
         load,
     };
     let server = Vec::from_iter(command.server);
-    let context = &Context { server, ..configured(context, &[&command.job])? };
+    let context = &Context { server, ..configured_for_document(context, &[&command.job])? };
     if command.dry_run {
         let (cluster, scenario) = rehearse::understand(context, &options)?;
         for line in cluster.text().lines() {

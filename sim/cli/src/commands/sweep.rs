@@ -18,9 +18,9 @@ use detsim_reports::summary;
 use detsim_reports::sweep::{situations, swarm};
 
 use crate::args::{
-    CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorldArgs, configured, share, time,
+    CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorldArgs, configured,
+    configured_for_document, share, time,
 };
-use crate::console::Console;
 use crate::output::{self, ColourArgs};
 
 #[derive(Args, Debug)]
@@ -290,12 +290,8 @@ pub fn sweep(context: &Context, command: Sweep) -> Result<u8, Usage> {
 }
 
 pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
-    let mut context = configured(context, &[&command.world, &command.job])?;
+    let context = configured_for_document(context, &[&command.world, &command.job])?;
     let format = command.job.format();
-    if format.json {
-        // The result is one JSON document, so no line is printed for each run.
-        context.monitor = &Console::Json;
-    }
     let (count, seeds) = match command.seeds {
         Some(NightSeeds::Count(count)) => (Some(count), None),
         Some(NightSeeds::Range(seeds)) => (None, Some(seeds)),

@@ -149,6 +149,7 @@ fn two_holders_and_a_violated_assertion_are_findings() {
             (scenario(holder, ""), "a2 acquires \"lock\" while a1 holds it"),
             (scenario(holder, "kill a1\n"), "a1 never got an answer from etcd"),
             (scenario(holder, "kill a1\n") + "expect a1 a2 log=lock\n", " 1  passed"),
+            (scenario("cat always", "") + "allow finding app/always\n", "never got an answer"),
             (scenario("cat always", ""), "safety app/always (it is so)"),
             (scenario("cat sometimes", ""), "never: it is so"),
         ] {

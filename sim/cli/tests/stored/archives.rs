@@ -4,8 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_jobs::engine::criteria::Criteria;
-use detsim_outcomes::nights::Night;
-use detsim_outcomes::sweep::SeedResult;
+use detsim_outcomes::formats::archive::{read_night, read_run};
 use serde_json::{Value, json};
 
 use super::losses::{Dropped, Losses};
@@ -110,11 +109,11 @@ fn every_night_and_saved_run_is_loaded_whole() {
         let stored = Contents::of(&release);
         assert!(stored.nights.len() >= 5 && stored.runs.len() >= 20, "too little to compare");
         for night in &stored.nights {
-            let loaded: Night = serde_json::from_value(night.clone()).unwrap();
+            let loaded = read_night(json!({"night": night}).to_string().as_bytes()).unwrap();
             in_nights.compare(&release.name, night, &json!(loaded));
         }
         for run in stored.runs.values() {
-            let mut loaded = json!(serde_json::from_value::<SeedResult>(run.clone()).unwrap());
+            let mut loaded = json!(read_run(&[], run.to_string().as_bytes()).unwrap());
             // Only `detsim replay` shows which night it has read. The next test checks that.
             loaded["night"] = run["night"].clone();
             in_runs.compare(&release.name, run, &loaded);

@@ -145,3 +145,24 @@ fn neither_a_requested_stop_nor_an_unsupported_call_hides_a_failure() {
         assert_ends(&workdir, "member-skip-hides-loss", &options, lost);
     }
 }
+
+#[test]
+fn a_setting_is_read_however_the_server_lets_it_be_written() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("spellings");
+    let in_file = |line| format!("config-file=/e.yaml\nfile n1 /e.yaml line=\"{line}\"");
+    for flags in [
+        "ETCD_MAX_TXN_OPS=0x10".to_owned(),
+        in_file("max-txn-ops: 16"),
+        in_file(r##"name: \"n1\"# ours\nmax-txn-ops: 0x10"##),
+    ] {
+        let lines = "start n1\nput k v\nget k; expect value=w\ncheck all\n";
+        workdir.write("it", &format!("option exact-flags\ncluster n1 {flags}\n{lines}"));
+        let line = format!("run it --seed 1 --shrink 0s --server {}", super::rehearsals::detcd());
+        workdir.check(&line, 7, &["expected value=w"]);
+        let run = RunRecord::from_json(&workdir.read("detsim-out/run/latest/it-1.json")).unwrap();
+        assert_eq!(run.history.processes[0].number("max-txn-ops"), Some(16), "{flags}");
+    }
+}

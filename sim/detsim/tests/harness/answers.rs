@@ -197,6 +197,33 @@ fn unknown_answers_are_undecided_unless_accepted_and_hide_no_earlier_ones() {
 }
 
 #[test]
+fn a_server_that_serves_with_an_unread_setting_leaves_the_run_undecided() {
+    let mut run = passing("put k a\nget k");
+    run.history.processes[0].unread.push("max-txn-ops=many".to_owned());
+    for run in judged(&run, |_| {}) {
+        assert_eq!(run.verdict, Verdict::Undecided);
+        assert!(run.reason.contains("cannot read `max-txn-ops=many`"), "{}", run.reason);
+        assert!(run.not_checked.iter().any(|it| it.reason == detsim_record::Reason::NotRead));
+    }
+    assert_eq!(judged(&run, spoil_value).map(|it| it.verdict), [Verdict::Safety; 2]);
+    run.policy.accepted.push(Unknown::UnreadSetting.name().to_owned());
+    assert_eq!(judged(&run, |_| {}).map(|it| it.verdict), [Verdict::Passed; 2]);
+}
+
+#[test]
+fn a_run_that_cannot_be_repeated_fails_but_a_violation_comes_first() {
+    let mut run = passing("put k a\nget k");
+    run.execution.nondeterminism = Some("the hashes differ".to_owned());
+    for run in judged(&run, |_| {}) {
+        assert_eq!((run.verdict, &*run.signature), (Verdict::Harness, "determinism/trace-hash"));
+    }
+    for run in judged(&run, spoil_value) {
+        assert_eq!(run.verdict, Verdict::Safety);
+        assert!(run.findings.iter().any(|it| it.is_named("determinism/trace-hash")));
+    }
+}
+
+#[test]
 fn a_workload_makes_its_requests_or_says_that_it_did_not() {
     let run = passing("expect n1 ready\nworkload register clients=200 rate=10/s\nrun 10s");
     assert!(run.operations > 80 && run.remarks.is_empty(), "{}", run.operations);

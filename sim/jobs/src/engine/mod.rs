@@ -32,6 +32,7 @@
 //! # }
 //! ```
 
+mod acceptable;
 pub mod binary;
 mod campaign;
 pub mod case;

@@ -14,8 +14,9 @@ use crate::engine::worlds::LOOP;
 use crate::engine::{Case, Files, Goal, Keep, Probe, Store, bundle, shown};
 use crate::engine::{Context, Named, Usage, binary, header, inside, interrupt};
 use detsim_outcomes::command::Command;
+use detsim_outcomes::command::UNTESTED;
 use detsim_outcomes::outcome::Outcome;
-use detsim_outcomes::policy::{Purpose, UNTESTED};
+use detsim_outcomes::policy::Purpose;
 use detsim_record::RunRecord;
 use detsim_reports::summary;
 

@@ -3,7 +3,6 @@
 mod build;
 mod execution;
 mod label;
-mod notes;
 mod observed;
 
 use std::collections::BTreeMap;
@@ -14,9 +13,10 @@ use serde::{Deserialize, Serialize};
 pub use self::build::Build;
 pub use self::execution::*;
 pub use self::label::Label;
-pub use self::notes::*;
 pub use self::observed::Observed;
-use super::{Certainty, CheckReport, Finding, History, Internals, Obligations, Severity};
+use super::{
+    Certainty, CheckReport, Finding, History, Internals, Obligations, Remark, Severity, Unchecked,
+};
 
 /// A user's own checker. It gets a run's history, and the members' internals if the world records
 /// them. It adds its findings to the report, and lists there what it has checked.

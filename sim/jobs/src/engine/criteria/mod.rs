@@ -11,16 +11,17 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use detsim::defects::DEFECTS;
 use detsim::language::ast::{Expect, Line, Statement};
 use detsim::language::value::Value;
 use detsim::language::{Script, did_you_mean};
 use detsim::run::{Options, WARNABLE};
-pub use detsim_outcomes::policy::{CAVEATS, REMARKS, UNTESTED};
+pub use detsim_outcomes::command::UNTESTED;
+pub use detsim_outcomes::policy::{CAVEATS, REMARKS};
 use detsim_outcomes::policy::{Muted, UserPolicy};
 use detsim_record::{Policy, Unknown};
 
 use self::muted::Mutes;
+use crate::engine::acceptable::require_known;
 use crate::engine::library::Loaded;
 use crate::engine::paths::{shown, tidy_path};
 use crate::engine::{About, Usage};
@@ -288,16 +289,4 @@ fn set_option(script: &mut Script, name: &str, value: Value) {
 fn joined<'a>(names: impl Iterator<Item = &'a str>) -> Option<String> {
     let names = BTreeSet::from_iter(names);
     (!names.is_empty()).then(|| Vec::from_iter(names).join(","))
-}
-
-/// Fails unless `name` is a known bug of etcd or a cause of unknown responses. Bugs of any release
-/// are valid, so that the user can keep one list for all releases.
-pub(crate) fn require_known(name: &str) -> Result<(), Usage> {
-    let causes = Unknown::ALL.iter().map(|cause| cause.name());
-    let known = DEFECTS.iter().map(|defect| defect.name).chain([Options::UNFIXED]).chain(causes);
-    if known.clone().any(|known| known == name) {
-        return Ok(());
-    }
-    let meant = did_you_mean(name, known);
-    Err(Usage(format!("no known bug of etcd is named `{name}`{meant}")))
 }

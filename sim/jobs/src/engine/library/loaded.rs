@@ -20,7 +20,7 @@ use serde::Deserialize;
 
 use super::{EMBEDDED, has_deployment_extension, name_of};
 use crate::engine::paths::{is_bundle, shown};
-use crate::engine::{About, Usage, criteria, header};
+use crate::engine::{About, Usage, acceptable, header};
 
 /// Maximum number of errors reported per file.
 const ERRORS_MAX: usize = 10;
@@ -220,7 +220,7 @@ pub(crate) fn load(
         }
         // The accepted bugs do not depend on the seed.
         for defect in Options::of(script, 0).accepted() {
-            criteria::require_known(defect).about(format!("{file}: `option accept=`"))?;
+            acceptable::require_known(defect).about(format!("{file}: `option accept=`"))?;
         }
     }
     Ok(loaded)

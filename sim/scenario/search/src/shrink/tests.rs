@@ -68,9 +68,10 @@ fn record() -> RunRecord {
         place: format!("wal/wal.go:{line}"),
     };
     let evidence = Evidence { stalls: (10..20).map(stall).collect(), ..Evidence::default() };
+    let plan = "cluster n1\n".to_owned();
     RunRecord {
         signature: "linearizability/no-order".to_owned(),
-        ..RunRecord::new(Observed { evidence, ..Observed::of("it", 7) }, Verdict::Safety)
+        ..RunRecord::new(Observed { evidence, plan, ..Observed::of("it", 7) }, Verdict::Safety)
     }
 }
 

@@ -1,9 +1,27 @@
 //! The operations on an open file.
 
 use std::io;
+use std::ops::Range;
 
 use super::names::InodeNumber;
 use super::{Disk, Pages, digest, lock};
+
+/// What `File::allocate` does to a range of bytes. These are the modes of `fallocate`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Allocation {
+    /// Gives the range space, so that writes to it succeed even on a full disk.
+    Reserve {
+        /// Whether a shorter file grows to the end of the range.
+        extends: bool,
+    },
+    /// Like `Reserve`, and also fills the range with zeros.
+    Zero {
+        /// Whether a shorter file grows to the end of the range.
+        extends: bool,
+    },
+    /// Fills the range with zeros, and frees the blocks that lie entirely within it.
+    Punch,
+}
 
 /// An open file. It refers to an inode, so renames and unlinks do not affect it.
 ///
@@ -33,8 +51,23 @@ impl File {
     ///
     /// # Errors
     ///
-    /// If the file would be too large, the disk is full or read-only, or a fault is injected.
+    /// As `write_some`. On a full disk, the part that had space is written before the error.
     pub fn write_at(&mut self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let mut written = self.write_some(offset, data)?;
+        while written < data.len() {
+            written += self.write_some(offset + written as u64, &data[written..])?;
+        }
+        Ok(())
+    }
+
+    /// Writes at an offset, and returns the number of bytes written. A full disk takes them up to
+    /// the first block that has no space.
+    ///
+    /// # Errors
+    ///
+    /// If the file would be too large, not even the first byte has space, the disk is read-only,
+    /// or a fault is injected.
+    pub fn write_some(&mut self, offset: u64, data: &[u8]) -> io::Result<usize> {
         self.disk.run(|state| state.write(self.node, offset, data))
     }
 
@@ -47,13 +80,23 @@ impl File {
         self.disk.run(|state| state.sync(self.node))
     }
 
-    /// Truncates or extends the file.
+    /// Truncates the file, or extends it with a hole, which has no space.
     ///
     /// # Errors
     ///
-    /// If the file would be too large or grow on a full disk, or the disk is read-only.
+    /// If the file would be too large, or the disk is read-only.
     pub fn set_len(&mut self, len: u64) -> io::Result<()> {
         self.disk.run(|state| state.set_len(self.node, len))
+    }
+
+    /// Reserves or frees the space of a range of bytes.
+    ///
+    /// # Errors
+    ///
+    /// If the range ends beyond the largest file, it needs more space on a full disk, or the disk
+    /// is read-only.
+    pub fn allocate(&mut self, bytes: Range<u64>, how: Allocation) -> io::Result<()> {
+        self.disk.run(|state| state.allocate(self.node, bytes, how))
     }
 
     /// The length in bytes.

@@ -3,12 +3,15 @@
 //! `pages` is what a process sees. The journal can roll it back to an earlier time (the storage
 //! code runs ahead of the device's clock), or to a state that a power loss may leave. Each sector
 //! then holds one of its states since the last sync, never a mixture. Length changes survive in
-//! order, independently of the data. If a truncation is lost, so are later writes beyond it.
+//! order, independently of the data, and so do allocations. If a truncation is lost, so are later
+//! writes beyond it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::blocks::{self, BLOCK, Blocks, Replaced, Space};
 use super::pages::{Pages, Taken};
 use super::power::{Persistence, Survival};
 use super::timing::Shift;
@@ -23,13 +26,30 @@ const JOURNAL_MAX: usize = 4096;
 /// allocate.
 const UNDO_KEPT: usize = 256 << 10;
 
-/// One change of content or length.
+/// One change of content, length or space.
 #[derive(Clone, Debug)]
 struct Change {
     /// When the device completes the change.
     end: u64,
     len_before: u64,
     kind: ChangeKind,
+    /// Undoes its effect on the file's blocks.
+    replaced: Replaced,
+}
+
+impl Change {
+    /// Allocates or frees the blocks that the change concerns.
+    fn apply_to(&mut self, all: &mut Blocks) {
+        self.replaced = match self.kind {
+            ChangeKind::Write { offset, len, .. } => {
+                all.set(blocks::touched(offset..offset + len as u64), Space::Allocated)
+            }
+            // An extension leaves a hole. As on ext4, it keeps the space beyond the old end.
+            ChangeKind::SetLen { len, .. } if len > self.len_before => Replaced::default(),
+            ChangeKind::SetLen { len, .. } => all.set(blocks::covered(len..u64::MAX), Space::Free),
+            ChangeKind::SetSpace { ref blocks, space, .. } => all.set(blocks.clone(), space),
+        };
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -40,6 +60,8 @@ enum ChangeKind {
     /// `taken` holds the pages that a truncation has removed. It is `None` while the change is
     /// undone.
     SetLen { len: u64, taken: Option<Taken> },
+    /// Allocates or frees blocks, and extends the file to `len`.
+    SetSpace { blocks: Range<u64>, space: Space, len: u64 },
 }
 
 /// Latent corruption: the content that a sector will have after the next power loss.
@@ -65,6 +87,7 @@ struct FileSync {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Inode {
     pages: Pages,
+    blocks: Blocks,
     journal: Vec<Change>,
     /// The bytes that the journal's writes have overwritten.
     undo: Vec<u8>,
@@ -92,7 +115,7 @@ pub(super) enum Delivery {
 }
 
 /// The numbers of the sectors that a write touches.
-fn sectors(offset: u64, len: usize) -> std::ops::Range<u64> {
+fn sectors(offset: u64, len: usize) -> Range<u64> {
     offset / SECTOR..(offset + len as u64).div_ceil(SECTOR)
 }
 
@@ -119,6 +142,11 @@ impl Inode {
 
     pub fn len(&self) -> u64 {
         self.pages.len()
+    }
+
+    /// How many bytes can be written at `offset` without new space.
+    pub fn room_at(&self, offset: u64) -> u64 {
+        self.blocks.room_at(offset)
     }
 
     /// Reads up to the end of the file; returns the number of bytes read.
@@ -156,7 +184,7 @@ impl Inode {
         }
         let kept = self.journal.iter().filter_map(|change| match change.kind {
             ChangeKind::Write { undo, .. } => undo,
-            ChangeKind::SetLen { .. } => None,
+            ChangeKind::SetLen { .. } | ChangeKind::SetSpace { .. } => None,
         });
         let first = kept.min().unwrap_or(self.undo.len());
         self.undo.drain(..first);
@@ -182,8 +210,7 @@ impl Inode {
         if undo.is_some() {
             self.pages.append_to(offset, data.len(), &mut self.undo);
         }
-        let kind = ChangeKind::Write { offset, len: data.len(), undo };
-        self.journal.push(Change { end, len_before: self.len(), kind });
+        self.record(ChangeKind::Write { offset, len: data.len(), undo }, self.len(), end);
         self.pages.write(offset, data);
         self.pages.grow(offset + data.len() as u64);
         if let Delivery::Misdirected { to_sector } = delivery {
@@ -205,14 +232,40 @@ impl Inode {
         self.prune(now);
         let len_before = self.len();
         let taken = Some(self.pages.set_len(len));
-        self.journal.push(Change { end, len_before, kind: ChangeKind::SetLen { len, taken } });
+        self.record(ChangeKind::SetLen { len, taken }, len_before, end);
+    }
+
+    /// Allocates or frees blocks, and extends the file to `len`. Their content does not change.
+    pub fn set_space(&mut self, blocks: Range<u64>, space: Space, len: u64, now: u64, end: u64) {
+        self.prune(now);
+        self.record(ChangeKind::SetSpace { blocks, space, len }, self.len(), end);
+        self.pages.grow(len);
+    }
+
+    /// Overwrites a range with zeros, except where the file has a hole or has ended.
+    pub fn zero(&mut self, bytes: Range<u64>, now: u64, end: u64) {
+        let bytes = bytes.start..bytes.end.min(self.used());
+        for block in blocks::touched(bytes.clone()) {
+            let from = bytes.start.max(block * BLOCK);
+            let len = (bytes.end.min((block + 1) * BLOCK) - from) as usize;
+            if !self.pages.is_hole(from, len) {
+                self.write(from, &[0; BLOCK as usize][..len], Delivery::Faithful, now, end);
+            }
+        }
+    }
+
+    /// Adds a change to the journal, and applies it to the file's blocks.
+    fn record(&mut self, kind: ChangeKind, len_before: u64, end: u64) {
+        let mut change = Change { end, len_before, kind, replaced: Replaced::default() };
+        change.apply_to(&mut self.blocks);
+        self.journal.push(change);
     }
 
     /// The offset and the length of each write that no sync covers.
     pub fn unsynced(&self) -> impl Iterator<Item = (u64, u64)> {
         self.journal[self.synced_len()..].iter().filter_map(|change| match change.kind {
             ChangeKind::Write { offset, len, .. } => Some((offset, len as u64)),
-            ChangeKind::SetLen { .. } => None,
+            ChangeKind::SetLen { .. } | ChangeKind::SetSpace { .. } => None,
         })
     }
 
@@ -257,6 +310,7 @@ impl Inode {
     fn undo_change(&mut self, at: usize) {
         self.last_write = None;
         let change = &mut self.journal[at];
+        self.blocks.restore(std::mem::take(&mut change.replaced));
         match &mut change.kind {
             ChangeKind::Write { offset, len, undo } => {
                 self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
@@ -266,17 +320,20 @@ impl Inode {
                 let taken = taken.take().expect("a change is undone once");
                 self.pages.restore(change.len_before, taken);
             }
+            ChangeKind::SetSpace { .. } => _ = self.pages.set_len(change.len_before),
         }
     }
 
     /// Applies an undone entry again. All earlier entries must be in effect.
     fn redo_change(&mut self, at: usize) {
+        self.journal[at].apply_to(&mut self.blocks);
         match &mut self.journal[at].kind {
             ChangeKind::Write { offset, len, undo } => {
                 self.pages.swap(*offset, saved(&mut self.undo, undo, *len));
                 self.pages.grow(*offset + *len as u64);
             }
             ChangeKind::SetLen { len, taken } => *taken = Some(self.pages.set_len(*len)),
+            ChangeKind::SetSpace { len, .. } => self.pages.grow(*len),
         }
     }
 
@@ -350,14 +407,20 @@ impl Inode {
         let persistences: Vec<_> =
             self.journal.iter().map(|change| survival.persistence(change.end, rng)).collect();
         let kept = self.draw_survivors(&persistences, rng);
-        // The changes before this position in the journal keep their effect on the file's length.
+        // The changes before this position in the journal keep their effect on the file's length
+        // and blocks.
         let lengths_kept = survival.surviving_lengths(&persistences, rng);
         let mut journal = std::mem::take(&mut self.journal);
         // The lowest length of a truncation that was lost. Later writes from there on are lost with
         // it.
         let mut lost_from = u64::MAX;
         for (at, change) in journal.iter_mut().enumerate() {
+            if at < lengths_kept {
+                change.apply_to(&mut self.blocks);
+            }
             match &mut change.kind {
+                ChangeKind::SetSpace { len, .. } if at < lengths_kept => self.pages.grow(*len),
+                ChangeKind::SetSpace { .. } => {}
                 ChangeKind::SetLen { len, .. } if at < lengths_kept => {
                     self.pages.set_len(*len);
                 }
@@ -375,6 +438,8 @@ impl Inode {
                         if survives && from < lost_from {
                             let part = (from - *offset) as usize..(to - *offset) as usize;
                             self.pages.write(from, &data[part]);
+                            let in_file = from..to.min(self.pages.len());
+                            self.blocks.set(blocks::touched(in_file), Space::Allocated);
                         }
                     }
                     if at < lengths_kept {

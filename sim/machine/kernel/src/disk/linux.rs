@@ -5,7 +5,7 @@ use std::io;
 
 use super::inode::Delivery;
 use super::names::InodeNumber;
-use super::{Disk, lock};
+use super::{Disk, File, lock};
 
 /// The attributes of a file or a directory. A symbolic link, a FIFO or a socket is an empty file.
 /// The disk only stores attributes, and does not enforce them. They are durable at once.
@@ -35,11 +35,20 @@ impl Disk {
         lock(&self.state).names.links(inode as InodeNumber)
     }
 
+    /// A handle that only keeps track of a file, as `O_PATH` does. Not a disk operation.
+    ///
+    /// # Errors
+    ///
+    /// If the path is missing, or is a directory.
+    pub fn refer_to(&self, path: &str) -> io::Result<File> {
+        self.open_with(|state| state.find_file(path))
+    }
+
     /// Gives a file another name.
     ///
     /// # Errors
     ///
-    /// If `from` is no file, `to` exists or its parent does not, or the disk is full or read-only.
+    /// If `from` is no file, `to` exists or its parent does not, or the disk is read-only.
     pub fn link(&self, from: &str, to: &str) -> io::Result<()> {
         self.run(|state| state.link(from, to))
     }
@@ -60,7 +69,7 @@ impl Disk {
     }
 
     /// Changes a file in the page cache, as a store through a shared mapping does. Bytes past its
-    /// end are dropped. Not a disk operation.
+    /// end are dropped. It succeeds even on a full disk. Not a disk operation.
     pub fn write_mapped(&self, inode: u64, offset: u64, bytes: &[u8]) {
         let mut state = lock(&self.state);
         let now = state.queue.now();

@@ -13,6 +13,7 @@
 //! Invariants: the same calls with the same seed give the same content and `trace_hash`; a
 //! completed sync survives every power loss, unless an injected fault breaks this guarantee.
 
+mod blocks;
 mod file;
 mod inode;
 mod linux;
@@ -32,7 +33,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use file::File;
+pub use file::{Allocation, File};
 pub use inode::SECTOR;
 pub use linux::Attributes;
 pub use model::{DiskModel, DiskUsage, SyncTime, Throttling, WHOLE};
@@ -56,7 +57,8 @@ pub enum Fault {
     Bandwidth(u64),
     /// Syncs write at most this many requests per second until recovery; more than 0.
     Iops(u64),
-    /// Writes and new files fail for lack of space until recovery.
+    /// No block can be allocated until recovery, not even one that was freed meanwhile. Writes to
+    /// blocks that were written or reserved before still succeed.
     Full,
     /// Everything that writes, syncs or opens a file fails until recovery or a power loss.
     ReadOnly,
@@ -492,7 +494,7 @@ impl Disk {
     ///
     /// # Errors
     ///
-    /// If the path exists or its parent does not, or the disk is full or read-only.
+    /// If the path exists or its parent does not, or the disk is read-only.
     pub fn create(&self, path: &str) -> io::Result<File> {
         self.open_with(|state| state.create(path))
     }

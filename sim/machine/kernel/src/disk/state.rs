@@ -3,9 +3,11 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::blocks::{self, Space};
 use super::inode::{Delivery, Inode, SECTOR};
 use super::model::Writeback;
 use super::names::{InodeNumber, Names, ROOT};
@@ -13,7 +15,7 @@ use super::operation::{Code, digest, mix};
 use super::pages::LENGTH_MAX;
 use super::power::Survival;
 use super::timing::{DiskTimes, Kind, Queue, Shift, Slot};
-use super::{Attributes, Lines};
+use super::{Allocation, Attributes, Lines};
 use crate::clock::seconds;
 use crate::seed::{Draw, Stream};
 
@@ -254,13 +256,14 @@ impl State {
         self.last_handle
     }
 
-    /// Queues the creation of a file's name. Returns its directory, the name and the end time.
+    /// Queues the creation of a file's name. Returns its directory, the name and the end time. As
+    /// on ext4, that needs no space, whereas a directory needs a block.
     fn issue_creation<'a>(&mut self, path: &'a str) -> io::Result<(InodeNumber, &'a str, u64)> {
         let (dir, name) = self.names.find_parent(path)?;
         if self.names.get(dir, name).is_some() {
             return Err(ErrorKind::AlreadyExists.into());
         }
-        self.require_space()?;
+        self.require_writable()?;
         Ok((dir, name, self.issue_on_name(Code::Create, path)))
     }
 
@@ -444,19 +447,26 @@ impl State {
         Ok(size)
     }
 
-    pub fn write(&mut self, node: InodeNumber, offset: u64, data: &[u8]) -> io::Result<()> {
+    /// See `File::write_some`.
+    pub fn write(&mut self, node: InodeNumber, offset: u64, data: &[u8]) -> io::Result<usize> {
         if offset.checked_add(data.len() as u64).is_none_or(|end| end > LENGTH_MAX) {
             return Err(ErrorKind::FileTooLarge.into());
         }
-        let end = self.issue(Code::Write, &[node as u64, offset], data);
-        self.require_space()?;
+        let room = if self.faults.full { self.file(node).room_at(offset) } else { u64::MAX };
+        let fitting = &data[..room.min(data.len() as u64) as usize];
+        let end = self.issue(Code::Write, &[node as u64, offset], fitting);
+        if fitting.is_empty() && !data.is_empty() {
+            self.require_space()?;
+        } else {
+            self.require_writable()?;
+        }
         if std::mem::take(&mut self.faults.next_write) {
             return self.injected_error();
         }
         let delivery = self.take_delivery(node, offset);
         let now = self.queue.now();
-        self.file_mut(node).write(offset, data, delivery, now, end);
-        Ok(())
+        self.file_mut(node).write(offset, fitting, delivery, now, end);
+        Ok(fitting.len())
     }
 
     /// Decides whether the next write reaches its place, and uses up the fault that prevents that.
@@ -481,13 +491,40 @@ impl State {
             return Err(ErrorKind::FileTooLarge.into());
         }
         let end = self.issue(Code::SetLen, &[node as u64, len], &[]);
-        if len > self.file(node).len() {
+        self.require_writable()?;
+        let now = self.queue.now();
+        self.file_mut(node).set_len(len, now, end);
+        Ok(())
+    }
+
+    /// See `File::allocate`. The trace shows it as a change of the length.
+    pub fn allocate(
+        &mut self,
+        node: InodeNumber,
+        bytes: Range<u64>,
+        how: Allocation,
+    ) -> io::Result<()> {
+        let mut len = self.file(node).len();
+        let (blocks, space) = match how {
+            Allocation::Punch => (blocks::covered(bytes.clone()), Space::Free),
+            _ if bytes.end > LENGTH_MAX => return Err(ErrorKind::FileTooLarge.into()),
+            Allocation::Reserve { extends } | Allocation::Zero { extends } => {
+                len = if extends { len.max(bytes.end) } else { len };
+                (blocks::touched(bytes.clone()), Space::Allocated)
+            }
+        };
+        let end = self.issue(Code::SetLen, &[node as u64, len], &[]);
+        let room = self.file(node).room_at(bytes.start);
+        if space == Space::Allocated && bytes.start + room < bytes.end {
             self.require_space()?;
         } else {
             self.require_writable()?;
         }
         let now = self.queue.now();
-        self.file_mut(node).set_len(len, now, end);
+        if let Allocation::Zero { .. } | Allocation::Punch = how {
+            self.file_mut(node).zero(bytes, now, end);
+        }
+        self.file_mut(node).set_space(blocks, space, len, now, end);
         Ok(())
     }
 

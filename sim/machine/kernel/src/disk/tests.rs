@@ -244,10 +244,77 @@ fn errors_are_injected_once_and_a_full_disk_until_recovery() {
     disk.inject(Fault::ReadError);
     assert!(file.read_at(0, &mut [0]).is_err());
     disk.inject(Fault::Full);
-    assert_eq!(file.write_at(0, b"d").unwrap_err().kind(), ErrorKind::StorageFull);
-    assert_eq!(disk.create("g").unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!(file.write_at(4096, b"d").unwrap_err().kind(), ErrorKind::StorageFull);
+    assert_eq!(disk.create_dir_all("g").unwrap_err().kind(), ErrorKind::StorageFull);
     disk.recover(Time(10));
-    file.write_at(0, b"d").unwrap();
+    file.write_at(4096, b"d").unwrap();
+}
+
+const RESERVE: Allocation = Allocation::Reserve { extends: true };
+
+/// For each of the first six blocks of `f`, `#` if it takes a write on a full disk.
+fn space(disk: &Disk) -> String {
+    let fork = disk.fork(0).mount();
+    fork.inject(Fault::Full);
+    let mut file = fork.open("f").unwrap();
+    (0..6).map(|block| if file.write_at(block * 4096, b"x").is_ok() { '#' } else { '.' }).collect()
+}
+
+#[test]
+fn writes_and_reservations_give_blocks_space_and_truncations_and_holes_take_it() {
+    let (disk, mut file) = with_file();
+    file.set_len(3 * 4096).unwrap();
+    assert_eq!(space(&disk), "#.....");
+    file.allocate(2 * 4096 + 1..4 * 4096 + 1, Allocation::Reserve { extends: false }).unwrap();
+    assert_eq!((&*space(&disk), file.len().unwrap()), ("#.###.", 3 * 4096));
+    file.set_len(3 * 4096 + 1).unwrap();
+    file.write_at(4096, &[0; 4096]).unwrap();
+    assert_eq!(space(&disk), "#####.");
+    file.allocate(512..3 * 4096 - 1, Allocation::Punch).unwrap();
+    assert_eq!((&*space(&disk), file.used()), ("#.###.", 512));
+    file.set_len(2 * 4096 + 1).unwrap();
+    assert_eq!(space(&disk), "#.#...");
+    file.allocate(7..4097, Allocation::Zero { extends: true }).unwrap();
+    assert_eq!((&*space(&disk), file.used()), ("###...", 7));
+}
+
+#[test]
+fn a_full_disk_does_all_that_needs_no_new_block() {
+    let is_refused = |result: io::Result<()>| result.unwrap_err().kind() == ErrorKind::StorageFull;
+    let (disk, mut file) = with_file();
+    file.allocate(0..8192, RESERVE).unwrap();
+    disk.inject(Fault::Full);
+    file.write_at(0, &[b'b'; 8192]).unwrap();
+    file.allocate(0..8192, RESERVE).unwrap();
+    file.set_len(1 << 20).unwrap();
+    let mut new = disk.create("g").unwrap();
+    assert_eq!(disk.fault_counts().refused, 0);
+    assert!(is_refused(new.write_at(0, b"c")));
+    assert!(is_refused(file.allocate(0..8193, Allocation::Reserve { extends: false })));
+    assert_eq!(file.write_some(8190, b"cccc").unwrap(), 2);
+    assert!(is_refused(file.write_at(8191, b"dd")));
+    assert_eq!(disk.read_file("f").unwrap()[8189..8193], *b"bcd\0");
+    assert_eq!(disk.fault_counts().refused, 3);
+}
+
+#[test]
+fn a_reservation_is_undone_and_lost_together_with_its_length() {
+    let (disk, mut file) = with_file();
+    file.allocate(0..3 * 4096, RESERVE).unwrap();
+    file.sync_data().unwrap();
+    let after = |end: fn(&Disk, Time), at| {
+        BTreeSet::from_iter((0..50).map(|seed| {
+            let fork = disk.fork(seed);
+            end(&fork, Time(at));
+            fork.begin(Time(10));
+            (space(&fork), fork.read_file("f").unwrap().len())
+        }))
+    };
+    let [old, new] = [("#.....".to_owned(), 1024), ("###...".to_owned(), 3 * 4096)];
+    assert_eq!(after(Disk::kill, 4), [old.clone()].into());
+    assert_eq!(after(Disk::kill, 5), [new.clone()].into());
+    assert_eq!(after(Disk::power_loss, 5), [old, new.clone()].into());
+    assert_eq!(after(Disk::power_loss, 6), [new].into());
 }
 
 #[test]

@@ -226,6 +226,11 @@ impl File for VirtualFile {
         self.file.set_len(len)
     }
 
+    fn allocate(&mut self, len: u64) -> io::Result<()> {
+        self.unchanged = None;
+        self.file.allocate(0..len, kernel::Allocation::Reserve { extends: true })
+    }
+
     fn len(&self) -> io::Result<u64> {
         self.file.len()
     }

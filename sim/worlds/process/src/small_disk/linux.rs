@@ -2,15 +2,14 @@
 //!
 //! The mount is detached: a file descriptor holds it and its path goes through that descriptor, so
 //! it disappears however this process ends, and needs no unmounting. Only root can create one. When
-//! full, it rejects writes that need more space but allows overwrites, like most disks.
+//! full, it rejects writes that need more space but allows those into written or preallocated
+//! blocks, like most disks.
 
-use std::fs::{File, OpenOptions};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-use rustix::fs::{FallocateFlags, SeekFrom, fallocate, fstatvfs, seek};
-use rustix::io::Errno;
+use rustix::fs::fstatvfs;
 use rustix::mount::{
     FsMountFlags, FsOpenFlags, FsPickFlags, MountAttrFlags, fsconfig_create, fsconfig_reconfigure,
     fsconfig_set_string, fsmount, fsopen, fspick,
@@ -18,9 +17,6 @@ use rustix::mount::{
 
 /// The capacity: enough for several log segments and a database. Only used space costs memory.
 const CAPACITY_BYTES: u64 = 2 << 30;
-/// The extensions of preallocated files: WAL segments, and the temporary file that becomes the next
-/// segment.
-const RESERVED: [&str; 2] = ["wal", "tmp"];
 
 /// A member's own file system.
 #[derive(Debug)]
@@ -44,10 +40,8 @@ impl SmallDisk {
         PathBuf::from(format!("/proc/{}/fd/{}", std::process::id(), self.mounted.as_raw_fd()))
     }
 
-    /// Removes all free space, including preallocated but unwritten space. There must be no
-    /// concurrent writes.
+    /// Removes all free space. There must be no concurrent writes.
     pub(crate) fn fill(&self) -> io::Result<()> {
-        release_reserved(&self.path())?;
         let stats = fstatvfs(&self.mounted)?;
         // A size of zero would mean unlimited.
         let used = (stats.f_blocks - stats.f_bfree).max(1);
@@ -67,47 +61,13 @@ impl SmallDisk {
     }
 }
 
-/// Frees the unwritten space of segments, as on a file system without preallocation.
-fn release_reserved(directory: &Path) -> io::Result<()> {
-    for entry in std::fs::read_dir(directory)? {
-        let entry = entry?;
-        let path = entry.path();
-        if entry.file_type()?.is_dir() {
-            release_reserved(&path)?;
-        } else if path
-            .extension()
-            .is_some_and(|end| RESERVED.iter().any(|reserved| end == *reserved))
-        {
-            punch_unwritten(&OpenOptions::new().read(true).write(true).open(&path)?)?;
-        }
-    }
-    Ok(())
-}
-
-/// Frees the preallocated ranges of a file that were never written, which tmpfs reports as holes.
-fn punch_unwritten(file: &File) -> io::Result<()> {
-    let length = file.metadata()?.len();
-    let mut at = 0;
-    while at < length {
-        let hole = seek(file, SeekFrom::Hole(at))?;
-        if hole >= length {
-            break;
-        }
-        at = match seek(file, SeekFrom::Data(hole)) {
-            // No data follows the hole.
-            Err(Errno::NXIO) => length,
-            data => data?,
-        };
-        let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
-        fallocate(file, flags, hole, at - hole)?;
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
+    use std::fs::File;
     use std::io::{ErrorKind, Write};
     use std::os::unix::fs::FileExt;
+
+    use rustix::fs::{FallocateFlags, fallocate};
 
     use super::*;
 
@@ -131,21 +91,13 @@ mod tests {
     }
 
     #[test]
-    fn filling_frees_preallocated_space_and_keeps_written_data() {
+    fn a_full_disk_takes_writes_into_preallocated_space() {
         let Some(disk) = disk() else { return };
-        std::fs::create_dir(disk.path().join("wal")).unwrap();
-        let file = File::create(disk.path().join("wal/0-0.wal")).unwrap();
+        let file = File::create(disk.path().join("0-0.wal")).unwrap();
         fallocate(&file, FallocateFlags::empty(), 0, 1 << 20).unwrap();
-        file.write_all_at(&[1; 5000], 0).unwrap();
-        file.write_all_at(&[2; 10], 500_000).unwrap();
         disk.fill().unwrap();
-        file.write_all_at(&[1; 3000], 5000).unwrap();
-        let error = file.write_all_at(&[1; 300], 8100).unwrap_err();
-        assert_eq!(error.kind(), ErrorKind::StorageFull);
-        let bytes = std::fs::read(disk.path().join("wal/0-0.wal")).unwrap();
-        assert_eq!(bytes.len(), 1 << 20);
-        assert!(bytes[..8000].iter().all(|byte| *byte == 1));
-        assert_eq!(bytes[500_000..500_011], [2, 2, 2, 2, 2, 2, 2, 2, 2, 2, 0]);
+        file.write_all_at(&[1; 5000], 500_000).unwrap();
+        assert_eq!(file.write_all_at(&[1], 1 << 20).unwrap_err().kind(), ErrorKind::StorageFull);
     }
 
     #[test]

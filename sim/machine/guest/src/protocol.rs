@@ -349,13 +349,15 @@ messages! {
         pub handle: u32,
         /// For `Open`, `Stat`, `StatOpen`, `Make` and `Truncate`: the file's status.
         pub status: Option<Status>,
-        /// For `Open`, `Stat` and `Rename`: the path, without symbolic links.
+        /// For `Open`, `Stat`, `Remove` and `Rename`: the path, without symbolic links.
         pub path: String,
         /// For `Stat`: the target of a symbolic link. For `Rename`: the new path. For `Open`: the
         /// path on the real machine, if the guest is to read the file there.
         pub target: String,
         /// For `Write`: the offset after the written bytes.
         pub end: u64,
+        /// For `Write`: how many bytes were written. A full disk may take only the first ones.
+        pub count: u64,
         /// For `Read`, `Load` and `LoadFrom`: the file's bytes.
         pub bytes: Vec<u8>,
         /// For `Load` and `Open`: the offsets of the instructions to patch in mapped code.
@@ -531,6 +533,8 @@ messages! {
         /// Takes a lock, or with `None` releases it. Fails with EAGAIN if another open file on the
         /// disk has an exclusive one.
         Lock { handle: u32, is_exclusive: Option<bool> } = 20,
+        /// Reserves, zeroes or frees a range. `mode` has the `FALLOC_FL_` flags of `fallocate`.
+        Allocate { handle: u32, mode: u64, start: u64, end: u64 } = 21,
     }
 }
 

@@ -1,14 +1,14 @@
-//! The calls that control an open file: `fcntl`, `ioctl`, and the locks of `fcntl` and `flock`.
+//! The calls that control an open file: `fcntl` and `ioctl`.
 
 use alloc::format;
 
 use crate::abi::*;
 use crate::machine::user;
-use crate::outcome::{Channel, DescriptionId, ERESTART, Outcome, Stop, Wait, done, refuse};
+use crate::outcome::{DescriptionId, Outcome, done, refuse};
 use crate::parts::descriptors::Object;
-use crate::parts::locks::{F_UNLCK, F_WRLCK, Lock, Owner, kind_of_flock};
+use crate::parts::processes::settings::RLIMIT_NOFILE;
 use crate::parts::sockets::interfaces;
-use crate::protocol::{Call, FileOperation, Status};
+use crate::protocol::Status;
 use crate::{Kernel, names};
 
 const O_ASYNC: u64 = 0o20000;
@@ -17,9 +17,15 @@ impl Kernel {
     pub fn fcntl(&mut self, descriptor: u64, command: u32, argument: u64) -> Outcome {
         use names::fcntl::*;
         const SETTABLE: u64 = O_APPEND | O_NONBLOCK;
-        let id = self.hold(descriptor)?;
+        let id = match command {
+            // These work even with `O_PATH`.
+            F_DUPFD | F_DUPFD_CLOEXEC | F_GETFD | F_SETFD | F_GETFL => self.find(descriptor)?,
+            _ => self.hold(descriptor)?,
+        };
+        let [limit, _] = self.processes.current().settings.limits(RLIMIT_NOFILE);
         let table = &mut self.processes.current_mut().descriptors;
         match command {
+            F_DUPFD | F_DUPFD_CLOEXEC if u64::from(argument as u32) >= limit => Err(EINVAL.into()),
             F_DUPFD => self.duplicate(descriptor, argument, 0),
             F_DUPFD_CLOEXEC => self.duplicate(descriptor, argument, O_CLOEXEC),
             F_GETFD => Ok(table.get_mut(descriptor).closes_on_exec.into()),
@@ -51,7 +57,7 @@ impl Kernel {
 
     pub fn ioctl(&mut self, descriptor: u64, request: u32, argument: u64) -> Outcome {
         use names::ioctl::*;
-        let id = self.find(descriptor)?;
+        let id = self.hold(descriptor)?;
         let table = &mut self.processes.current_mut().descriptors;
         let description = &mut self.descriptions[id];
         let answer = |count: usize| done(user::write(argument, count as u32));
@@ -88,94 +94,7 @@ impl Kernel {
         }
     }
 
-    fn known_status(&self, id: DescriptionId) -> Status {
+    pub(super) fn known_status(&self, id: DescriptionId) -> Status {
         self.files.known_status(&self.descriptions, id, self.program.user)
-    }
-}
-
-/// File locks. A sidecar is a program that runs on the host of a server. The two are separate
-/// guests that share a disk, so the world must know their locks too.
-impl Kernel {
-    pub fn flock(&mut self, descriptor: u64, operation: u32) -> Outcome {
-        const LOCK_NB: u32 = 4;
-        let kind = kind_of_flock(operation & !LOCK_NB)?;
-        let id = self.hold(descriptor)?;
-        let wanted = Lock::of_flock(id, self.known_status(id).inode, kind);
-        self.lock(id, wanted, operation & LOCK_NB == 0)
-    }
-
-    /// Serves the commands of `fcntl` that take a `struct flock`, which is at the address `at`.
-    fn record_lock(&mut self, id: DescriptionId, command: u32, at: u64) -> Outcome {
-        use names::fcntl::*;
-        let owner = match command {
-            F_GETLK | F_SETLK | F_SETLKW => Owner::Process(self.processes.current().id()),
-            _ => Owner::Description(id),
-        };
-        // Only a regular file has an offset.
-        let offset = self.files.get(id).map_or(0, |file| file.offset);
-        let wanted = Lock::read(at, owner, self.known_status(id), offset)?;
-        match command {
-            F_GETLK | F_OFD_GETLK => done(self.locks.write_conflict(&wanted, at)),
-            _ => self.lock(id, wanted, matches!(command, F_SETLKW | F_OFD_SETLKW)),
-        }
-    }
-
-    /// Takes or releases a lock. If another owner holds it, the call blocks if `waits` is set, and
-    /// otherwise fails with EAGAIN.
-    fn lock(&mut self, id: DescriptionId, wanted: Lock, waits: bool) -> Outcome {
-        // Locks that belong to a process stay inside this guest, because etcd and bbolt use none.
-        let on_host =
-            if let Owner::Process(_) = wanted.owner { None } else { self.files.handle(id) };
-        // A sidecar asks the world for the lock, because the server may hold it.
-        if let Some(handle) = on_host
-            && self.program.is_sidecar
-        {
-            self.lock_on_host(handle, wanted.kind, waits)?;
-        }
-        if self.locks.conflict(&wanted).is_some() {
-            return if waits {
-                Err(Wait::restartable(Channel::Lock, None).into())
-            } else {
-                Err(EAGAIN.into())
-            };
-        }
-        // A server (`is_server`) does not ask. It only announces its exclusive locks, so that its
-        // sidecars are refused them. It does not announce an explicit unlock.
-        if let Some(handle) = on_host
-            && wanted.kind == F_WRLCK
-            && self.program.is_server
-        {
-            self.tell(&Call::Locked { handle });
-        }
-        self.locks.grant(wanted);
-        self.scheduler.wake_all(Channel::Lock);
-        Ok(0)
-    }
-
-    /// Takes or releases a lock that the other guests of this host see.
-    fn lock_on_host(&mut self, handle: u32, kind: u16, waits: bool) -> Outcome {
-        /// A chosen period, which trades the delay of a waiter against its calls to the world.
-        const POLL_NS: u64 = 10_000_000;
-        // `None` releases the lock.
-        let is_exclusive = (kind != F_UNLCK).then_some(kind == F_WRLCK);
-        let lock = || FileOperation::Lock { handle, is_exclusive };
-        match self.world.on_disk(&mut self.scheduler, lock) {
-            // The world does not announce the release of a lock, so the thread polls.
-            Err(Stop::Errno(EAGAIN)) if waits => {
-                if self.signal_calls().advance_to_handled_signal()?.is_some() {
-                    return Err(ERESTART.into());
-                }
-                self.scheduler.retry_after(POLL_NS)
-            }
-            outcome => outcome.and(Ok(0)),
-        }
-    }
-
-    /// Releases all locks of an owner on the file of a description.
-    pub fn unlock_file(&mut self, id: DescriptionId, owner: Owner) {
-        if self.locks.has_any_of(owner) {
-            self.locks.release(owner, self.known_status(id).inode);
-            self.scheduler.wake_all(Channel::Lock);
-        }
     }
 }

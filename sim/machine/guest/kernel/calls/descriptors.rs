@@ -8,7 +8,7 @@ use crate::Kernel;
 use crate::abi::*;
 use crate::machine::user;
 use crate::outcome::{DescriptionId, Outcome, done, refuse};
-use crate::parts::descriptors::{Descriptor, Object};
+use crate::parts::descriptors::{Descriptor, Node, Object};
 use crate::parts::locks::Owner;
 use crate::parts::paths::At;
 use crate::parts::paths::reading::Opened;
@@ -23,10 +23,12 @@ impl Kernel {
         self.processes.current().descriptors.find(descriptor)
     }
 
-    /// Like `find`, for a call that may block. The call keeps the description until it returns.
+    /// Like `find`, for a call that operates on the open file, which `O_PATH` does not allow. The
+    /// call may block, and keeps the description until it returns.
     pub fn hold(&mut self, descriptor: u64) -> Outcome<DescriptionId> {
         let table = &self.processes.current().descriptors;
-        self.descriptions.hold(self.scheduler.call(), table, descriptor)
+        let id = self.descriptions.hold(self.scheduler.call(), table, descriptor)?;
+        if self.descriptions[id].is_only_path() { Err(EBADF.into()) } else { Ok(id) }
     }
 
     /// Stores a description under the lowest free descriptor from `least` on. It consumes the
@@ -141,10 +143,12 @@ impl Kernel {
     }
 
     /// Closes a descriptor that must be open. As POSIX requires, that releases all record locks of
-    /// the process on the file.
+    /// the process on the file, unless the descriptor only names it.
     fn close_in(&mut self, process: usize, descriptor: u64) {
         let id = self.processes[process].descriptors.remove(descriptor);
-        self.unlock_file(id, Owner::Process(self.processes[process].id()));
+        if !self.descriptions[id].is_only_path() {
+            self.unlock_file(id, Owner::Process(self.processes[process].id()));
+        }
         self.release(id);
     }
 
@@ -197,6 +201,7 @@ impl Kernel {
                     self.tell(&Call::Release { handle });
                 }
             }
+            Object::Node(Node { handle: Some(handle), .. }) => self.tell(&Call::Release { handle }),
             Object::Socket => {
                 let closed = self.socket_calls().close(id);
                 self.finish_closing(closed);
@@ -205,8 +210,8 @@ impl Kernel {
                 self.pipes.close_end(&mut self.pollers, &mut self.scheduler, inode, id)
             }
             Object::Timer => self.timers.close_timerfd(id),
-            // `pollers` has forgotten an epoll instance above. Devices, nodes, eventfds, signalfds
-            // and inotify instances have no state outside their descriptions.
+            // `pollers` has forgotten an epoll instance above. Devices, directories, eventfds,
+            // signalfds and inotify instances have no state outside their descriptions.
             _ => {}
         }
     }

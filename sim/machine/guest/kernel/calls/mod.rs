@@ -7,6 +7,7 @@
 mod children;
 mod control;
 mod descriptors;
+mod locking;
 mod mappings;
 mod transfers;
 mod waits;
@@ -154,7 +155,9 @@ impl Kernel {
             CLOSE_RANGE => self.close_range(a as u32, b as u32, c as u32),
             DUP => self.duplicate(a, 0, 0),
             DUP2 => self.duplicate_to(a, b, 0),
-            DUP3 if a as u32 == b as u32 => Err(EINVAL.into()),
+            DUP3 if a as u32 == b as u32 || u64::from(c as u32) & !O_CLOEXEC != 0 => {
+                Err(EINVAL.into())
+            }
             DUP3 => self.duplicate_to(a, b, c),
             FCNTL => self.fcntl(a, b as u32, c),
             IOCTL => self.ioctl(a, b as u32, c),
@@ -189,10 +192,12 @@ impl Kernel {
             GETDENTS64 => self.hold(a).and_then(|id| self.path_calls().getdents(id, b, c)),
             LSEEK => self.hold(a).and_then(|id| self.file_calls().lseek(id, b as i64, c as u32)),
             FSYNC | FDATASYNC => self.hold(a).and_then(|id| self.file_calls().fsync(id)),
-            SYNC | SYNCFS => self.file_calls().sync_all(),
+            SYNC => self.file_calls().sync_all(),
+            SYNCFS => self.hold(a).and_then(|_| self.file_calls().sync_all()),
+            FTRUNCATE if (b as i64) < 0 => Err(EINVAL.into()),
             FTRUNCATE => self.hold(a).and_then(|id| self.file_calls().truncate(id, b)),
             FALLOCATE => {
-                self.hold(a).and_then(|id| self.file_calls().fallocate(id, b, c.saturating_add(d)))
+                self.hold(a).and_then(|id| self.file_calls().fallocate(id, b as u32, c, d))
             }
             FLOCK => self.flock(a, b as u32),
             _ => self.dispatch_path(number, arguments),
@@ -250,6 +255,7 @@ impl Kernel {
             UTIMES => paths.set_times(in_cwd, b, Some(Timeval), 0),
             FUTIMESAT => paths.set_times(in_directory, c, Some(Timeval), 0),
             UTIMENSAT => paths.set_times(in_directory, c, Some(Timespec), d),
+            TRUNCATE if (b as i64) < 0 => Err(EINVAL.into()),
             TRUNCATE => paths.truncate(a, b),
             INOTIFY_ADD_WATCH => paths.add_watch(a, b),
             _ => self.dispatch_process(number, arguments),

@@ -49,6 +49,9 @@ pub enum Object {
 pub struct Node {
     pub path: String,
     pub status: Status,
+    /// The world's handle, if the node is on the disk and is no directory. A directory is known
+    /// only by its path.
+    pub handle: Option<u32>,
     /// A directory's entries, as they were when it was last read from its start.
     pub entries: Vec<Entry>,
     /// The index of the next entry to be read.
@@ -57,7 +60,7 @@ pub struct Node {
 
 impl Node {
     pub fn new(path: String, status: Status) -> Node {
-        Node { path, status, entries: Vec::new(), position: 0 }
+        Node { path, status, handle: None, entries: Vec::new(), position: 0 }
     }
 }
 
@@ -111,7 +114,12 @@ impl Description {
     }
 
     pub const fn is_writable(&self) -> bool {
-        self.flags & O_ACCMODE != O_RDONLY
+        matches!(self.flags & O_ACCMODE, O_WRONLY | O_RDWR)
+    }
+
+    /// Whether it was opened with `O_PATH`, and so only names its file.
+    pub const fn is_only_path(&self) -> bool {
+        self.flags & O_PATH != 0
     }
 
     pub const fn may_block(&self, message_flags: u64) -> bool {
@@ -135,7 +143,8 @@ pub struct Descriptions(Slots<Description>);
 impl Descriptions {
     /// Adds a description with the flags of `open`. The caller owns its one reference.
     pub fn add(&mut self, object: Object, flags: u64) -> DescriptionId {
-        let flags = flags & (O_ACCMODE | O_APPEND | O_NONBLOCK | O_DSYNC | O_PATH);
+        const OF_TRANSFERS: u64 = O_ACCMODE | O_APPEND | O_NONBLOCK | O_SYNC | O_LARGEFILE;
+        let flags = flags & (OF_TRANSFERS | O_PATH | O_DIRECTORY | O_NOFOLLOW);
         self.0.add(Description { object, flags, references: 1 })
     }
 

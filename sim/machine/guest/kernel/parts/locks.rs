@@ -1,16 +1,20 @@
-//! Advisory locks: `flock`, and the record locks of `fcntl`. Deadlocks are not detected.
+//! Advisory locks: `flock`, and the record locks of `fcntl`.
 
 use alloc::vec::Vec;
 use core::ops::Range;
 
-use crate::abi::{EINVAL, SEEK_CUR, SEEK_END, SEEK_SET};
+use crate::abi::{EINVAL, EOVERFLOW, SEEK_CUR, SEEK_END, SEEK_SET};
 use crate::machine::user;
 use crate::outcome::{DescriptionId, Outcome};
 use crate::protocol::Status;
 
-const F_RDLCK: u16 = 0;
+pub const F_RDLCK: u16 = 0;
 pub const F_WRLCK: u16 = 1;
 pub const F_UNLCK: u16 = 2;
+
+/// The end of a lock that reaches to the end of the file, however that grows. It follows the
+/// largest offset.
+const UNBOUNDED: u64 = 1 << 63;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Owner {
@@ -27,7 +31,7 @@ pub enum Owner {
 pub struct Lock {
     inode: u64,
     pub owner: Owner,
-    /// The locked bytes. An end of `u64::MAX` means the end of the file, however it grows.
+    /// The locked bytes.
     range: Range<u64>,
     /// `F_RDLCK`, `F_WRLCK` or `F_UNLCK`.
     pub kind: u16,
@@ -35,30 +39,39 @@ pub struct Lock {
 
 impl Lock {
     pub fn of_flock(id: DescriptionId, inode: u64, kind: u16) -> Lock {
-        Lock { inode, owner: Owner::Flock(id), range: 0..u64::MAX, kind }
+        Lock { inode, owner: Owner::Flock(id), range: 0..UNBOUNDED, kind }
     }
 
     /// Reads a `struct flock`, for a file with this status and offset. A negative length covers
-    /// the bytes before the start. Invalid fields are EINVAL.
+    /// the bytes before the start. Invalid fields are EINVAL, and a range beyond the largest
+    /// offset is EOVERFLOW.
     pub fn read(from: u64, owner: Owner, status: Status, offset: u64) -> Outcome<Lock> {
         let [kind, whence]: [u16; 2] = user::read(from);
         let [start, length]: [u64; 2] = user::read(from + 8);
-        if kind > F_UNLCK {
-            return Err(EINVAL.into());
-        }
         let base = match whence.into() {
             SEEK_SET => 0,
             SEEK_CUR => offset,
             SEEK_END => status.length,
             _ => return Err(EINVAL.into()),
         };
-        let start = base.checked_add_signed(start as i64).ok_or(EINVAL)?;
-        let end = if length == 0 {
-            u64::MAX
-        } else {
-            start.checked_add_signed(length as i64).ok_or(EINVAL)?
+        let start = (base as i64).checked_add(start as i64).ok_or(EOVERFLOW)?;
+        let start = u64::try_from(start).or(Err(EINVAL))?;
+        let end = match length {
+            0 => UNBOUNDED,
+            _ => start.checked_add_signed(length as i64).ok_or(EINVAL)?,
         };
+        if end > UNBOUNDED {
+            return Err(EOVERFLOW.into());
+        }
+        if kind > F_UNLCK {
+            return Err(EINVAL.into());
+        }
         Ok(Lock { inode: status.inode, owner, range: start.min(end)..start.max(end), kind })
+    }
+
+    /// Whether the `struct flock` at an address has a process ID.
+    pub fn names_process(at: u64) -> bool {
+        user::read::<u32>(at + 24) != 0
     }
 
     fn is_blocked_by(&self, held: &Lock) -> bool {
@@ -70,7 +83,8 @@ impl Lock {
     }
 }
 
-/// The locks that are held.
+/// The locks that are held. Those of one owner on one file lie together, in ascending order, so
+/// that F_GETLK reports the same conflict as on Linux.
 #[derive(Default)]
 pub struct Locks(Vec<Lock>);
 
@@ -86,24 +100,53 @@ impl Locks {
         let Some(Lock { owner, range, kind, .. }) = self.conflict(wanted) else {
             return user::write(to, F_UNLCK);
         };
-        let length = if range.end == u64::MAX { 0 } else { range.end - range.start };
+        let length = if range.end == UNBOUNDED { 0 } else { range.end - range.start };
         // A lock that belongs to no process is reported with the ID -1.
         let process = if let Owner::Process(id) = owner { *id } else { u32::MAX };
         user::write(to, [(*kind).into(), range.start, length, process.into()]);
     }
 
-    /// Grants a request that has no conflict. It replaces what its owner holds in its range.
+    /// Whether a process would wait for itself, through a chain of processes whose requests are
+    /// `awaited`. As on Linux, only the record locks of processes count.
+    pub fn would_deadlock(&self, wanted: &Lock, awaited: &[&Lock]) -> bool {
+        let holder = |request: &Lock| {
+            let owner = self.conflict(request)?.owner;
+            matches!(owner, Owner::Process(_)).then_some(owner)
+        };
+        let next = |owner: &Owner| holder(awaited.iter().find(|it| it.owner == *owner)?);
+        // A longer chain would repeat itself.
+        let mut chain = core::iter::successors(holder(wanted), next).take(awaited.len() + 1);
+        chain.any(|owner| owner == wanted.owner)
+    }
+
+    /// Grants a request that has no conflict. It replaces what its owner holds in its range, and
+    /// merges with the owner's adjacent locks of the same kind.
     pub fn grant(&mut self, wanted: Lock) {
-        let is_own = |held: &mut Lock| held.inode == wanted.inode && held.owner == wanted.owner;
-        for own in Vec::from_iter(self.0.extract_if(.., is_own)) {
-            let before = own.range.start..own.range.end.min(wanted.range.start);
-            let after = own.range.start.max(wanted.range.end)..own.range.end;
+        let is_own = |held: &Lock| held.inode == wanted.inode && held.owner == wanted.owner;
+        let place = self.0.iter().position(is_own).unwrap_or(self.0.len());
+        let mut own = Vec::new();
+        for held in self.0.extract_if(.., |held| is_own(held)) {
+            let before = held.range.start..held.range.end.min(wanted.range.start);
+            let after = held.range.start.max(wanted.range.end)..held.range.end;
             let rest = [before, after].into_iter().filter(|range| !range.is_empty());
-            self.0.extend(rest.map(|range| Lock { range, ..own }));
+            own.extend(rest.map(|range| Lock { range, ..held }));
         }
         if wanted.kind != F_UNLCK {
-            self.0.push(wanted);
+            own.insert(own.partition_point(|it| it.range.start < wanted.range.start), wanted);
         }
+        own.dedup_by(|next, last| {
+            let continues = last.kind == next.kind && last.range.end == next.range.start;
+            if continues {
+                last.range.end = next.range.end;
+            }
+            continues
+        });
+        self.0.splice(place..place, own);
+    }
+
+    /// Whether an owner holds a shared lock.
+    pub fn shares(&self, owner: Owner) -> bool {
+        self.0.iter().any(|held| held.owner == owner && held.kind == F_RDLCK)
     }
 
     pub fn has_any_of(&self, owner: Owner) -> bool {

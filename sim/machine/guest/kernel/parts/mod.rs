@@ -16,6 +16,7 @@ pub mod pipes;
 pub mod pollers;
 pub mod processes;
 pub mod readiness;
+pub mod removed;
 pub mod scheduler;
 pub mod signals;
 pub mod sockets;

@@ -9,6 +9,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::clock::Clock;
+use super::locks::Lock;
 use super::signals::ThreadSignals;
 use crate::abi::{EINVAL, sys};
 use crate::machine::cpu::ARCH_SET_FS;
@@ -64,6 +65,8 @@ pub struct Pending {
     pub staged_bytes: u64,
     /// The path in `/dev` or `/proc` to which the world has resolved the call's path.
     pub path: Option<String>,
+    /// The lock for which the call waits.
+    pub awaited_lock: Option<Box<Lock>>,
 }
 
 impl Pending {

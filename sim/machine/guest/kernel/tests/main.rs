@@ -38,6 +38,7 @@ mod parts {
     pub mod pollers;
     pub mod processes;
     pub mod readiness;
+    pub mod removed;
     pub mod scheduler;
     pub mod signals;
     pub mod sockets;

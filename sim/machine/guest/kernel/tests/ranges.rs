@@ -2,11 +2,9 @@
 
 use crate::abi::PROT_RW;
 use crate::address;
-use crate::parts::locks::{F_UNLCK, F_WRLCK, Lock, Locks, Owner};
+use crate::parts::locks::{F_RDLCK, F_UNLCK, F_WRLCK, Lock, Locks, Owner};
 use crate::parts::memory::Memory;
 use crate::protocol::Status;
-
-const F_RDLCK: u16 = 0;
 
 fn lock(process: u32, kind: u16, start: u64, length: u64) -> Lock {
     let mut flock = [kind.into(), start, length];

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use super::{Files, LOCAL};
 use crate::abi::*;
 use crate::buffers::Buffers;
-use crate::outcome::{Channel, DescriptionId, Outcome, done};
+use crate::outcome::{Channel, DescriptionId, Outcome, Stop, done};
 use crate::parts::descriptors::{Descriptions, Device, Object};
 use crate::parts::scheduler::Scheduler;
 use crate::parts::world::World;
@@ -58,11 +58,11 @@ impl FileCalls<'_> {
         let offset = if flags & O_APPEND != 0 { AT_END } else { self.lock_offset(id, at)? };
         let syncs = flags & O_DSYNC != 0;
         let write = || FileOperation::Write { handle, offset, bytes: from.to_vec(), syncs };
-        let end = match (handle, offset) {
+        let (count, end) = match (handle, offset) {
             _ if count == 0 => return Ok(0),
-            (LOCAL, AT_END) => self.files.inode_mut(inode).status.length + count,
-            (LOCAL, _) => offset + count,
-            _ => self.world.on_disk(self.scheduler, write)?.end,
+            (LOCAL, AT_END) => (count, self.files.inode_mut(inode).status.length + count),
+            (LOCAL, _) => (count, offset + count),
+            _ => self.world.on_disk(self.scheduler, write).map(|it| (it.count, it.end))?,
         };
         self.files.inode_mut(inode).note_write(from, count, end);
         if at.is_none() {
@@ -92,6 +92,7 @@ impl FileCalls<'_> {
             _ => return Err(EINVAL.into()),
         };
         match &mut self.descriptions[id].object {
+            _ if (new as i64) < 0 => return Err(EINVAL.into()),
             Object::Node(node) => node.position = new,
             _ => self.files.open[id].offset = new,
         }
@@ -99,17 +100,19 @@ impl FileCalls<'_> {
     }
 
     pub fn fsync(&mut self, id: DescriptionId) -> Outcome {
-        if let Object::Node(node) = &self.descriptions[id].object {
-            return self.await_sync(FileOperation::SyncDirectory { path: node.path.clone() });
+        let Object::Node(node) = &self.descriptions[id].object else { return self.sync_file(id) };
+        match self.await_sync(FileOperation::SyncDirectory { path: node.path.clone() }) {
+            // The directory was removed, so it has no entries to sync.
+            Err(Stop::Errno(ENOENT | ENOTDIR)) => Ok(0),
+            outcome => outcome,
         }
-        self.sync_file(id)
     }
 
     /// Syncs a mapped file through any description by which it was mapped. Shared memory without
     /// a file has none, and needs no sync.
     pub fn sync_mapped(&mut self, inode: u64) -> Outcome {
-        let mapper = self.files.inodes.get(&inode).and_then(|inode| inode.mappers.first().copied());
-        mapper.map_or(Ok(0), |id| self.sync_file(id))
+        let mapper = self.files.inodes.get(&inode).and_then(|inode| inode.mappers.keys().next());
+        mapper.copied().map_or(Ok(0), |id| self.sync_file(id))
     }
 
     fn sync_file(&mut self, id: DescriptionId) -> Outcome {
@@ -137,7 +140,7 @@ impl FileCalls<'_> {
             return Ok(0);
         }
         let (handle, inode) = self.handle_and_inode(id)?;
-        if !self.descriptions[id].is_writable() || (length as i64) < 0 {
+        if !self.descriptions[id].is_writable() {
             return Err(EINVAL.into());
         }
         if handle != LOCAL {
@@ -146,16 +149,37 @@ impl FileCalls<'_> {
         done(self.files.resize(inode, length))
     }
 
-    /// The disk has no notion of allocated blocks, so this only extends the file. `end` is the sum
-    /// of the call's offset and length.
-    pub fn fallocate(&mut self, id: DescriptionId, mode: u64, end: u64) -> Outcome {
-        const KEEP_SIZE: u32 = 1;
-        match mode as u32 {
-            _ if !self.descriptions[id].is_writable() => Err(EBADF.into()),
-            0 if end > self.length(id) => self.truncate(id, end),
-            0 | KEEP_SIZE => Ok(0),
-            _ => Err(EOPNOTSUPP.into()),
+    /// Serves `fallocate`. It makes its checks in the order of Linux.
+    pub fn fallocate(&mut self, id: DescriptionId, mode: u32, start: u64, length: u64) -> Outcome {
+        let mode = u64::from(mode);
+        let extends = mode & FALLOC_FL_KEEP_SIZE == 0;
+        let zeroes = match mode & !FALLOC_FL_KEEP_SIZE {
+            _ if (start as i64) < 0 || length as i64 <= 0 => return Err(EINVAL.into()),
+            0 => false,
+            FALLOC_FL_ZERO_RANGE => true,
+            FALLOC_FL_PUNCH_HOLE if !extends => true,
+            // Many real file systems cannot collapse or insert a range either.
+            _ => return Err(EOPNOTSUPP.into()),
+        };
+        let (handle, inode) = match self.descriptions[id].object {
+            _ if !self.descriptions[id].is_writable() => return Err(EBADF.into()),
+            Object::File => self.handle_and_inode(id)?,
+            Object::Pipe(_) | Object::Device(Device::Output(_)) => return Err(ESPIPE.into()),
+            _ => return Err(ENODEV.into()),
+        };
+        let end = (start as i64).checked_add(length as i64).ok_or(EFBIG)? as u64;
+        if handle != LOCAL {
+            let allocate = || FileOperation::Allocate { handle, mode, start, end };
+            self.world.on_disk(self.scheduler, allocate)?;
         }
+        let inode = self.files.inode_mut(inode);
+        if zeroes {
+            inode.note_zeros(start, end);
+        }
+        if extends {
+            inode.set_length(inode.status.length.max(end));
+        }
+        Ok(0)
     }
 
     /// Gives a file a page cache for `mmap`. Returns its inode, which the mapping is to keep.
@@ -187,11 +211,11 @@ impl FileCalls<'_> {
             let announcement = Call::WriteBack { inode: number, offset: 0, bytes: Vec::new() };
             self.world.tell(self.scheduler.now(), &announcement);
         }
-        let inode = self.files.inode_mut(number);
-        if inode.mappers.insert(id) {
+        let mapper = self.files.inode_mut(number).mappers.entry(id).or_insert_with(|| {
             self.descriptions.add_reference(id);
-        }
-        Ok(inode.mapped.clone())
+            Rc::new(number)
+        });
+        Ok(mapper.clone())
     }
 
     fn handle_and_inode(&self, id: DescriptionId) -> Outcome<(u32, u64)> {

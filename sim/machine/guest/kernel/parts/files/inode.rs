@@ -1,6 +1,6 @@
 //! The page cache of a file, and which of its pages differ from those on the disk.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeMap;
 use alloc::rc::Rc;
 use alloc::vec::Vec;
 
@@ -17,11 +17,10 @@ pub(super) struct Inode {
     /// The inode number. Each open file holds a clone, so the reference count tells whether the
     /// inode is in use.
     pub number: Rc<u64>,
-    /// The inode number again, in a separate `Rc` of which each mapping holds a clone.
-    pub mapped: Rc<u64>,
-    /// The descriptions through which the file was mapped. They stay open, and keep their locks,
-    /// until the last mapping is gone.
-    pub mappers: BTreeSet<DescriptionId>,
+    /// The descriptions through which the file is mapped. Each has the inode number in an `Rc` of
+    /// its own, of which its mappings hold clones. It stays open, and keeps its locks, until they
+    /// are gone.
+    pub mappers: BTreeMap<DescriptionId, Rc<u64>>,
     pub status: Status,
     pub is_local: bool,
     pub page_cache: Option<host::File>,
@@ -55,7 +54,7 @@ impl Inode {
         }
     }
 
-    /// Takes note of a write of `count` bytes that has ended at this offset.
+    /// Takes note of a write of the first `count` bytes of `from`, which has ended at this offset.
     pub fn note_write(&mut self, from: Buffers, count: u64, end: u64) {
         self.set_length(self.status.length.max(end));
         self.data_end = self.data_end.max(end);
@@ -63,9 +62,23 @@ impl Inode {
         if let Some(cache) = &self.page_cache {
             let mut offset = end - count;
             for slice in from.slices() {
-                cache.write_at(offset, slice);
-                offset += slice.len() as u64;
+                let written = &slice[..slice.len().min((end - offset) as usize)];
+                cache.write_at(offset, written);
+                offset += written.len() as u64;
             }
+        }
+    }
+
+    /// Takes note that a range of offsets now holds zeros.
+    pub fn note_zeros(&mut self, mut start: u64, end: u64) {
+        let end = end.min(self.status.length);
+        // Holes are skipped, because the range may be huge.
+        while let Some(cache) = &self.page_cache
+            && let Some(from) = cache.next_data(start).filter(|from| *from < end)
+        {
+            start = end.min((from + 1).next_multiple_of(PAGE));
+            cache.write_at(from, &[0; PAGE as usize][..(start - from) as usize]);
+            self.mark_changed(from, start);
         }
     }
 

@@ -71,7 +71,6 @@ impl Files {
         // The length of a file that is open already may have changed since the reply was made.
         let inode = self.inodes.entry(status.inode).or_insert_with(|| Inode {
             number: Rc::new(status.inode),
-            mapped: Rc::new(status.inode),
             status,
             is_local: handle == LOCAL,
             page_cache: (!target.is_empty()).then(open_real_file),
@@ -192,11 +191,12 @@ impl Files {
         }
     }
 
-    /// Takes the descriptions of the files that are no longer mapped. The caller must release them.
+    /// Takes the descriptions whose mappings are all gone. The caller must release them.
     pub fn take_former_mappers(&mut self) -> Vec<DescriptionId> {
+        let mappers = self.inodes.values_mut().map(|inode| &mut inode.mappers);
         let unmapped =
-            self.inodes.values_mut().filter(|inode| Rc::strong_count(&inode.mapped) == 1);
-        unmapped.flat_map(|inode| core::mem::take(&mut inode.mappers)).collect()
+            mappers.flat_map(|all| all.extract_if(.., |_, it| Rc::strong_count(it) == 1));
+        unmapped.map(|(id, _)| id).collect()
     }
 
     /// Writes back and forgets the inodes that are no longer open.

@@ -38,7 +38,7 @@ impl Files {
         }
     }
 
-    /// The target of a description's link in `/proc/self/fd`.
+    /// The target of a description's link in `/proc/self/fd`. It may be marked as `removed`.
     pub fn link_to(&self, descriptions: &Descriptions, id: DescriptionId) -> String {
         // The inode does not depend on the user.
         let inode = || self.known_status(descriptions, id, 0).inode;

@@ -9,6 +9,7 @@ use crate::machine::user;
 use crate::outcome::{Outcome, done, privileged, refuse};
 use crate::parts::clock::{SECOND, TimeFormat};
 use crate::parts::descriptors::Object;
+use crate::parts::removed;
 use crate::protocol::{Change, FileOperation};
 
 impl PathCalls<'_> {
@@ -54,7 +55,18 @@ impl PathCalls<'_> {
     /// Serves `unlink`, or `rmdir` if `is_directory`.
     pub fn remove(&mut self, at: At, is_directory: bool) -> Outcome {
         let path = self.entry_path(at)?;
-        self.apply(FileOperation::Remove { path, is_directory })
+        let path = self.on_disk(|| FileOperation::Remove { path, is_directory })?.path;
+        done(self.note_removal(&path))
+    }
+
+    /// The paths of all open files and working directories.
+    fn paths_in_use(&mut self) -> impl Iterator<Item = &mut String> {
+        let open = self.files.paths_mut().chain(self.descriptions.node_paths_mut());
+        open.chain(self.processes.directories_mut())
+    }
+
+    fn note_removal(&mut self, gone: &str) {
+        self.paths_in_use().filter(|path| *path == gone).for_each(removed::mark);
     }
 
     pub fn rename(&mut self, from: At, to: At, flags: u32) -> Outcome {
@@ -65,10 +77,13 @@ impl PathCalls<'_> {
         let from = self.entry_path(from)?;
         let to = self.entry_path(to)?;
         let moved = self.on_disk(|| FileOperation::Rename { from, to, replaces: flags == 0 })?;
-        // Open files and working directories move along. If both names are of one file, nothing has
-        // moved: the reply's paths are empty, so the replacement changes nothing.
-        let open = self.files.paths_mut().chain(self.descriptions.node_paths_mut());
-        for path in open.chain(self.processes.directories_mut()) {
+        // If both names are of one file, nothing has moved, and the reply's paths are empty.
+        if moved.path.is_empty() {
+            return Ok(0);
+        }
+        self.note_removal(&moved.target);
+        // Open files and working directories move along.
+        for path in self.paths_in_use() {
             let rest = path.strip_prefix(&moved.path);
             if rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/')) {
                 path.replace_range(..moved.path.len(), &moved.target);

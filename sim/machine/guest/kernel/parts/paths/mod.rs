@@ -10,9 +10,10 @@ use alloc::string::String;
 
 pub use self::special::Machine;
 use self::special::Special;
-use super::descriptors::{Descriptions, Object};
+use super::descriptors::{Descriptions, Node, Object};
 use super::files::{Files, status};
 use super::processes::Processes;
+use super::removed;
 use super::scheduler::Scheduler;
 use super::world::World;
 use crate::abi::*;
@@ -62,8 +63,12 @@ impl PathCalls<'_> {
             return Ok(process.absolute(name));
         }
         let id = process.descriptors.find(directory)?;
-        let Object::Node(node) = &self.descriptions[id].object else { return Err(ENOTDIR.into()) };
-        Ok(format!("{}/{name}", node.path))
+        match &self.descriptions[id].object {
+            Object::Node(Node { path, status, .. }) if status.kind() == S_IFDIR => {
+                Ok(format!("{path}/{name}"))
+            }
+            _ => Err(ENOTDIR.into()),
+        }
     }
 
     /// The absolute path that a call names, and what is there if this kernel serves it. The flags
@@ -123,16 +128,20 @@ impl PathCalls<'_> {
             }
             _ => return Ok(known),
         };
-        let operation = match self.descriptions[id].object {
+        let operation = match &self.descriptions[id].object {
             Object::File => FileOperation::StatOpen { handle: self.files.get(id)?.handle },
-            Object::Node(_) => FileOperation::Stat { path: known.path.clone(), follows: false },
+            &Object::Node(Node { handle: Some(handle), .. }) => FileOperation::StatOpen { handle },
+            Object::Node(node) if removed::is_marked(&node.path) => {
+                return Ok(Found { status: Status { links: 0, ..status }, ..known });
+            }
+            Object::Node(node) => FileOperation::Stat { path: node.path.clone(), follows: false },
             _ => return Ok(known),
         };
         match self.on_disk(|| operation) {
             Ok(reply) => Ok(Found { path: known.path, ..Found::of(reply) }),
             Err(Stop::Blocked) => Err(Stop::Blocked),
-            // An open descriptor has a status even if the lookup fails, for example because its
-            // directory was removed. The status from the time of `open` is reported then.
+            // An open descriptor has a status even if the lookup fails, for example because a
+            // server has removed its directory. The status from the time of `open` is reported.
             Err(_) => Ok(known),
         }
     }

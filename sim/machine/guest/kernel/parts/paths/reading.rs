@@ -27,6 +27,13 @@ pub enum Opened {
 
 impl PathCalls<'_> {
     pub fn open(&mut self, at: At, flags: u64, mode: u64) -> Outcome<Opened> {
+        let flags = match flags & O_PATH {
+            0 => flags | O_LARGEFILE,
+            _ => flags & (O_PATH | O_DIRECTORY | O_NOFOLLOW),
+        };
+        if flags & O_CREAT != 0 && flags & O_DIRECTORY != 0 {
+            return Err(EINVAL.into());
+        }
         if flags & O_TMPFILE != 0 {
             // Many real file systems lack O_TMPFILE too, so programs have a fallback.
             return Err(EOPNOTSUPP.into());
@@ -42,7 +49,8 @@ impl PathCalls<'_> {
         let reply = self.on_disk(|| FileOperation::Open { path, flags, mode })?;
         let status = reply.status.expect("the world has found it");
         if flags & O_PATH != 0 || status.kind() == S_IFDIR {
-            let node = Object::Node(Node::new(reply.path, status));
+            let handle = (reply.handle != 0).then_some(reply.handle);
+            let node = Object::Node(Node { handle, ..Node::new(reply.path, status) });
             return Ok(Opened::Description(self.descriptions.add(node, flags)));
         }
         match status.kind() {

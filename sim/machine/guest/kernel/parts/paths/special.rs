@@ -13,6 +13,7 @@ use crate::parts::descriptors::Device;
 use crate::parts::memory::STACK_BYTES;
 use crate::parts::processes::Process;
 use crate::parts::processes::settings::{RLIMIT_NOFILE, RLIMIT_STACK, Settings};
+use crate::parts::removed;
 use crate::parts::spaces::Spaces;
 use crate::parts::system::{MEMORY_BYTES, RELEASE};
 use crate::protocol::CLAIMS;
@@ -116,7 +117,7 @@ impl PathCalls<'_> {
                     return Ok(if follows {
                         (target, Some(open))
                     } else {
-                        (path, Some(Special::Link(target)))
+                        (path, Some(Special::Link(removed::shown(&target))))
                     });
                 }
                 (Some(Special::Open(id)), _) => self.files.link_to(self.descriptions, id),
@@ -263,7 +264,7 @@ impl PathCalls<'_> {
             ["cgroup"] => text("0::/"),
             ["cmdline"] => terminated(&process.arguments),
             ["comm"] => text(comm(process)),
-            ["cwd"] => Special::Link(process.directory.clone()),
+            ["cwd"] => Special::Link(removed::shown(&process.directory)),
             ["environ"] => terminated(&process.environment),
             ["exe"] => Special::Link(process.executable.clone()),
             ["fd"] => Special::Directory(

@@ -142,7 +142,9 @@ impl Process {
 
     pub fn getcwd(&self, to: u64, room: u64) -> Outcome {
         let path = format!("{}\0", self.directory);
-        if path.len() as u64 > room {
+        if super::removed::is_marked(&self.directory) {
+            Err(ENOENT.into())
+        } else if path.len() as u64 > room {
             Err(ERANGE.into())
         } else {
             Ok(user::write_bytes(to, room, path.as_bytes()))

@@ -63,6 +63,16 @@ const fn default_value(key: Key) -> Option<u128> {
     })
 }
 
+/// Whether an option may have this value.
+fn is_valid(key: Key, value: u128) -> bool {
+    match key {
+        (SOL_TCP, TCP_KEEPIDLE | TCP_KEEPINTVL) => (1..=32_767).contains(&value),
+        (SOL_TCP, TCP_KEEPCNT | TCP_SYNCNT) => (1..=127).contains(&value),
+        (SOL_TCP, TCP_USER_TIMEOUT) => value as i32 >= 0,
+        _ => true,
+    }
+}
+
 /// The options that were set, each with its bytes as a little-endian number.
 #[derive(Clone, Default)]
 pub struct Options(BTreeMap<Key, u128>);
@@ -116,9 +126,8 @@ impl SocketCalls<'_> {
         let super::Socket { peer: Peer::Remote(socket), ref options, .. } = *self.socket(id) else {
             return;
         };
-        // Linux rejects 0 for these options. Here it is stored, and counts as 1.
         let [idle, interval, count] = [TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT]
-            .map(|option| options.get((SOL_TCP, option)).max(1) as u32);
+            .map(|option| options.get((SOL_TCP, option)) as u32);
         // An idle time of 0 tells the world that keep-alive probes are off.
         let idle = if options.get((SOL_SOCKET, SO_KEEPALIVE)) == 0 { 0 } else { idle };
         let user = options.get((SOL_TCP, TCP_USER_TIMEOUT)) as u32;
@@ -163,9 +172,13 @@ impl SocketCalls<'_> {
         let given = user::bytes(from, size.min(length.into()));
         let mut value = [0; 16];
         value[..given.len()].copy_from_slice(given);
+        let value = u128::from_le_bytes(value);
+        if !is_valid(key, value) {
+            return Err(EINVAL.into());
+        }
         // Linux doubles these, to allow for its bookkeeping.
         let factor = if let (SOL_SOCKET, SO_SNDBUF | SO_RCVBUF) = key { 2 } else { 1 };
-        self.socket_mut(id).options.0.insert(key, u128::from_le_bytes(value) * factor);
+        self.socket_mut(id).options.0.insert(key, value * factor);
         if let (SOL_SOCKET, SO_KEEPALIVE)
         | (SOL_TCP, TCP_KEEPIDLE | TCP_KEEPINTVL | TCP_KEEPCNT | TCP_USER_TIMEOUT) = key
         {

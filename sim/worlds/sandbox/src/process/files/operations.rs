@@ -2,7 +2,7 @@
 
 use detsim_guest::abi::*;
 use detsim_guest::protocol::{self, Change, Entry, FileOperation as Operation, Reply, Status};
-use detsim_kernel::disk::{Attributes, File, Metadata};
+use detsim_kernel::disk::{Allocation, Attributes, File, Metadata};
 
 use super::tree::{Node, Place, Source, split};
 use super::{Failure, Files, Open};
@@ -19,6 +19,26 @@ enum Amount {
 /// The reply that describes the node at a canonical path.
 fn found(path: &str, Node { status, target, .. }: Node) -> Reply {
     Reply { status: Some(status), path: format!("/{path}"), target, ..Reply::default() }
+}
+
+/// What `fallocate` does with a mode that the guest kernel has accepted.
+fn allocation(mode: u64) -> Allocation {
+    let extends = mode & FALLOC_FL_KEEP_SIZE == 0;
+    match mode & !FALLOC_FL_KEEP_SIZE {
+        FALLOC_FL_PUNCH_HOLE => Allocation::Punch,
+        FALLOC_FL_ZERO_RANGE => Allocation::Zero { extends },
+        _ => Allocation::Reserve { extends },
+    }
+}
+
+/// The last name of a path as it was given, which is empty for the root.
+fn last_name(path: &str) -> &str {
+    split(path.trim_end_matches('/')).1
+}
+
+/// Whether a path ends in the name of an entry, which can be created, removed or renamed.
+fn names_entry(path: &str) -> bool {
+    !matches!(last_name(path), "" | "." | "..")
 }
 
 impl Files {
@@ -61,7 +81,9 @@ impl Files {
                 reply.status = self.tree.node(&path).map(|node| node.status);
             }
             Operation::Link { ref from, ref to, follows } => self.hard_link(from, to, follows)?,
-            Operation::Remove { ref path, is_directory } => self.remove(path, is_directory)?,
+            Operation::Remove { ref path, is_directory } => {
+                reply.path = self.remove(path, is_directory)?
+            }
             Operation::Rename { ref from, ref to, replaces } => {
                 return self.rename(from, to, replaces);
             }
@@ -87,14 +109,7 @@ impl Files {
                     self.tree.disk.sync_dir(&path)?;
                 }
             }
-            Operation::Lock { handle, is_exclusive: None } => self.unlock(handle)?,
-            Operation::Lock { handle, is_exclusive: Some(is_exclusive) } => {
-                self.lock(handle)?;
-                // The disk has only exclusive locks, so a shared lock merely tests for one.
-                if !is_exclusive {
-                    self.unlock(handle)?;
-                }
-            }
+            Operation::Lock { handle, is_exclusive } => self.set_lock(handle, is_exclusive)?,
             Operation::SyncAll {} => self.tree.disk.sync_all()?,
             Operation::Execute { ref path, ref name } => {
                 reply.executable = Some(self.executable(path, name, 0)?)
@@ -110,7 +125,10 @@ impl Files {
                 reply.bytes = self.read(handle, offset, Amount::ForMapping)?
             }
             Operation::Write { handle, offset, ref bytes, syncs } => {
-                reply.end = self.write(handle, offset, bytes, syncs)?
+                return self.write(handle, offset, bytes, syncs);
+            }
+            Operation::Allocate { handle, mode, start, end } => {
+                self.touch(handle)?.allocate(start..end, allocation(mode))?
             }
             Operation::SetLength { handle, length } => self.touch(handle)?.set_len(length)?,
             // A fixed file is not on the disk, so it has nothing to sync.
@@ -147,8 +165,15 @@ impl Files {
         file.try_lock().or(Err(EAGAIN))
     }
 
-    fn unlock(&mut self, handle: u32) -> Result<(), Failure> {
-        if let Ok(file) = self.file(handle) {
+    /// Serves `Operation::Lock`. The disk has only exclusive locks, so a shared lock merely tests
+    /// for one.
+    fn set_lock(&mut self, handle: u32, is_exclusive: Option<bool>) -> Result<(), Failure> {
+        if is_exclusive.is_some() {
+            self.lock(handle)?;
+        }
+        if is_exclusive != Some(true)
+            && let Ok(file) = self.file(handle)
+        {
             // Replacing the open file releases its lock.
             *file = file.duplicate()?;
         }
@@ -189,21 +214,21 @@ impl Files {
         Ok(bytes)
     }
 
-    /// Writes at `offset`, or appends if that is `AT_END`. Returns the offset after the bytes.
+    /// Writes at `offset`, or appends if that is `AT_END`.
     fn write(
         &mut self,
         handle: u32,
         offset: u64,
         bytes: &[u8],
         syncs: bool,
-    ) -> Result<u64, Failure> {
+    ) -> Result<Reply, Failure> {
         let file = self.touch(handle)?;
         let offset = if offset == protocol::AT_END { file.len()? } else { offset };
-        file.write_at(offset, bytes)?;
+        let count = file.write_some(offset, bytes)? as u64;
         if syncs {
             file.sync_data()?;
         }
-        Ok(offset + bytes.len() as u64)
+        Ok(Reply { count, end: offset + count, ..Reply::default() })
     }
 
     /// Stores an open file, and returns its new handle.
@@ -213,10 +238,13 @@ impl Files {
         self.last_handle
     }
 
-    /// Serves `open`. Directories, special files and files of the real machine get no handle, and
-    /// the reply only describes them.
+    /// Serves `open`. Directories and files of the real machine get no handle, and the reply only
+    /// describes them. A special file gets one only with `O_PATH`.
     fn open(&mut self, given: &str, flags: u64, mode: u64) -> Result<Reply, Failure> {
         let has = |flag: u64| flags & flag == flag;
+        if has(O_CREAT) && given.ends_with('/') && names_entry(given) {
+            return self.tree.resolve_entry(given).and(Err(EISDIR.into()));
+        }
         let Place { path, node, has_slash } =
             self.tree.resolve(given, !has(O_NOFOLLOW) && !has(O_CREAT | O_EXCL))?;
         let file = match node {
@@ -234,6 +262,10 @@ impl Files {
             Some(node) => {
                 self.check_open(&path, &node, flags)?;
                 match node.source.clone() {
+                    Source::Disk if has(O_PATH) && node.status.kind() != S_IFDIR => {
+                        let handle = self.hold(Open::OnDisk(self.tree.disk.refer_to(&path)?));
+                        return Ok(Reply { handle, ..found(&path, node) });
+                    }
                     _ if has(O_PATH) || node.status.kind() != S_IFREG => {
                         return Ok(found(&path, node));
                     }
@@ -279,7 +311,7 @@ impl Files {
             // writing, but only read it.
             self.prepare_change(path, node)?;
         }
-        let reading = if flags & O_WRONLY == 0 { R_OK } else { 0 };
+        let reading = if flags & O_ACCMODE == O_WRONLY { 0 } else { R_OK };
         let writing = if writes { W_OK } else { 0 };
         Ok(self.tree.require(&node.status, reading | writing)?)
     }
@@ -330,18 +362,6 @@ impl Files {
         }
     }
 
-    /// Resolves a path that is to be removed or renamed.
-    fn resolve_movable(&mut self, path: &str) -> Result<Place, Failure> {
-        let place = self.tree.resolve_entry(path)?;
-        match (split(path.trim_end_matches('/')).1, &place.node) {
-            ("" | "." | "..", _) => Err(EINVAL.into()),
-            (_, Some(node)) if path.ends_with('/') && node.status.kind() != S_IFDIR => {
-                Err(ENOTDIR.into())
-            }
-            _ => Ok(place),
-        }
-    }
-
     /// Creates a node of the kind in `mode`. Returns it as an open file, unless it is a directory.
     fn make(&mut self, path: &str, mode: u64, target: &str) -> Result<Option<File>, Failure> {
         self.prepare_entry(path)?;
@@ -377,28 +397,47 @@ impl Files {
         Ok(self.tree.disk.link(&from, &to)?)
     }
 
-    fn remove(&mut self, path: &str, is_directory: bool) -> Result<(), Failure> {
-        let Place { path, node, .. } = self.resolve_movable(path)?;
-        node.ok_or(ENOENT)?;
-        self.prepare_entry(&path)?;
-        if !is_directory {
-            Ok(self.tree.disk.remove(&path)?)
-        } else if self.tree.disk.names(&path).is_empty() {
-            Ok(self.tree.disk.remove_dir_all(&path)?)
-        } else {
-            Err(ENOTEMPTY.into())
+    /// Serves `unlink`, or `rmdir` if `is_directory`. Returns the path without symbolic links.
+    fn remove(&mut self, given: &str, is_directory: bool) -> Result<String, Failure> {
+        let Place { path, node, .. } = self.tree.resolve_entry(given)?;
+        let kind = node.ok_or(ENOENT)?.status.kind();
+        match last_name(given) {
+            "" | "." | ".." if !is_directory => return Err(EISDIR.into()),
+            "" => return Err(EBUSY.into()),
+            "." => return Err(EINVAL.into()),
+            ".." => return Err(ENOTEMPTY.into()),
+            _ if given.ends_with('/') && kind != S_IFDIR => return Err(ENOTDIR.into()),
+            _ => self.prepare_entry(&path)?,
         }
+        if !is_directory {
+            self.tree.disk.remove(&path)?;
+        } else if self.tree.disk.names(&path).is_empty() {
+            self.tree.disk.remove_dir_all(&path)?;
+        } else {
+            return Err(ENOTEMPTY.into());
+        }
+        Ok(format!("/{path}"))
     }
 
-    fn rename(&mut self, from: &str, given: &str, replaces: bool) -> Result<Reply, Failure> {
-        let from = self.resolve_movable(from)?;
-        let to = self.resolve_movable(given)?;
+    /// Serves `rename`. It makes its checks in the order of Linux.
+    fn rename(&mut self, old: &str, new: &str, replaces: bool) -> Result<Reply, Failure> {
+        let from = self.tree.resolve_entry(old)?;
+        let to = self.tree.resolve_entry(new)?;
+        if !names_entry(old) || (!names_entry(new) && replaces) {
+            return Err(EBUSY.into());
+        }
+        if !names_entry(new) {
+            return Err(EEXIST.into());
+        }
         let moved = from.node.ok_or(ENOENT)?.status;
+        let has_slash = old.ends_with('/') || new.ends_with('/');
+        let holds_source = from.path.strip_prefix(&to.path).is_some_and(|it| it.starts_with('/'));
         match to.node {
             Some(_) if !replaces => return Err(EEXIST.into()),
-            // As on Linux, renaming a file to another of its own names does nothing.
+            _ if has_slash && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
+            _ if holds_source => return Err(ENOTEMPTY.into()),
+            // Renaming a file to another of its own names does nothing.
             Some(replaced) if replaced.status.inode == moved.inode => return Ok(Reply::default()),
-            _ if given.ends_with('/') && moved.kind() != S_IFDIR => return Err(ENOTDIR.into()),
             _ => {}
         }
         self.prepare_entry(&from.path)?;

@@ -2,7 +2,7 @@
 
 use super::*;
 
-fn application(program: &Path) -> Command {
+pub(super) fn application(program: &Path) -> Command {
     Command {
         program: program.to_owned(),
         userland: Some(Userland::default()),

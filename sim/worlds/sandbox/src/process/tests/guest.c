@@ -139,6 +139,30 @@ static void logger(int syncs) {
     printf(" %s\n", strerror(errno));
 }
 
+static void report(const char *what, long result) {
+    if (result < 0) printf("%s: %s\n", what, strerror(errno));
+    else printf("%s: %ld\n", what, result);
+}
+
+// The disk fills up while this sleeps.
+static void reserved(void) {
+    enum { K = 64 << 10 };
+    int file = open("a", O_RDWR | O_CREAT, 0600);
+    write(file, "old", 3), fallocate(file, 0, K, 2 * K), fallocate(file, FALLOC_FL_KEEP_SIZE, 4 * K, K);
+    fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 2 * K, K), fsync(file), sleep(1);
+    report("written", pwrite(file, "data", 4, 0));
+    report("reserved", pwrite(file, "data", 4, K + 9));
+    report("reserved beyond the end", pwrite(file, "data", 4, 4 * K));
+    report("partly reserved", pwrite(file, "data", 4, 2 * K - 2));
+    report("hole", pwrite(file, "data", 4, K / 2));
+    report("punched", pwrite(file, "data", 4, 2 * K));
+    report("reserve again", fallocate(file, 0, K, K));
+    report("reserve more", fallocate(file, 0, 0, 3 * K));
+    report("reserve more beyond the end", fallocate(file, FALLOC_FL_KEEP_SIZE, 8 * K, K));
+    report("extend", ftruncate(file, 16 * K));
+    report("new file", write(open("b", O_WRONLY | O_CREAT, 0600), "data", 4));
+}
+
 static void outside(void) {
     puts(outcome(open("/etc/passwd", O_RDONLY)));
     puts(outcome(open("/lib/../proc/self/maps", O_RDONLY)));
@@ -250,6 +274,7 @@ int main(int count, char **arguments) {
     CASE("counter", counter());
     CASE("synced", logger(1));
     CASE("unsynced", logger(0));
+    CASE("reserved", reserved());
     CASE("outside", outside());
     CASE("server", server());
     CASE("client", client(arguments[2]));

@@ -227,6 +227,46 @@ static void record_locks(void) {
     usleep(5000), close(dup(file)), reap(child, 0);
 }
 
+// Both processes hold a shared lock when they ask for an exclusive one.
+static void convert(int end) {
+    int own = open("a", O_RDWR);
+    flock(own, LOCK_SH), write(end, "x", 1), read(end, buffer, 1);
+    SHOW(flock(own, LOCK_EX)), close(own);
+}
+static void lock_conversion(void) {
+    create("a", "", 0600), pair(SOCK_STREAM);
+    int child = CHILD(convert(ends[0]));
+    convert(ends[1]), reap(child, 0);
+}
+
+// Each process holds one byte, and waits for the other's. The later one is refused, and gives up.
+static int cross(int end, int own) {
+    lock(F_SETLK, F_WRLCK, own, 1), write(end, "x", 1), read(end, buffer, 1);
+    int error = lock(F_SETLKW, F_WRLCK, !own, 1) < 0 ? errno : 0;
+    return lock(F_SETLK, F_UNLCK, 0, 0), error;
+}
+static void deadlock(void) {
+    file = create("a", "", 0600), pair(SOCK_STREAM);
+    int child = CHILD(_exit(cross(ends[0], 0))), error = cross(ends[1], 1);
+    puts(strerror(error + WEXITSTATUS(reap(child, 0))));
+}
+
+static void not_regular_files(void) {
+    pipe(ends), file = open("/dev/null", O_WRONLY);
+    SHOW(fallocate(ends[1], 0, 0, 1)), SHOW(fallocate(ends[0], 0, 0, 1)), SHOW(fallocate(file, 0, 0, 1));
+    SHOW(fsync(ends[1])), SHOW(fsync(file)), SHOW(ftruncate(ends[1], 0)), SHOW(syncfs(-1)), SHOW(fcntl(file, F_DUPFD, -1));
+    file = memfd_create("a", 0), write(file, "abcdef", 6);
+    SHOW(fallocate(file, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, 2, 99)), SHOW(fallocate(file, 0, 0, 8));
+    SHOW(pread(file, buffer, 99, 0)), puts(buffer);
+}
+
+static void removed_directory(void) {
+    mkdir("d", 0700), file = open(".", O_PATH), chdir("d");
+    unlinkat(file, "d", AT_REMOVEDIR), mkdirat(file, "d", 0700);
+    SHOW(mkdir("e", 0700)), SHOW(getcwd(buffer, 999) ? 0 : -1);
+    readlink("/proc/self/cwd", buffer, 999), puts(strrchr(buffer, '/'));
+}
+
 static void shared_mappings(void) {
     char *mapped = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_SHARED, file = create("a", "abcdef", 0600), 0);
     sem_t *ready = mmap(0, 4096, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -271,6 +311,14 @@ static void tcp(void) {
     int server = accept(listener, 0, 0);
     SHOW(option(server, IPPROTO_TCP, TCP_NODELAY)), SHOW(option(listener, SOL_SOCKET, SO_ACCEPTCONN));
     write(client, "ab", 2), read(server, buffer, 1), close(server), SHOW(read(client, buffer, 1));
+}
+
+static void tcp_limits(void) {
+    static const int OPTIONS[] = {TCP_KEEPIDLE, TCP_KEEPINTVL, TCP_KEEPCNT, TCP_SYNCNT, TCP_USER_TIMEOUT};
+    static const int VALUES[] = {-1, 0, 1, 127, 128, 32767, 32768};
+    file = socket(AF_INET, SOCK_STREAM, 0);
+    for (int i = 0; i < 5; i++)
+        for (int j = 0; j < 7; j++) SHOW(setsockopt(file, IPPROTO_TCP, OPTIONS[i], &VALUES[j], 4));
 }
 
 static void udp(void) {
@@ -350,6 +398,7 @@ int main(int count, char **arguments) {
     CASE(whole_transfers), CASE(pipes), CASE(children), CASE(groups), CASE(execution), CASE(waiting_for_signals);
     CASE(readiness), CASE(links_and_modes), CASE(record_locks), CASE(shared_mappings), CASE(unix_sockets);
     CASE(tcp), CASE(udp), CASE(own_process), CASE(segment_keys), CASE(segment_addresses), CASE(segment_attachments);
+    CASE(lock_conversion), CASE(deadlock), CASE(not_regular_files), CASE(removed_directory), CASE(tcp_limits);
     if (count > 1) CASE(executed);
     return 0;
 }

@@ -23,6 +23,7 @@ macro_rules! need_sandbox {
 }
 
 mod applications;
+mod files;
 
 /// Compiles the programs, beside the test's own binary.
 fn compile(name: &str, options: &[&str]) -> Option<PathBuf> {
@@ -334,11 +335,9 @@ fn a_power_loss_takes_only_what_was_not_synced() {
 #[test]
 fn disk_faults_are_errors_of_calls() {
     need_sandbox!();
-    for (fault, error) in [
-        (Fault::SyncError, "Input/output error"),
-        (Fault::Full, "No space left on device"),
-        (Fault::ReadOnly, "Read-only file system"),
-    ] {
+    for (fault, error) in
+        [(Fault::SyncError, "Input/output error"), (Fault::ReadOnly, "Read-only file system")]
+    {
         let mut hosts = Hosts::new(1);
         let host = hosts.start("synced");
         hosts.pass(SECOND / 20);

@@ -14,7 +14,8 @@
 // * `O_CREAT` with `O_DIRECTORY`, `F_OFD_GETLK` for neither a read nor a write lock, and which of a
 //   bad descriptor and a bad operation `flock` reports.
 //
-// One difference of the guest kernel is left out too: see `place_of_pair`.
+// Also left out are two calls that have two faults at once, of which the guest kernel reports the
+// other one: see `place_of_pair` and `open_any`.
 #define _GNU_SOURCE
 #include <dirent.h>
 #include <errno.h>
@@ -79,6 +80,7 @@ static Place place(void) {
     it.directory = slots[at];
     return sprintf(it.shown, "#%d/%s", at, it.path), it;
 }
+static int has_slash(Place it) { return strchr(it.path, 0)[-1] == '/'; }
 
 // Printing.
 
@@ -141,6 +143,8 @@ static void open_any(void) {
                                   {10, O_NONBLOCK}, {60, O_SYNC}, {60, O_DSYNC}};
     for (int index = 0; index < COUNT(RARE); index++) flags |= sometimes(RARE[index][0], RARE[index][1]);
     Place it = place();
+    // In a removed directory, Linux complains about the slash, and the guest kernel about the directory.
+    if (has_slash(it) && it.directory != AT_FDCWD && !is_live_directory(it.directory)) flags &= ~O_CREAT;
     show(keep(at, openat(it.directory, it.path, flags, 0600)), "open %s %#o as #%d", it.shown, flags, at);
 }
 
@@ -276,8 +280,7 @@ static void rename_any(void) {
     int flags = sometimes(5, RENAME_NOREPLACE);
     int result = renameat2(from.directory, from.path, to.directory, to.path, flags);
     if (is_native && result && errno == EEXIST && !flags) errno = ENOTEMPTY;
-    int has_slash = strchr(from.path, 0)[-1] == '/' || strchr(to.path, 0)[-1] == '/';
-    if (result && errno == ENOTEMPTY && has_slash) errno = ENOTDIR;
+    if (result && errno == ENOTEMPTY && (has_slash(from) || has_slash(to))) errno = ENOTDIR;
     show(result, "rename %s %s %d", from.shown, to.shown, flags);
 }
 

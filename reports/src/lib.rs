@@ -6,6 +6,7 @@
 
 pub mod json_line;
 pub mod junit;
+pub mod markdown;
 pub mod measured;
 pub mod nights;
 mod obligations;

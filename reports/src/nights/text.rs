@@ -9,8 +9,9 @@ use super::Report;
 use super::news::{Label, explanation, title};
 use super::trends::{Colour, largest_finite};
 use crate::cells;
+use crate::markdown;
 use crate::measured::show;
-use crate::render::table::{Table, markdown_text};
+use crate::render::table::Table;
 use crate::render::tally::{LIMITS, TallyLines};
 use crate::sweep::code;
 
@@ -30,13 +31,10 @@ impl Format {
     /// Escapes a sentence for this format. The parts between backticks are code, and stay as they
     /// are.
     fn prose(self, text: &str) -> String {
-        // No backtick closes the last part, so it is never code.
-        let last = text.matches('`').count();
-        let parts = text.split('`').enumerate().map(|(index, part)| match self {
-            Format::Markdown if index % 2 == 0 || index == last => markdown_text(part),
-            _ => part.to_owned(),
-        });
-        Vec::from_iter(parts).join("`")
+        match self {
+            Format::Plain => text.to_owned(),
+            Format::Markdown => markdown::prose(text),
+        }
     }
 
     fn heading(self, level: usize, text: &str) -> String {
@@ -58,8 +56,7 @@ impl Format {
     fn code(self, lines: &[String]) -> String {
         match self {
             Format::Plain => self.items(lines),
-            // With a fence of four backticks, the lines may themselves contain a fence of three.
-            Format::Markdown => format!("\n````\n{}\n````\n", lines.join("\n")),
+            Format::Markdown => format!("\n{}\n", markdown::block(&lines.join("\n"))),
         }
     }
 }
@@ -180,6 +177,6 @@ mod tests {
 
     #[test]
     fn text_after_an_unmatched_backtick_is_escaped() {
-        assert_eq!(Format::Markdown.prose("`<a>` and ` <b>"), r"`<a>` and ` \<b>");
+        assert_eq!(Format::Markdown.prose("`<a>` and ` <b>"), r"\`\<a>\` and \` \<b>");
     }
 }

@@ -3,6 +3,7 @@
 //! A cell is plain text, which each renderer escapes in its own way. Links, classes and tooltips
 //! appear only in HTML, colours only in text.
 
+use crate::markdown;
 use maud::{Markup, Render, html};
 
 use crate::render::html::{address, grouped, prose};
@@ -143,15 +144,15 @@ impl Table {
     /// Renders the table as GitHub Flavored Markdown.
     pub fn markdown(&self) -> String {
         let line = |cells: &[Cell]| {
-            let cells: Vec<String> = cells.iter().map(|cell| markdown_text(&cell.text)).collect();
+            let cells: Vec<String> = cells.iter().map(|cell| markdown::text(&cell.text)).collect();
             format!("| {} |\n", cells.join(" | "))
         };
         let rule =
             self.columns.iter().map(|column| if column.is_numeric { "--:|" } else { "---|" });
         let rows = self.rows.iter().map(|row| match row {
             Row::Cells { cells, .. } => line(cells),
-            Row::Heading(text) => format!("| **{}** |\n", markdown_text(text)),
-            Row::Note(text) => format!("| {} |\n", markdown_text(text)),
+            Row::Heading(text) => format!("| **{}** |\n", markdown::text(text)),
+            Row::Note(text) => format!("| {} |\n", markdown::text(text)),
         });
         format!(
             "{}|{}\n{}",
@@ -280,19 +281,6 @@ impl From<u64> for Cell {
     fn from(count: u64) -> Cell {
         Cell::from(count.to_string()).markup(grouped(count).render())
     }
-}
-
-/// Escapes Markdown syntax and replaces control characters, so that the text stays in its table
-/// cell.
-pub fn markdown_text(text: &str) -> String {
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if "\\|<*_`[&~".contains(character) {
-            escaped.push('\\');
-        }
-        escaped.push(if character.is_control() { ' ' } else { character });
-    }
-    escaped
 }
 
 fn csv_line(cells: &[Cell]) -> String {

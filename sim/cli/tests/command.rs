@@ -37,6 +37,8 @@ mod replays;
 #[cfg(all(target_os = "linux", target_arch = "x86_64"))]
 mod runbooks;
 #[cfg(test)]
+mod slips;
+#[cfg(test)]
 mod stored;
 #[cfg(test)]
 mod verdicts;

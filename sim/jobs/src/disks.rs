@@ -8,6 +8,7 @@ use detsim::fault::{DiskModel, OperationTime, SyncTime, Throttling};
 use detsim::language::ast::{Action, Statement, Target};
 use detsim::language::value::{ValueType, value_for, words};
 use detsim::measure::disk::{self, Measurements};
+use detsim_record::text::{self, bytes_max};
 
 use crate::settings::{self, ANY, Legal};
 
@@ -84,7 +85,7 @@ impl Disk {
 ///
 /// If the file is neither fio's JSON output nor a copy of etcd's `/metrics`.
 pub fn read_disk(file: &Path) -> Result<DiskModel, Usage> {
-    let text = std::fs::read_to_string(file).in_file(file)?;
+    let text = text::read(file, bytes_max::SETTINGS).in_file(file)?;
     let Measurements { percentiles, bandwidth, iops, .. } = disk::read(&text).in_file(file)?;
     let sync = Some(SyncTime::Percentiles(percentiles));
     Ok(DiskModel { sync, bandwidth, iops, ..DiskModel::default() })

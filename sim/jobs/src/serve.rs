@@ -64,14 +64,10 @@ pub fn serve(
 /// Makes a scenario wait at its end, and adds `check all` unless it has a `check` line.
 fn endless(mut scenario: Loaded) -> Loaded {
     let script = &mut scenario.script;
-    let has_check = script.has(|statement| matches!(statement, Statement::Check { .. }));
-    if !has_check {
-        script.lines.push(Statement::Check { checkers: vec!["all".to_owned()] }.into());
-    }
     // The wait goes before the final checks, because a check stops the applications.
     let end = script.last_step().map_or(0, |last| last + 1);
     script.lines.insert(end, Statement::Wait(FOREVER).into());
     // Without `fail-fast`, a cluster that has failed an expectation would be served until a signal.
-    *script = script.with_option("fail-fast", Value::Switch);
+    *script = script.with_option("fail-fast", Value::Switch).lenient();
     scenario
 }

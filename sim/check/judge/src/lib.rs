@@ -3,6 +3,7 @@
 
 pub mod check;
 pub mod defects;
+mod omissions;
 mod refusals;
 mod verdict;
 

@@ -30,9 +30,10 @@ impl Excuse {
         excuses.min_by_key(|it| it.since)
     }
 
-    /// Whether a finding is an application's exit that may follow from the failure.
+    /// Whether a finding is an application's exit or panic that may follow from the failure.
     pub fn covers_exit(&self, finding: &Finding) -> bool {
-        finding.is(Rule::AppExit) && self.since <= finding.at
+        // A panic is printed just before its exit, so its time is not compared.
+        finding.is(Rule::AppPanic) || (finding.is(Rule::AppExit) && self.since <= finding.at)
     }
 
     /// Whether a failed expectation may follow from the failure: the expectation is about an

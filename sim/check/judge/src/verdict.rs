@@ -7,12 +7,14 @@
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    Caveat, Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Observed, Policy,
-    Reason, Remark, RemarkKind, Rule, RunRecord, Time, Unchecked, Verdict, diagnosis,
+    Caveat, Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Observed,
+    OmissionKind, Policy, Reason, Remark, RemarkKind, Rule, RunRecord, Time, Unchecked, Verdict,
+    diagnosis,
 };
 
 use crate::check::{self, Checker, Exemption, Selection, Uninterrupted};
 use crate::defects::{self, Cache};
+use crate::omissions::{self, Weight};
 use crate::refusals::{self, Excuse};
 
 /// How many accepted findings of one known bug a record keeps.
@@ -38,6 +40,7 @@ pub fn judge(mut observed: Observed, custom: &[(&str, Check)]) -> RunRecord {
         }
         Ending::Completed | Ending::CutShort(_) | Ending::HarnessError(_) => {
             check_history(&mut run, custom);
+            add_comparison(&mut run);
         }
     }
     (run.checked, run.not_checked) = coverage(&run);
@@ -65,13 +68,19 @@ pub fn judge_imported(observed: Observed, checks: Vec<CheckReport>, doubt: Strin
 #[must_use]
 pub fn judge_against(mut run: RunRecord, reference: &Uninterrupted<'_>, crash: Time) -> RunRecord {
     if matches!(run.execution.ending, Ending::Completed | Ending::CutShort(_)) {
-        let found = reference.compare(&run, crash);
-        // The comparison counts as a check, even if the script has no `check` line.
-        run.is_vacuous = false;
-        run.findings.extend(found);
-        diagnosis::rank(&mut run);
+        run.execution.comparison = Some(reference.compare(&run, crash));
+        add_comparison(&mut run);
     }
     run
+}
+
+/// Adds the findings of a comparison with the same run without a crash, which counts as a check.
+fn add_comparison(run: &mut RunRecord) {
+    let Some(found) = run.execution.comparison.clone() else { return };
+    run.is_vacuous = false;
+    run.remarks.retain(|remark| remark.kind != RemarkKind::Untested);
+    run.findings.extend(found);
+    diagnosis::rank(run);
 }
 
 /// Runs the checkers, and decides which of their findings count.
@@ -113,20 +122,32 @@ fn check_history(run: &mut RunRecord, custom: &[(&str, Check)]) {
     // These labels go before the accepted ones.
     run.labels.splice(..0, labels);
 
+    // A run that has tested nothing at all is left to the user's policy.
+    let vacuity = run.verdict.is_green().then(|| unconnected_app(run).or_else(|| vacuity(run)));
+    let vacuity = vacuity.flatten();
+    run.is_vacuous = vacuity.is_some();
+    let doubt = omissions::doubt(run).filter(|_| run.verdict.is_green() && !run.is_vacuous);
     run.remarks = warnings;
-    add_remarks(run, accepted_unknowns);
+    add_remarks(run, vacuity, accepted_unknowns);
+    if let Some(why) = doubt {
+        (run.verdict, run.reason) = (Verdict::Undecided, why);
+    }
 }
 
-/// Adds the remarks that follow the warnings, and decides whether the run is vacuous. Remarks on
-/// what was left untested, such as `accepted_unknowns`, matter only if the run passes.
-fn add_remarks(run: &mut RunRecord, accepted_unknowns: Vec<String>) {
-    let mut texts = Vec::new();
-    if run.verdict.is_green() {
-        let vacuity = unconnected_app(run).or_else(|| vacuity(run));
-        run.is_vacuous = vacuity.is_some();
-        texts.push((RemarkKind::Omission, run.execution.omissions.clone()));
-        texts.push((RemarkKind::Untested, Vec::from_iter(vacuity.or(unchecked_history(run)))));
+/// Adds the remarks that follow the warnings. Those on what was left untested matter only if
+/// nothing has failed.
+fn add_remarks(run: &mut RunRecord, vacuity: Option<String>, accepted_unknowns: Vec<String>) {
+    let is_green = run.verdict.is_green();
+    // The first decisive omission becomes the reason of the verdict.
+    let decisive = omissions::weighing(run, Weight::Decisive).skip(usize::from(!run.is_vacuous));
+    let omissions = decisive.chain(omissions::weighing(run, Weight::Remarked));
+    // A shared key may well be the cause of a failure.
+    let omissions = omissions.filter(|it| is_green || it.kind == OmissionKind::SharedKey);
+    let mut texts = vec![(RemarkKind::Omission, omissions.map(|it| it.text.clone()).collect())];
+    if is_green {
+        texts.push((RemarkKind::Untested, Vec::from_iter(vacuity)));
         texts.push((RemarkKind::Accepted, accepted_unknowns));
+        texts.push((RemarkKind::Observation, run.execution.observations.clone()));
     }
     let observations = run.checks.iter().flat_map(|report| report.remarks.iter().cloned());
     texts.push((RemarkKind::Observation, observations.chain(refusals::remark(run)).collect()));
@@ -194,7 +215,9 @@ fn built_in(finding: &Finding) -> Option<(Rule, Checker)> {
 /// Removes the findings that the scenario only warns of. Returns a remark for each of their rules.
 fn take_warnings(run: &mut RunRecord) -> Vec<Remark> {
     let is_warning = |finding: &mut Finding| {
-        finding.checker == Checker::App.name() && run.observed.policy.warned.contains(&finding.rule)
+        let policy = &run.observed.policy;
+        (finding.checker == Checker::App.name() && policy.warned.contains(&finding.rule))
+            || (finding.is(Rule::AppPanic) && policy.accepts(Policy::PANIC))
     };
     let mut first = BTreeMap::new();
     for finding in run.findings.extract_if(.., is_warning) {
@@ -205,12 +228,16 @@ fn take_warnings(run: &mut RunRecord) -> Vec<Remark> {
     texts.map(|text| Remark::new(RemarkKind::Warning, text)).collect()
 }
 
-/// Runs the scenario's checkers. Exits and the claims of applications are checked in every run.
+/// Exits and the claims of applications are checked in every run.
+fn is_selected(policy: &Policy, checker: Checker) -> bool {
+    matches!(checker, Checker::Process | Checker::App) || policy.checks(checker.name())
+}
+
+/// Runs the scenario's checkers.
 fn run_checkers(run: &RunRecord, custom: &[(&str, Check)]) -> Vec<CheckReport> {
     let Policy { checkers: names, withheld, .. } = &run.policy;
     let mut checkers = Checker::ALL.to_vec();
-    checkers
-        .retain(|it| matches!(it, Checker::Process | Checker::App) || run.policy.checks(it.name()));
+    checkers.retain(|it| is_selected(&run.policy, *it));
     // An exemption that this version does not know is never granted, so it need not be withheld.
     let withheld = withheld.iter().filter_map(|name| Exemption::named(name)).collect();
     let selection = Selection::of(&checkers).without(withheld);
@@ -374,9 +401,13 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<Unchecked>) {
             return (checked, not_checked);
         }
     }
-    if run.policy.checkers.is_empty() && run.source.is_none() {
-        add(Reason::NotAsked, "the history: the scenario has no `check` statement".to_owned());
+    let unasked = Checker::ALL.iter().filter(|checker| !is_selected(&run.policy, **checker));
+    let unasked = Vec::from_iter(unasked.map(|checker| checker.name())).join(", ");
+    if !unasked.is_empty() {
+        add(Reason::NotAsked, format!("{unasked}: no `check` statement names these checkers"));
     }
+    omissions::weighing(run, Weight::Listed)
+        .for_each(|it| add(Reason::NotReached, it.text.clone()));
     for report in &run.checks {
         checked.extend(report.checked.iter().map(|what| report.named(what)));
         report.not_checked.iter().for_each(|it| add(it.reason, report.named(&it.text)));
@@ -397,10 +428,8 @@ fn vacuity(run: &RunRecord) -> Option<String> {
         ![Policy::ALL, Checker::Process.name()].contains(&name.as_str()) && !has_checked(name)
     };
     let has_tested = execution.has_expectations || has_checked(Policy::ALL);
-    let why = if !has_tested && policy.checkers.is_empty() {
-        "nothing was tested: end the scenario with `check all`, or add an `expect` statement"
-    } else if !has_tested {
-        "the scenario's checkers had nothing to check"
+    let why = if !has_tested {
+        "nothing was tested: add a workload, a request or an `expect` statement"
     } else if execution.has_workloads
         && !execution.has_expectations
         && history.operations.iter().all(|it| !it.has_succeeded())
@@ -431,14 +460,4 @@ fn unconnected_app(run: &RunRecord) -> Option<String> {
         None => "never got an answer from etcd: its command may lack `${endpoints}`",
     };
     Some(format!("{} {why}", history.app_name(app)))
-}
-
-/// A remark if the scenario has no checker, although it has workloads or destroys the disks of a
-/// quorum.
-fn unchecked_history(run: &RunRecord) -> Option<String> {
-    let first = run.history.operations.first();
-    let has_lost =
-        || first.is_some_and(|it| run.history.has_lost_quorum_data(it.invoked, Time::NEVER));
-    (run.policy.checkers.is_empty() && (run.execution.has_workloads || has_lost()))
-        .then(|| "the history was not checked: end the scenario with `check all`".to_owned())
 }

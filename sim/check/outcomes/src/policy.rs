@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{RemarkKind, Verdict};
+use detsim_record::Verdict;
 use serde::{Deserialize, Serialize};
 
 use crate::command::UNTESTED;
@@ -47,8 +47,6 @@ pub enum Purpose {
     /// They test a server, so at least one must not be skipped.
     #[default]
     Testing,
-    /// They measure a server, and need not check anything.
-    Measuring,
     /// The only run repeats one of a larger job, whose other runs have tested something.
     Excerpt,
 }
@@ -101,10 +99,6 @@ impl UserPolicy {
         }
         if run.has_tested_nothing() {
             run.command.excuse();
-        }
-        if self.purpose == Purpose::Measuring {
-            run.is_vacuous = false;
-            run.remarks.retain(|remark| remark.kind != RemarkKind::Untested);
         }
         let Some(what) = shortfall(run) else { return };
         if self.fails_on_caveats {
@@ -215,7 +209,7 @@ fn overrule(run: &mut RunSummary, missed: Demand, explanation: String) {
 
 #[cfg(test)]
 mod tests {
-    use detsim_record::{Observed, Remark, RunRecord};
+    use detsim_record::{Observed, RunRecord};
 
     use super::*;
 
@@ -261,20 +255,6 @@ mod tests {
         assert_eq!(folded(&policy, runs())[0].0, Verdict::Undecided);
         let excerpt = UserPolicy { purpose: Purpose::Excerpt, ..policy };
         assert_eq!(folded(&excerpt, runs())[0].0, Verdict::Skipped);
-    }
-
-    #[test]
-    fn a_measurement_need_check_nothing_but_keeps_its_other_remarks() {
-        let with = |kind| RunSummary {
-            remarks: vec![Remark::new(kind, "")],
-            ..run("a", Verdict::Passed, true)
-        };
-        let purpose = Purpose::Measuring;
-        let policy = UserPolicy { fails_on_remarks: true, purpose, ..UserPolicy::default() };
-        let verdicts = folded(&policy, vec![with(RemarkKind::Untested), with(RemarkKind::Setup)]);
-        assert_eq!(verdicts[0], (Verdict::Passed, "--accept untested=a".to_owned()));
-        assert_eq!(verdicts[1].0, Verdict::Undecided);
-        assert!(verdicts[1].1.ends_with("--fail-on remarks"));
     }
 
     #[test]

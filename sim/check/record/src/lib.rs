@@ -24,6 +24,7 @@ mod run;
 pub mod samples;
 mod shared;
 mod source;
+pub mod text;
 mod time;
 pub mod words;
 

@@ -90,3 +90,57 @@ impl fmt::Display for Remark {
         f.write_str(&self.text)
     }
 }
+
+/// A way in which a run has tested less than its scenario says.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Omission {
+    /// The kind, by whose name a user can accept the omission.
+    pub kind: OmissionKind,
+    /// What happened, as a clause, with the remedy if there is one.
+    pub text: String,
+}
+
+/// The kinds of omissions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum OmissionKind {
+    /// A statement had no effect, or an expectation could not have failed.
+    NoEffect,
+    /// A `run` had lost its workloads, or a workload got far less done than it was asked to.
+    NoLoad,
+    /// `converge` has not covered a running member.
+    LeftOut,
+    /// An application did nothing, was stopped before it had finished, or has run a command that
+    /// is not simulated.
+    IdleApp,
+    /// A server has ignored the environment variable with this name.
+    Variable(String),
+    /// The scenario writes a key that a workload may change too. This leaves the run decided.
+    SharedKey,
+    /// The file is from a version that stored no kinds. This leaves the run decided.
+    Unstated,
+}
+
+impl OmissionKind {
+    /// The kinds that have a fixed name.
+    pub const NAMED: [OmissionKind; 5] = {
+        use OmissionKind::*;
+        [NoEffect, NoLoad, LeftOut, IdleApp, SharedKey]
+    };
+    /// `variable=NAME` accepts an ignored variable.
+    pub const VARIABLE: &str = "variable";
+
+    /// The word that accepts this kind, in `--accept` and `option accept=`.
+    pub fn name(&self) -> String {
+        let name = match self {
+            OmissionKind::NoEffect => "no-effect",
+            OmissionKind::NoLoad => "no-load",
+            OmissionKind::LeftOut => "left-out",
+            OmissionKind::IdleApp => "idle-app",
+            OmissionKind::SharedKey => "shared-key",
+            OmissionKind::Unstated => "unstated",
+            OmissionKind::Variable(name) => return format!("{}={name}", OmissionKind::VARIABLE),
+        };
+        name.to_owned()
+    }
+}

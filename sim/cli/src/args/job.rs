@@ -50,16 +50,19 @@ pub struct CriteriaArgs {
     /// all known bugs that no patch release of the server's minor version fixes. Generated
     /// scenarios accept `unfixed` unless you pass `none`.
     ///
-    /// `untested=SCENARIO` lets a scenario be skipped or check nothing. `step=NAME` lets a step of
-    /// a rehearsal fail. `field=NAME` ignores an unknown field in a history. If a run is undecided
-    /// because detsim cannot interpret some responses, it names a cause such as `undecoded-calls`,
-    /// which you can also accept here.
+    /// An undecided run names the word that accepts its cause, such as `no-effect`,
+    /// `variable=NAME` or `undecoded-calls`. `untested=SCENARIO` lets a scenario be skipped or check
+    /// nothing, and `panic` lets an application panic.
+    ///
+    /// `file=PATH` says that a file is no scenario, and `placeholder=NAME` that `${NAME}` is plain
+    /// text. `step=NAME` lets a step of a rehearsal fail. `field=NAME` ignores an unknown field in
+    /// a history.
     #[arg(long, value_name = "WORDS", value_delimiter = ',')]
     accept: Vec<String>,
     /// Also fail for remarks, warnings and more.
     ///
-    /// `remarks` makes a run undecided (exit code 6) if it has a remark, which is a note that it
-    /// tested less than its scenario suggests. `caveats` also makes a run undecided if it was
+    /// `remarks` makes a run undecided (exit code 6) if it has a remark, such as one about a key
+    /// that a workload shares. `caveats` also makes a run undecided if it was
     /// skipped, hit an accepted bug or has a warning.
     ///
     /// `warnings` fails a run that has a warning about an application, and a step of a rehearsal

@@ -7,7 +7,8 @@ mod world;
 
 use std::time::Duration;
 
-use detsim::language::value::{Value, ValueType, duration};
+use detsim::language::limits::TIME_MAX;
+use detsim::language::value::{Value, ValueType, duration, show_duration};
 use detsim_jobs::engine::{Context, Usage};
 
 pub use self::endpoints::{EndpointArgs, own_command};
@@ -57,14 +58,12 @@ pub fn share(text: &str) -> Result<u32, Usage> {
 ///
 /// # Errors
 ///
-/// If the text is not a duration, or the duration is zero.
+/// If the text is not a duration, or the duration is zero or past the limit.
 pub fn time(text: &str) -> Result<Duration, Usage> {
-    // A new part begins where a digit follows a unit.
-    let parts = text
-        .as_bytes()
-        .chunk_by(|last, next| !(last.is_ascii_alphabetic() && next.is_ascii_digit()));
-    let read: Option<Duration> = parts.map(|part| duration(str::from_utf8(part).ok()?)).sum();
-    let read = read.filter(|time| !time.is_zero());
+    if duration(text).is_some_and(|time| time > TIME_MAX) {
+        return Err(Usage(format!("`{text}` is past the limit of {}", show_duration(TIME_MAX))));
+    }
+    let read = duration(text).filter(|time| !time.is_zero());
     read.ok_or_else(|| {
         Usage(format!("expected a time like `2ms`, `90s` or `8m30s`, found `{text}`"))
     })
@@ -78,7 +77,7 @@ mod tests {
     fn a_time_may_have_several_parts() {
         assert_eq!(time("8m30s"), Ok(Duration::from_secs(510)));
         assert_eq!(time("1.5s"), Ok(Duration::from_millis(1_500)));
-        for wrong in ["", "8", "m", "8m30", "0s", "8 m"] {
+        for wrong in ["", "8", "m", "8m30", "0s", "8 M", "401d"] {
             assert!(time(wrong).is_err(), "{wrong}");
         }
     }

@@ -6,6 +6,7 @@ use clap::Args;
 use detsim_jobs::engine::files::write;
 use detsim_jobs::engine::library::{Library, canonical};
 use detsim_jobs::engine::{About, Context, USAGE, Usage, shown};
+use detsim_record::text::{self, bytes_max};
 
 #[derive(Args, Debug)]
 pub struct Fmt {
@@ -30,7 +31,7 @@ pub struct Fmt {
 pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let files = &command.files[..];
     if files == [PathBuf::from("-")] {
-        let text = std::io::read_to_string(std::io::stdin()).about("standard input")?;
+        let text = text::read_from(std::io::stdin(), bytes_max::SCRIPT).about("standard input")?;
         let formatted = canonical("-", &text, context.registry)?;
         if command.check {
             return Ok(if formatted == text { 0 } else { USAGE });
@@ -56,7 +57,7 @@ pub fn format(context: &Context, command: &Fmt) -> Result<u8, Usage> {
     let mut errors = Vec::new();
     for file in &files {
         let name = shown(file);
-        let text = std::fs::read_to_string(file).in_file(file)?;
+        let text = text::read(file, bytes_max::SCRIPT).in_file(file)?;
         match canonical(&name, &text, context.registry) {
             Err(Usage(what)) => errors.push(what),
             Ok(formatted) if formatted == text => {}

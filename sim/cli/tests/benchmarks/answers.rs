@@ -66,7 +66,8 @@ fn an_assumed_input_is_named_if_a_plausible_value_changes_the_answer() {
         let change = (median(&given) / median(&assumed) - 1.0).abs();
         assert_eq!(change > 0.25, matters, "{options} {other}: {change}");
         assert_eq!(assumed.printed.contains(range), matters, "{}", assumed.printed);
-        assert!(!given.printed.contains(range), "{}", given.printed);
+        let doubts = given.printed.lines().filter(|line| !line.contains("Given: "));
+        assert!(!String::from_iter(doubts).contains(range), "{}", given.printed);
     }
 }
 

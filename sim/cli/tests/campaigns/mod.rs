@@ -16,7 +16,7 @@ const GOOD: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck
 fn workdir(name: &str) -> Workdir {
     let workdir = Workdir::new(name);
     let bad = GOOD.replace("value=v", "value=w");
-    let endless = "cluster n1 n2 n3\nstart all\nwait 10000h\ncheck all\n";
+    let endless = "cluster n1 n2 n3\nstart all\nwait 9000h\ncheck all\n";
     for (name, text) in [("good", GOOD), ("bad", &bad), ("endless", endless)] {
         workdir.write(name, text);
     }
@@ -218,7 +218,7 @@ fn the_options_that_test_internals_are_listed_only_on_request() {
 fn neither_json_nor_an_old_junit_report_is_greener_than_the_command() {
     let workdir = workdir("greener");
     let ended = |line: &str| spawn(&workdir, line).wait_with_output().unwrap();
-    workdir.write("idle", "cluster n1\nstart n1\n");
+    workdir.write("idle", "cluster n1\nstart n1\ncheck watch\n");
     for command in ["run", "sweep"] {
         let output =
             ended(&format!("{command} idle --seeds 1..1 --fail-on caveats --json --junit it.xml"));

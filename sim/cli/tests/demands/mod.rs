@@ -8,11 +8,9 @@ use detsim::Json;
 use super::Workdir;
 
 const PASSES: &str = "cluster n1\nstart all\nput k v\nget k; expect value=v\ncheck all\n";
-const CHECKS_NOTHING: &str = "cluster n1\nstart all\nworkload register\nrun 1s\nkill all\n\
-                              start n1 wipe\nrun 1s\n";
-/// A scenario whose nemesis injects a fault in time only with some seeds.
-const SOMETIMES_IDLE: &str = "cluster n1\nstart all\nput k v\n\
-                              nemesis pause every=100ms..4s for=10ms\nrun 2s\ncheck all\n";
+const CHECKS_NOTHING: &str = "cluster n1\nstart all\nrun 1s\ncheck watch\n";
+/// A scenario that has a remark only with some seeds.
+const SOMETIMES_SHARED: &str = "cluster n1\nstart all\nput {k|m} v\nworkload mixed\nrun 2s\n";
 /// The commands that run the directory `ci` with many seeds.
 const MANY: [&str; 3] = ["run ci --seeds 1..8", "sweep ci --seeds 1..8", "nightly ci --seeds 8"];
 
@@ -77,11 +75,11 @@ fn only_a_shipped_scenario_that_is_not_named_may_be_skipped() {
 
 #[test]
 fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
-    let workdir = team("strict", SOMETIMES_IDLE);
+    let workdir = team("strict", SOMETIMES_SHARED);
     workdir.check(MANY[0], 0, &[" of 8 runs, first seed "]);
     for command in MANY {
-        workdir.check(command, 0, &["never fired"]);
-        workdir.check(&format!("{command} --fail-on caveats"), 6, &["never fired"]);
+        workdir.check(command, 0, &["may change"]);
+        workdir.check(&format!("{command} --fail-on caveats"), 6, &["may change"]);
     }
     let printed = workdir.check("run ci --seeds 1..8 --fail-on caveats", 6, &[]);
     let replay = printed.lines().find_map(|line| line.split_once(" replay ")).unwrap().1;
@@ -93,9 +91,9 @@ fn a_remark_of_some_seeds_is_shown_and_fails_a_strict_command() {
 
 #[test]
 fn failing_on_remarks_still_allows_shipped_scenarios_to_be_skipped() {
-    let workdir = team("remarks", &PASSES.replace("check all", "heal\ncheck all"));
+    let workdir = team("remarks", &SOMETIMES_SHARED.replace("{k|m}", "m"));
     workdir.check("run ci/good.scenario mixed --seed 1 --fail-on remarks", 0, &[" skipped"]);
-    let parts = ["`heal` did nothing", "--seed 1 --fail-on remarks\n"];
+    let parts = ["may change", "--seed 1 --fail-on remarks\n"];
     workdir.check("run ci mixed --seed 1 --fail-on remarks", 6, &parts);
 }
 
@@ -206,11 +204,11 @@ fn a_plan_in_a_directory_is_run() {
 #[test]
 fn a_saved_record_names_its_server_and_keeps_its_remark() {
     let workdir = Workdir::new("saved-remark");
-    let scenario = PASSES.replace("put k v", "kill-at n1 after=sync count=9999\nput k v");
+    let scenario = SOMETIMES_SHARED.replace("{k|m}", "m");
     let script = &detsim::run::Registry::BUILT_IN.parse("it", &scenario).unwrap();
     let setup = detsim::run::Setup { scenario: "it", script, seed: 1 };
     workdir
         .write("it.json", &detsim::run::run(&setup, &mut detsim::loop_world(script, 1)).to_json());
-    workdir.check("check it.json", 0, &["1 passed, ", "server: detcd", "never happened"]);
+    workdir.check("check it.json", 0, &["1 passed, ", "server: detcd", "may change"]);
     workdir.check("check it.json --fail-on caveats", 6, &["1 undecided"]);
 }

@@ -11,10 +11,11 @@ use super::{Workdir, has_sandbox, text};
 const PUT: &str = "cluster n1\nstart all\nput k v\n";
 
 /// Each scenario's name, and what follows [`PUT`] if it has no `cluster` line of its own.
-const SCENARIOS: [(&str, &str); 11] = [
+const SCENARIOS: [(&str, &str); 12] = [
     ("passed", "check all"),
-    ("remark", "heal\ncheck all"),
-    ("vacuous", "cluster n1\nstart all"),
+    ("remark", "put m v\nworkload mixed\nrun 1s"),
+    ("omission", "heal"),
+    ("vacuous", "cluster n1\nstart all\ncheck watch"),
     ("skipped", "needs real-processes\ncluster n1\nstart all\nput k v\ncheck all"),
     ("sometimes", "needs {real-processes|internals}\ncluster n1\nstart all\nput k v\ncheck all"),
     ("undecided", "option until=1ms\ncluster n1\nstart all\nput k v\ncheck all"),
@@ -215,14 +216,15 @@ fn nightly_and_merge_print_commands_that_repeat_each_failure() {
 fn enumerate_and_check_print_commands_that_repeat_each_run() {
     let mut team = Team::new("replays-points");
     let load = "workload register clients=1 rate=5/s\nrun 1s\nconverge\n";
-    let idle = format!("nemesis pause every=900ms..1h for=1s\n{load}");
+    let idle = "put k v via=n2\ncheck watch\n";
     for (lines, policy, expected) in [
         (load, "", "passed"),
-        (&idle, "--fail-on remarks", "undecided"),
+        (idle, "--fail-on remarks", "passed"),
         ("put k v via=n1\n", "", "unmet"),
     ] {
-        team.workdir.write(expected, &format!("cluster n1 n2 n3\nstart all\n{lines}check all\n"));
-        let line = format!("enumerate ./{expected} --members n1 --at 1 {policy}");
+        let name = format!("{expected}{}", policy.len());
+        team.workdir.write(&name, &format!("cluster n1 n2 n3\nstart all\n{lines}check all\n"));
+        let line = format!("enumerate ./{name} --members n1 --at 1 {policy}");
         assert_eq!(team.assert_lines_repeated(&line), expected, "{line}");
     }
     let runs = team.said("run ci --seed 1 --shrink 0s --out out");
@@ -238,8 +240,7 @@ fn enumerate_and_check_print_commands_that_repeat_each_run() {
 #[test]
 fn bench_and_rehearse_print_commands_that_repeat_each_failure() {
     let mut team = Team::new("replays-reports");
-    team.workdir
-        .write("load", "cluster n1\nstart all\nworkload register\nrun 2s\nheal\ncheck all\n");
+    team.workdir.write("load", "cluster n1\nstart all\nworkload register\nrun 2s\nput r0 v\n");
     let line = "bench load ci/unmet.scenario ci/safety.scenario --seeds 1..2";
     assert_eq!(team.assert_reports_repeated(line, "plain"), "safety unmet");
     let line = "bench load --seeds 1..1 --fail-on remarks";

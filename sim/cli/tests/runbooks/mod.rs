@@ -130,7 +130,7 @@ fn a_power_loss_ends_both_and_the_boot_starts_a_service_that_was_stopped() {
         "kill-at n1 before=disk power back=1s",
         "wait 2s\npower-loss n1\nwait 9s\nstart n1",
     ] {
-        runbook.on("replay", &scenario("", fault), 0, "`expect a exits` was skipped");
+        runbook.on("replay", &scenario("", fault), 6, "`expect a exits` was skipped");
         assert!(
             !runbook.on("replay", &scenario("retry=1s", fault), 0, "passed").contains("waived")
         );
@@ -257,7 +257,7 @@ fn systemd_reads_an_edited_unit_only_after_a_reload() {
         "sed -i s/=5/=x/ /etc/db.service; systemctl $1; systemctl stop cron; systemctl restart db",
     );
     for (verb, code, expected) in [
-        ("reset-failed", 0, "`cron.service` is not simulated"),
+        ("reset-failed", 6, "`cron.service` is not simulated"),
         ("daemon-reload", 4, "invalid value"),
     ] {
         let scenario = format!(

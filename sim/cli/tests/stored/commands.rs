@@ -62,7 +62,9 @@ impl Observed {
             }
             // A sweep's statistics are not promised, and its seeds may give other scenarios.
             if !is_sweep || (release.has_same_runs && then.get("seed").is_some()) {
-                let lost = &fields("", then) - &fields("", now);
+                let mut lost = &fields("", then) - &fields("", now);
+                // A line has this field only if its run has a remark.
+                lost.remove(".remarks: array");
                 assert!(lost.is_empty(), "{what}has lost {lost:?}");
             }
         }

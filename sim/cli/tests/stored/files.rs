@@ -31,7 +31,7 @@ const DROPPED_FROM_RECORDS: &[Dropped] = &[
 
 /// A stored plan as it is written today. These plans have no other former name than `cut`.
 fn upgraded(plan: &str) -> String {
-    plan.replace(" cut ", " partition ").replace("\ncut ", "\npartition ")
+    plan.replace(" cut ", " partition ").replace("\ncut ", "\npartition ") + "option lenient\n"
 }
 
 #[test]

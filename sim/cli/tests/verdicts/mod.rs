@@ -52,7 +52,7 @@ fn verdicts_are_right_on_simulated_members_and_on_etcd() {
             ("lease-lost", (1, "leases/expired-early")),
             ("undecided/until", (6, "the run was ended before `put k v`")),
             ("undecided/no-answer", (6, "no request succeeded")),
-            ("undecided/no-check", (6, "nothing was tested")),
+            ("no-check", (1, "linearizability/lost-write")),
             ("undecided/idle-checker", (6, "`check watch` checked nothing")),
             ("alarms/quota-raised", (0, "passed")),
             ("user-is-lost", (1, "authorization/wrong-reply")),

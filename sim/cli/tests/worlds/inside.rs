@@ -33,7 +33,7 @@ fn a_stop_in_the_loop_world_saves_the_disk_of_that_moment() {
     );
     shell(&workdir, "$DETSIM replay it.scenario --stop-at 2s; ! grep -r needle detsim-out");
     shell(&workdir, "$DETSIM replay it.scenario --stop-at 4s; grep -r needle detsim-out");
-    assert_prints(&workdir, "replay it.scenario --stop-at 1h", "the run ends earlier, at 5.");
+    assert_prints(&workdir, "replay it.scenario --stop-at 1h", "the run ends earlier, at 7.");
     assert_prints(&workdir, "replay it.scenario --stop-at finding", "the run has no finding");
     assert_prints(&workdir, "replay it.scenario --stop-at 1s --gdb n1", "n1 runs no program");
 }

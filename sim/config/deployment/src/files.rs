@@ -9,7 +9,7 @@ use std::path::{Component, Path, PathBuf};
 use crate::{Place, Unreadable};
 
 /// Larger files are refused, because no configuration or certificate is that large.
-const SIZE_MAX_MB: u64 = 8;
+const SIZE_MAX_MB: u64 = detsim_record::text::bytes_max::SETTINGS >> 20;
 
 /// How the first line of a private key ends, in PEM (RFC 7468).
 pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
@@ -144,9 +144,8 @@ impl Files {
         if self.is_simulated {
             return text.at(0).refuse("this file does not exist on the host");
         }
-        let bytes =
-            before_private_key(path).or_else(|error| text.at(0).refuse(error.to_string()))?;
-        text.text = String::from_utf8_lossy(&bytes).trim_start_matches('\u{feff}').to_owned();
+        let read = before_private_key(path).and_then(detsim_record::text::decode);
+        text.text = read.or_else(|error| text.at(0).refuse(error.to_string()))?;
         self.texts.insert(text.at(0).file, text.text.clone());
         Ok(text)
     }

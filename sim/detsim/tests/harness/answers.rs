@@ -227,11 +227,19 @@ fn a_run_that_cannot_be_repeated_fails_but_a_violation_comes_first() {
 fn a_workload_makes_its_requests_or_says_that_it_did_not() {
     let run = passing("expect n1 ready\nworkload register clients=200 rate=10/s\nrun 10s");
     assert!(run.operations > 80 && run.remarks.is_empty(), "{}", run.operations);
-    let run = passing("expect n1 ready\nworkload register clients=1 rate=100000/s\nrun 100ms");
-    assert!(run.remarks[0].text.contains("of 10000 requests"), "{:?}", run.remarks);
-    let run =
-        passing("disk n1 sync-latency=200ms usual\nworkload register clients=1 rate=100/s\nrun 5s");
-    assert!(run.remarks[0].text.contains("of 500 requests"), "{:?}", run.remarks);
+    for (lines, said) in [
+        (
+            "expect n1 ready\nworkload register clients=1 rate=100000/s\nrun 100ms",
+            "of 10000 requests",
+        ),
+        (
+            "disk n1 sync-latency=200ms usual\nworkload register clients=1 rate=100/s\nrun 5s",
+            "of 500 requests",
+        ),
+    ] {
+        let run = simulate(&format!("cluster n1\nstart n1\n{lines}\n"), 1);
+        assert!(run.verdict == Verdict::Undecided && run.reason.contains(said), "{}", run.reason);
+    }
 }
 
 #[test]

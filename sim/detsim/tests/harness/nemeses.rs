@@ -264,6 +264,7 @@ fn seeds_draw_what_they_drew() {
         lacking.iter().for_each(|it| capabilities.deny(*it, "it is a test"));
         let swarm = Swarm::new(scale, capabilities);
         let text: String = (0..200).map(|seed| swarm.draw(seed).script.to_string()).collect();
+        let text = text.replace("option lenient\n", "");
         text.bytes().fold(0_u32, |digest, byte| digest.wrapping_mul(31).wrapping_add(byte.into()))
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);

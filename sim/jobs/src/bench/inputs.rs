@@ -1,13 +1,13 @@
 //! Writes the notes that say how far to trust a benchmark: which inputs the user gave, which ones
 //! detsim assumed, and which assumptions could change the result.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::Choice;
 use detsim::capability::Capability;
 use detsim::fault::{DiskModel, Throttling};
 use detsim::language::Script;
-use detsim::language::ast::{Action, Named, Statement};
+use detsim::language::ast::{Action, Named, Origin, Statement, Target};
 use detsim::language::value::{Value, ValueType, show_size};
 use detsim::measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject};
 use detsim::measure::resources::Resource;
@@ -49,8 +49,8 @@ const COMMIT_INTERVAL_S: f64 = 0.1;
 /// A property of the cluster that the simulation needs to know, such as the latency of syncs.
 #[derive(Default)]
 struct Input {
-    name: &'static str,
-    is_given: bool,
+    /// The value that the user has given, with its name.
+    given: Option<String>,
     /// The value that is assumed if the user gives none. It is empty for an input that is listed
     /// only if it is given.
     default: String,
@@ -79,8 +79,26 @@ pub(super) fn is_closed_loop(script: &Script) -> bool {
         .has(|statement| matches!(statement, Statement::Workload(workload) if is_closed(workload)))
 }
 
-fn has_option(script: &Script, name: &str) -> bool {
-    script.has(|statement| matches!(statement, Statement::Option(options) if options.has(name)))
+/// The value that a script gives to an option.
+fn option<'a>(script: &'a Script, name: &str) -> Option<&'a Value> {
+    let values = script.statements().filter_map(|statement| match statement {
+        Statement::Option(options) => options.get(name),
+        _ => None,
+    });
+    values.last()
+}
+
+/// The distinct statements of one kind, as code. `None` if there is none.
+fn quote(script: &Script, is_wanted: fn(&Statement) -> bool) -> Option<String> {
+    let quoted = script.statements().filter(|it| is_wanted(it)).map(|it| format!("`{it}`"));
+    let quoted = Vec::from_iter(BTreeSet::from_iter(quoted));
+    (!quoted.is_empty()).then(|| quoted.join(", "))
+}
+
+/// A size that always has a unit, so that a forgotten one shows.
+fn with_unit(bytes: u64) -> String {
+    let size = show_size(bytes);
+    if size.ends_with('B') { size } else { counted(bytes, "bytes") }
 }
 
 /// Returns sentences on how far to trust the figures of a subject. `script` must be the script as
@@ -89,9 +107,11 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
     let mut notes = Vec::new();
     if choice.is_deterministic() {
         let (given, assumed): (Vec<_>, Vec<_>) =
-            inputs(subject, script, choice).into_iter().partition(|input| input.is_given);
-        let names = ["the load"].into_iter().chain(given.iter().map(|input| input.name));
-        notes.push(format!("Given: {}.", and(names.map(str::to_owned).collect())));
+            inputs(subject, script, choice).into_iter().partition(|input| input.given.is_some());
+        let load = quote(script, |statement| matches!(statement, Statement::Workload(_)));
+        let given = load.into_iter().chain(given.into_iter().filter_map(|input| input.given));
+        let given = Vec::from_iter(given);
+        notes.extend((!given.is_empty()).then(|| format!("Given: {}.", and(given))));
         let defaults = Vec::from_iter(assumed.iter().map(|input| input.default.clone()));
         if !defaults.is_empty() {
             notes.push(format!("Assumed: {}.", and(defaults)));
@@ -122,7 +142,6 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
 /// The inputs of a simulation. Whether one matters is estimated from the parts of the median write
 /// and from how busy the hardware was, because further runs would multiply the cost.
 fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
-    let has_links = script.has(|statement| matches!(statement, Statement::Do(Action::Link(..))));
     // Without a measured time in the network, the estimate `local_ns` alone applies.
     let network_ns = subject.median("write.network_ns").unwrap_or(f64::INFINITY);
     // A write needs a local round trip between the client and its member. If the links between
@@ -134,8 +153,7 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
     let mut inputs = disk_inputs(subject, &disk(script));
     inputs.extend([
         Input {
-            name: "the local round trips",
-            is_given: has_option(script, "latency"),
+            given: option(script, "latency").map(|time| format!("local messages of {time}")),
             default: "local round trips of 0.4 to 2 ms".to_owned(),
             range: "local round trips of 0.1 ms",
             // Faster round trips cannot save more than the time that a write spent in the network.
@@ -143,14 +161,27 @@ fn inputs(subject: &Subject, script: &Script, choice: &Choice) -> Vec<Input> {
             measurement: PING,
         },
         Input {
-            name: "the size of the database",
-            is_given: script.has(|statement| matches!(statement, Statement::Preload(_))),
+            given: script.statements().find_map(|statement| match statement {
+                Statement::Preload(Origin::File(file)) => Some(format!("the database {file}")),
+                Statement::Preload(Origin::Generated { bytes, .. }) => {
+                    Some(format!("a database of {}", with_unit(*bytes)))
+                }
+                _ => None,
+            }),
             default: "an empty database".to_owned(),
             ..Input::default()
         },
     ]);
-    if has_links {
-        inputs.push(Input { name: "the links between hosts", is_given: true, ..Input::default() });
+    let latencies = script.statements().filter_map(|statement| match statement {
+        Statement::Do(Action::Link(_, quality)) => Some(quality.to_string().trim().to_owned()),
+        _ => None,
+    });
+    let links = Vec::from_iter(BTreeSet::from_iter(latencies)).join("`, `");
+    if !links.is_empty() {
+        inputs.push(Input {
+            given: Some(format!("one-way links with `{links}`")),
+            ..Input::default()
+        });
     }
     if choice.kind().has(Capability::Cores) {
         inputs.extend(processor_inputs(subject, script));
@@ -164,16 +195,15 @@ fn processor_inputs(subject: &Subject, script: &Script) -> [Input; 2] {
     let is_cpu_busy = subject.busy(Resource::Cpu) > BUSY;
     [
         Input {
-            name: "the cores",
-            is_given: script.has(|statement| matches!(statement, Statement::Do(Action::Cores(..)))),
+            given: quote(script, |statement| matches!(statement, Statement::Do(Action::Cores(..)))),
             default: "2 cores".to_owned(),
             range: "1 to 8 cores",
             matters: is_cpu_busy,
             measurement: BENCHMARK,
         },
         Input {
-            name: "the speed of the processor",
-            is_given: has_option(script, "cpu-per-1000-calls"),
+            given: option(script, "cpu-per-1000-calls")
+                .map(|time| format!("a processor that makes 1000 calls in {time}")),
             default: "the speed of a Xeon at 2 GHz".to_owned(),
             range: "a processor that is half or twice as fast",
             matters: is_cpu_busy || is_large(subject, computing_ns),
@@ -197,16 +227,19 @@ fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
     let burst_ns = 1e9 * burst_bytes / USUAL_BANDWIDTH as f64;
     vec![
         Input {
-            name: "the latency of syncs",
-            is_given: disk.sync.is_some(),
+            given: disk.sync.clone().map(|sync| {
+                let only = DiskModel { sync: Some(sync), ..DiskModel::default() };
+                let statement = Action::UsualDisk(vec![Target::All], only).to_string();
+                let settings = statement.split(' ').filter(|word| word.contains('='));
+                format!("`{}`", Vec::from_iter(settings).join(" "))
+            }),
             default: "syncs of 0.3 to 1.5 ms".to_owned(),
             range: "syncs of 0.1 to 8 ms",
             matters: writes_per_s > 0.0 && is_large(subject, SLOW_SYNC_DELAY_NS),
             measurement: FIO,
         },
         Input {
-            name: "the disks' bandwidth",
-            is_given: disk.bandwidth.is_some(),
+            given: disk.bandwidth.map(|bytes| format!("disks of {}/s", with_unit(bytes))),
             default: format!("disks of {}/s", show_size(USUAL_BANDWIDTH)),
             range: "disks of 60MB/s to 1GB/s",
             matters: (writes_per_s > 0.0 && burst_ns > figure("write.p99_ns") * LARGE_CHANGE)
@@ -214,8 +247,7 @@ fn disk_inputs(subject: &Subject, disk: &DiskModel) -> Vec<Input> {
             measurement: FIO,
         },
         Input {
-            name: "their IOPS",
-            is_given: disk.iops.is_some(),
+            given: disk.iops.map(|iops| format!("a limit of {iops} IOPS")),
             default: "no limit on IOPS".to_owned(),
             range: "a limit of 500 IOPS",
             // On a cloud volume, a sync counts as two I/O operations: its data and a block of the

@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::engine::{Loaded, Usage};
+use detsim::language::limits;
 use detsim::language::value::{Settings, Value, ValueType, show_duration};
 use detsim::run::Registry;
 use detsim_record::words::counted;
@@ -58,10 +59,10 @@ const SETTINGS: [Legal; 11] = [
     ("warm-up", ValueType::Duration, ANY),
     ("zone", ValueType::Text, ANY),
     ("reads", ValueType::Percent, ANY),
-    ("size", ValueType::Size, 0..=10 << 20),
-    ("key-size", ValueType::Size, 0..=10 << 20),
+    ("size", ValueType::Size, 0..=limits::VALUE_BYTES_MAX),
+    ("key-size", ValueType::Size, 0..=limits::VALUE_BYTES_MAX),
     ("keys", ValueType::Count, 1..=u64::MAX),
-    ("clients", ValueType::Count, 1..=100_000),
+    ("clients", ValueType::Count, 1..=limits::CLIENTS_MAX),
     ("via", ValueType::Text, ANY),
     ("serializable", ValueType::Switch, ANY),
     ("connections", ValueType::Count, 1..=1_000),
@@ -80,7 +81,7 @@ const NAMED: [(&str, u64, Kind); 7] = [
 ];
 
 /// The legal rates, in requests per second.
-const RATES: std::ops::RangeInclusive<u64> = 1..=1_000_000;
+const RATES: std::ops::RangeInclusive<u64> = 1..=limits::RATE_MAX;
 
 /// Parses a rate or a ramp within [`RATES`].
 fn read_rate(text: &str) -> Result<Value, Usage> {

@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use crate::engine::{Campaign, Choice, Conclusion, Context, Usage, interrupt};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::Subject;
-use detsim_outcomes::policy::{Purpose, UserPolicy, worst};
+use detsim_outcomes::policy::{UserPolicy, worst};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Call, History, Outcome, ServerBinary};
 
@@ -86,7 +86,6 @@ fn note_interrupt(subjects: &mut [Subject]) {
 fn open(context: &Context, policy: UserPolicy, is_deterministic: bool) -> Result<Campaign, Usage> {
     let default = if is_deterministic { None } else { Some(1) };
     let threads = context.threads.or(default);
-    let policy = UserPolicy { purpose: Purpose::Measuring, ..policy };
     Campaign::open(&Context { threads, ..context.clone() }, "bench", policy)
 }
 

@@ -8,6 +8,7 @@ use crate::engine::{About, Case, Context, Usage};
 use detsim::capability::Capability;
 use detsim::measure::benchmark::{Run, Subject};
 use detsim::run::measure::measurement;
+use detsim_record::text::{self, bytes_max};
 use detsim_record::words::and;
 
 use super::cluster::ClusterOptions;
@@ -186,8 +187,7 @@ fn simulated_rate(context: &Context, setup: &Setup, cost: f64) -> Result<f64, Us
 
 /// The values of [`FIGURES`] in the output of `benchmark`.
 fn read_benchmark(file: &Path) -> Result<Vec<f64>, String> {
-    let bytes = std::fs::read(file).map_err(|error| error.to_string())?;
-    let text = String::from_utf8_lossy(&bytes);
+    let text = text::read(file, bytes_max::SETTINGS).map_err(|error| error.to_string())?;
     if text.contains("Error distribution") {
         return Err(
             "some requests of that benchmark failed, so it does not show the speed of the \

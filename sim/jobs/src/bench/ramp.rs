@@ -150,7 +150,7 @@ impl Ramp {
                 let time = time + self.time.saturating_sub(least);
                 // Free the previous record before the next one grows, because each can be large.
                 last_trial = None;
-                let trial = self.setup.with_script(self.constant(rate, time));
+                let trial = self.setup.with_script(self.constant(rate, time).lenient());
                 let record = last_trial
                     .insert(Case { scenario: &trial, seed: ramp_record.seed, choice }.run());
                 self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {

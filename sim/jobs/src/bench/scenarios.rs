@@ -19,6 +19,7 @@ use detsim_outcomes::formats::baseline::read_baseline;
 use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::tally::Tally;
+use detsim_record::text::{self, bytes_max};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::Report;
@@ -185,7 +186,7 @@ fn mixes_servers(scenario: &Loaded) -> Result<bool, Usage> {
 
 /// For each subject, finds the matching subject in a stored baseline.
 fn baselines(file: &Path, subjects: &[Subject]) -> Result<Vec<Subject>, String> {
-    let text = std::fs::read_to_string(file).map_err(|error| error.to_string())?;
+    let text = text::read(file, bytes_max::SETTINGS).map_err(|error| error.to_string())?;
     if text.is_empty() {
         let why = "the file is empty. A shell empties the file after `>` before detsim can read \
             it, so send the new figures to another file";

@@ -83,7 +83,7 @@ impl Default for Context {
 impl Context {
     /// The scenarios that can be named: see [`Library::find`].
     pub fn library(&self) -> Library {
-        Library::find(self.registry)
+        Library::find(self.registry).accepting(self.criteria.all_accepted())
     }
 
     /// The threads that do the runs.

@@ -181,7 +181,7 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
     let choice = choice.of(&scenario.name).with_checkpoints();
     let scenario = draw(&choice, &scenario, seed)?.into_owned();
     let policy = context.criteria.policy([&*scenario.name])?;
-    let crash_free = run_crash_free(&scenario, options, &choice)?;
+    let crash_free = run_crash_free(context, &scenario, options, &choice)?;
     let scenario = with_heal(scenario, &crash_free);
     let operations = count_operations(&scenario, options, &choice)?;
     let mut points = select_points(context, &scenario, &operations, options)?;
@@ -275,23 +275,36 @@ fn has_crashed(record: &RunRecord, member: &str) -> bool {
 fn compare(reference: &Uninterrupted<'_>, record: RunRecord, member: &str) -> RunRecord {
     // The two runs are alike until the crash point ends, which it does by its crash or by a `heal`.
     let until = added_fault(&record, member).map_or(Time::NEVER, |point| point.to);
+    // After the script, only a run without an armed crash point waits for recovery.
+    let until = until.min(record.execution.script_ended.unwrap_or(Time::NEVER));
     detsim::judge_against(record, reference, until)
 }
 
 /// Runs the unmodified scenario, which must pass.
 fn run_crash_free(
+    context: &Context,
     scenario: &Loaded,
     options: &Options,
     choice: &Choice,
 ) -> Result<RunRecord, Usage> {
-    let record = Case { scenario, seed: options.seed, choice }.run();
+    let case = Case { scenario, seed: options.seed, choice };
+    let mut record = case.run();
+    // A `heal` may be there only for the crash points, and then has nothing to do in this run.
+    if record.verdict == Verdict::Undecided && scenario.script.lines.iter().any(heals_all) {
+        let run = |script| Case { scenario: &scenario.with_script(script), ..case }.run();
+        let lines = scenario.script.lines.iter().filter(|line| !heals_all(line));
+        if run(Script { lines: lines.cloned().collect() }).verdict.is_green() {
+            record = run(scenario.script.lenient());
+        }
+    }
     if !record.verdict.is_green() {
         let why = if record.reason.is_empty() { &record.signature } else { &record.reason };
         return Err(Usage(format!(
-            "{} with seed {} must pass without a crash: {} {why}",
+            "{} with seed {} must pass without a crash: {} {why}\n{}",
             scenario.name,
             options.seed,
-            record.verdict.name()
+            record.verdict.name(),
+            context.replay_command(&case)
         )));
     }
     Ok(record)
@@ -406,7 +419,7 @@ fn with_crash_point(
         .extend(rest.with_above(Statement::Do(crash_point), |line| !is_declaration(line)).lines);
     let base = scenario.name.trim_end_matches(".scenario").trim_end_matches(".plan");
     let name = format!("{base}@{member}-{at}-{}", kind.name());
-    Loaded { name, script, ..scenario.clone() }
+    Loaded { name, script: script.lenient(), ..scenario.clone() }
 }
 
 /// Whether a line only describes the run, and so cannot start a process.

@@ -32,7 +32,7 @@ fn a_point_is_the_script_with_one_more_line_before_anything_starts() {
     let text = point.script.to_string();
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(
-        lines[2..5],
+        lines[3..6],
         ["cluster n1", "kill-at n1 within=disk count=7 power back=1s", "start all"]
     );
 }
@@ -76,7 +76,8 @@ fn members_crash_and_restart_at_every_point() {
     let scenario = scenario(SCRIPT);
     let options = options();
     let counted = count_operations(&scenario, &options, &Choice::default()).expect("it passes");
-    let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
+    let crash_free = run_crash_free(&Context::default(), &scenario, &options, &Choice::default())
+        .expect("it passes");
     let reference = Uninterrupted::new(&crash_free);
     let mut crashed = 0;
     for Point { scenario: point, .. } in points(&scenario, &counted, &options) {
@@ -93,7 +94,8 @@ fn members_crash_and_restart_at_every_point() {
 fn a_point_that_differs_from_the_uninterrupted_run_has_failed_though_its_checks_pass() {
     let scenario = scenario(SCRIPT);
     let options = options();
-    let crash_free = run_crash_free(&scenario, &options, &Choice::default()).expect("it passes");
+    let crash_free = run_crash_free(&Context::default(), &scenario, &options, &Choice::default())
+        .expect("it passes");
     let point = with_crash_point(&scenario, "n1", 90, CrashKind::Power, Duration::from_millis(200));
     let mut record = Case::in_loop(&point, 1).run();
     for sample in &mut record.internals.samples {

@@ -327,7 +327,7 @@ fn without(
     let name = format!("{} without its {what}", scenario.name);
     let text = scenario.text();
     let lines: Vec<String> = text.lines().map(change).filter(|line| line != "option").collect();
-    Ok(parse(&name, &name, &lines.join("\n"), scenario.registry)?.0)
+    Ok(parse(&name, &name, &(lines.join("\n") + "\noption lenient"), scenario.registry)?.0)
 }
 
 fn search_row(scenario: &Loaded, defect: &str, search: &Search) -> String {

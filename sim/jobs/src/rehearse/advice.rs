@@ -204,7 +204,14 @@ impl Subject<'_> {
                 all.extend(self.upgrade_requirements());
             }
             Step::Settings => {
-                all.extend(settings::concerns(self.deployment, self.server(), self.next_server()));
+                let accepted = &self.conditions.accepted_variables;
+                let may_ignore = |name: &str| accepted.iter().any(|it| it == name || it == "all");
+                all.extend(settings::concerns(
+                    self.deployment,
+                    self.server(),
+                    self.next_server(),
+                    &may_ignore,
+                ));
                 all.extend(EQUAL.iter().filter_map(|(flag, default)| self.unequal(flag, *default)));
             }
             _ => {}
@@ -261,7 +268,9 @@ impl Subject<'_> {
             _ if observed.was_restarted_by_probe => Some(self.tolerant_probes(step)),
             Step::FirstStart | Step::Upgrade if observed.has_exits => {
                 let next = self.next_server().filter(|_| step == Step::Upgrade);
-                let mut concerns = settings::concerns(self.deployment, self.server(), next);
+                // An ignored variable explains no exit.
+                let mut concerns =
+                    settings::concerns(self.deployment, self.server(), next, &|_| true);
                 concerns.retain(|concern| concern.is_fatal);
                 return concerns;
             }

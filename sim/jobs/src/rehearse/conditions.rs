@@ -9,7 +9,9 @@ use detsim::language::value::{Value, ValueType, show_duration, show_size};
 
 use super::Options;
 use crate::disks::{USUAL_BANDWIDTH, usual_disks};
+use crate::engine::criteria::Criteria;
 use crate::settings::{self, ANY, Legal};
+use detsim_record::OmissionKind;
 
 const LOAD: [Legal; 2] =
     [("size", ValueType::Size, ANY), ("compacted-every", ValueType::Duration, ANY)];
@@ -28,11 +30,13 @@ pub struct Conditions {
     /// `None` if the user has not said.
     pub compacted_every: Option<Duration>,
     pub disk: DiskModel,
+    /// The variables that a server may ignore, from `--accept variable=`.
+    pub accepted_variables: Vec<String>,
 }
 
 impl Conditions {
     /// Reads the conditions from the options. It fails if `--load` or `--disk` is malformed.
-    pub fn of(options: &Options) -> Result<Conditions, Usage> {
+    pub fn of(options: &Options, criteria: &Criteria) -> Result<Conditions, Usage> {
         let (rate, settings) = settings::read("--load", &options.load, &LOAD)?;
         let write_rate = match rate.map(|text| ValueType::Rate.read(text)) {
             None => None,
@@ -46,6 +50,10 @@ impl Conditions {
             value_bytes: settings.number("size").unwrap_or(1_024),
             compacted_every: settings.duration("compacted-every"),
             disk: options.disk.model(None)?,
+            accepted_variables: criteria
+                .accepted(OmissionKind::VARIABLE)
+                .map(str::to_owned)
+                .collect(),
         })
     }
 

@@ -181,7 +181,7 @@ pub struct Rehearsed {
 pub fn understand(context: &Context, options: &Options) -> Result<(Cluster, String), Usage> {
     require_known_steps(context)?;
     let (_, deployment) = deployments(options)?;
-    let conditions = Conditions::of(options)?;
+    let conditions = Conditions::of(options, &context.criteria)?;
     let scenario = Subject::new(&deployment, options, &conditions).scenario(Step::FirstStart);
     Ok((understood::cluster(&deployment, &conditions), scenario))
 }
@@ -206,7 +206,7 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     require_known_steps(context)?;
     let (old, deployment) = deployments(options)?;
-    let conditions = Conditions::of(options)?;
+    let conditions = Conditions::of(options, &context.criteria)?;
     let cluster = understood::cluster(&deployment, &conditions);
     let mut subject = Subject::new(&deployment, options, &conditions);
     let campaign = Campaign::open(context, "rehearse", context.criteria.policy([])?)?;

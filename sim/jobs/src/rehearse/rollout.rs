@@ -110,7 +110,7 @@ mod tests {
     fn the_flag_says_safe_only_if_the_verdict_does() {
         let options = Options::default();
         let (_, deployment) = deployments(&options).unwrap();
-        let conditions = Conditions::of(&options).unwrap();
+        let conditions = Conditions::of(&options, &Default::default()).unwrap();
         let subject = Subject::new(&deployment, &options, &conditions);
         let judged = |step, outcome| Judged {
             step,

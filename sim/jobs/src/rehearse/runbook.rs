@@ -4,6 +4,7 @@ use detsim::language::apps;
 use detsim::language::value::quoted;
 use detsim_deployment::{Deployment, Guess, LauncherKind, Topic, initial_cluster};
 use detsim_outcomes::command;
+use detsim_record::text::{self, bytes_max};
 
 /// How often a guessed answer is typed. A script that asks more often reads the end of its input.
 const QUESTIONS_MAX: usize = 5;
@@ -85,7 +86,7 @@ impl Runbook {
         }
         let command = apps::split(self.restore_script.as_ref()?)?;
         // A program that is not a readable text file is assumed to ask nothing.
-        let text = std::fs::read_to_string(&command.words[0]).ok()?;
+        let text = text::read(command.words[0].as_ref(), bytes_max::SETTINGS).ok()?;
         let question = text.find("read ")?;
         ["yes", "YES"].into_iter().find(|answer| text[question..].contains(answer)).or(Some("y"))
     }

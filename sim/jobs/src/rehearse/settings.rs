@@ -6,7 +6,7 @@
 
 use detcd::config::CompatVersion;
 use detcd::config::flags::{Effect, TABLE, file_keys};
-use detsim::language::flags::is_flag;
+use detsim::language::flags::{is_flag, meant_by};
 use detsim::language::nearest;
 use detsim::world::Launch;
 use detsim_deployment::{CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, is_tuning};
@@ -17,14 +17,13 @@ use super::concern::Concern;
 
 const GATES: &str = "feature-gates";
 
-/// Variables that begin with `ETCD_`, and that etcd reads although they set no flag.
-const NON_FLAG_VARIABLES: [&str; 3] = ["ETCD_VERIFY", "ETCD_UNSUPPORTED_ARCH", "ETCD_CLIENT_DEBUG"];
-
 /// What comes of a setting that a server does not act on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Severity {
     /// The server runs without the setting.
     Ignored,
+    /// The server runs, but has no flag for this variable.
+    UnknownVariable,
     /// The upgrade turns the setting off, or changes whether the server exits because of it.
     LostInUpgrade,
     /// The server exits because of the setting.
@@ -43,9 +42,15 @@ pub struct Ineffective {
 }
 
 impl Ineffective {
-    fn concern(&self, remedy: &Remedy) -> Concern {
+    /// `may_ignore` says whether a server may ignore the variable with a name.
+    fn concern(&self, remedy: &Remedy, may_ignore: &dyn Fn(&str) -> bool) -> Concern {
         let why = self.setting.place.locate(format!("{} {}.", self.setting.spelled(), self.fate));
-        Concern { why, is_fatal: self.severity != Severity::Ignored, remedy: remedy.clone() }
+        let is_fatal = match self.severity {
+            Severity::Ignored => false,
+            Severity::UnknownVariable => !may_ignore(&self.setting.name),
+            Severity::LostInUpgrade | Severity::Rejected => true,
+        };
+        Concern { why, is_fatal, remedy: remedy.clone() }
     }
 }
 
@@ -81,9 +86,7 @@ fn is_same(one: &Setting, other: &Setting) -> bool {
 fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffective> {
     let flag = setting.flag();
     let version = &server.version;
-    if setting.source == Source::Variable
-        && (!setting.name.starts_with("ETCD_") || NON_FLAG_VARIABLES.contains(&&*setting.name))
-    {
+    if setting.source == Source::Variable && meant_by(&setting.name).is_none() {
         return None;
     }
     let is_known = match setting.source {
@@ -103,7 +106,10 @@ fn judge(member: &Member, setting: Setting, server: &Server) -> Option<Ineffecti
             .to_owned(),
         // An empty value asks for the default.
         _ if setting.value.is_empty() => return None,
-        Source::Variable if !is_known => format!("is ignored by {version}, which logs a warning"),
+        Source::Variable if !is_known => {
+            severity = Severity::UnknownVariable;
+            format!("is ignored by {version}, which logs a warning")
+        }
         Source::Key if !is_known => format!("is silently ignored by {version}"),
         _ => unused(member, &flag)?.to_owned(),
     };
@@ -255,8 +261,14 @@ pub fn upgradable(deployment: &Deployment, current: &Server, next: &Server) -> D
     deployment.with(|member| edits.iter().for_each(|edit| member.apply(edit)))
 }
 
-/// The concerns about settings that have no effect, either now or after the upgrade to `next`.
-pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>) -> Vec<Concern> {
+/// The concerns about settings that have no effect, either now or after the upgrade to `next`. An
+/// unknown variable is fatal, unless `may_ignore` holds for its name.
+pub fn concerns(
+    deployment: &Deployment,
+    current: &Server,
+    next: Option<&Server>,
+    may_ignore: &dyn Fn(&str) -> bool,
+) -> Vec<Concern> {
     let lost = next.map_or(Vec::new(), |next| lost_in_upgrade(deployment, current, next));
     let mut concerns = Vec::new();
     let mut deferred = Vec::new();
@@ -264,12 +276,12 @@ pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>
     let mut unpatched = Vec::new();
     for mut found in lost.into_iter().chain(ineffective(deployment, current)) {
         // The cluster runs without an ignored setting, which its successor would turn on.
-        let is_ignored = found.severity == Severity::Ignored;
+        let is_ignored = found.severity <= Severity::UnknownVariable;
         found.successor.take_if(|(flag, _)| is_ignored && !is_tuning(flag));
         match &found.successor {
             // No release has the flag as it is written, so its name is misspelt.
             Some((flag, _)) if !is_flag(&found.setting.flag()) => {
-                concerns.push(found.concern(&renaming(&found.setting, flag)));
+                concerns.push(found.concern(&renaming(&found.setting, flag), may_ignore));
             }
             Some((flag, value)) if !has_flag(current, flag, value) => deferred.push(found),
             // Removing the setting would only hide that it does not do what the user meant.
@@ -283,7 +295,7 @@ pub fn concerns(deployment: &Deployment, current: &Server, next: Option<&Server>
         (&replaced, replacing_now(deployment, &replaced)),
         (&unpatched, review),
     ] {
-        concerns.extend(group.iter().map(|found| found.concern(&remedy)));
+        concerns.extend(group.iter().map(|found| found.concern(&remedy, may_ignore)));
     }
     concerns
 }

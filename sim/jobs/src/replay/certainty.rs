@@ -44,7 +44,8 @@ pub(super) fn find(
     // and `GRACE`.
     let until = at.after(Duration::from_nanos(at.0 / 10) + GRACE);
     let script_fails = |script: Script| {
-        let case = Case { scenario: &loaded.with_script(script), seed: record.seed, choice };
+        let case =
+            Case { scenario: &loaded.with_script(script.lenient()), seed: record.seed, choice };
         let record = case.run_with(Probe { deadline, ..Probe::default() });
         let is_same = |found: &Finding| found.at <= until && found.signature() == signature;
         record.findings.iter().any(is_same)

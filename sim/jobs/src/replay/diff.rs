@@ -128,7 +128,7 @@ fn load_or_run(context: &Context, source: &Source, without: &[String]) -> Result
             context.monitor.announce(&format!("without `{line}`"));
         }
     }
-    let loaded = loaded.with_script(script);
+    let loaded = loaded.with_script(script.lenient());
     let mut trace = Vec::new();
     let probe = Probe { trace: Some(&mut trace), ..Probe::default() };
     let record = Case { scenario: &loaded, seed, choice: &choice }.run_with(probe);

@@ -73,8 +73,9 @@ fn run(
     if let Some(budget) = certainty {
         record.certainty = Some(certainty::find(context, choice, case.scenario, &record, budget)?);
     }
-    let policy = context.criteria.policy([&*case.scenario.name])?;
-    let outcome = Outcome::of(record, context.replay_command(&case), &policy);
+    let policy = super::policy_of(context, &case)?;
+    let outcome = Outcome::of(record, context.replay_command(&case), &policy)
+        .alone(&policy, choice.test(&case.scenario.name));
     let (record, summary) = outcome.into_parts();
     Ok((record, summary.command))
 }

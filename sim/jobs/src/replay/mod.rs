@@ -16,7 +16,7 @@ use crate::engine::{Context, Named, Usage, binary, header, inside, interrupt};
 use detsim_outcomes::command::Command;
 use detsim_outcomes::command::UNTESTED;
 use detsim_outcomes::outcome::Outcome;
-use detsim_outcomes::policy::Purpose;
+use detsim_outcomes::policy::{Purpose, UserPolicy};
 use detsim_record::RunRecord;
 use detsim_reports::summary;
 
@@ -71,10 +71,7 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     if options.bundle.is_some() {
         case.choice.require_deterministic("--bundle")?;
     }
-    let mut policy = context.criteria.policy([&*case.scenario.name])?;
-    if context.criteria.accepted_on_command_line(UNTESTED).next().is_some() {
-        policy.purpose = Purpose::Excerpt;
-    }
+    let policy = policy_of(context, &case)?;
     let (mut record, trace) = run_with_progress(context, &case, options.keeps_trace)?;
     inside::explain_hang(&case, &mut record);
     let is_as_recorded =
@@ -96,8 +93,24 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     if let Some(file) = &options.bundle {
         bundle::save(file, outcome.record(), case.choice, context.registry, options.with_files)?;
         context.monitor.note(&format!("the bundle is {}", shown(file)));
+        let run = outcome.summary();
+        if run.overruled.is_some() != run.has_tested_nothing() {
+            context.monitor.note(
+                "a bundle does not keep `--fail-on remarks`, `--fail-on caveats` or `--accept \
+                 untested=`, so its replay needs that option for the same verdict",
+            );
+        }
     }
     Ok(Replayed { outcome, trace, comparison, named })
+}
+
+/// The policy for a run that is repeated alone.
+fn policy_of(context: &Context, case: &Case<'_>) -> Result<UserPolicy, Usage> {
+    let mut policy = context.criteria.policy([&*case.scenario.name])?;
+    if context.criteria.accepted_on_command_line(UNTESTED).next().is_some() {
+        policy.purpose = Purpose::Excerpt;
+    }
+    Ok(policy)
 }
 
 /// The command that repeats a replay, with the comparison that may decide its verdict.

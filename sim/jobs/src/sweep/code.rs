@@ -10,6 +10,7 @@ use crate::engine::worlds::named;
 use crate::engine::{About, Choice, Usage, shown};
 use detsim::capability::Capability;
 use detsim_outcomes::code::{CodeCoverage, package};
+use detsim_record::text::{self, bytes_max};
 use detsim_sandbox::{Code, Coverage, Line, RunCoverage};
 
 /// The file that has a sweep's coverage, for `--resume` and `detsim merge`.
@@ -165,10 +166,10 @@ fn changed_by(
     code: &Code,
     unmatched: &mut BTreeSet<String>,
 ) -> Result<Vec<usize>, Usage> {
-    let bytes = std::fs::read(diff).in_file(diff)?;
+    let patch = text::read(diff, bytes_max::SCRIPT).in_file(diff)?;
     let files = BTreeSet::from_iter(code.lines.iter().map(|line| &*line.file));
     let mut changed = BTreeSet::new();
-    for (path, lines) in read_diff(&String::from_utf8_lossy(&bytes)).in_file(diff)? {
+    for (path, lines) in read_diff(&patch).in_file(diff)? {
         // Go's import paths contain `/v3/`, which most paths in etcd's repository do not.
         let end = format!("/{path}").replace("/v3/", "/");
         let candidates = files.iter().filter(|file| file.replace("/v3/", "/").ends_with(&end));

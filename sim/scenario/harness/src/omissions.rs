@@ -1,12 +1,16 @@
-//! Collects the statements that had no effect, such as a nemesis that never fired. A run with such
-//! a statement tested less than its author intended, so its summary has a remark.
+//! Collects the ways in which a run has tested less than its scenario says, such as a nemesis that
+//! never fired. The judge decides what they mean.
 
 use std::fmt::Display;
 
 use detsim_language::ast::Action;
-use detsim_record::MemberIndex;
+use detsim_record::{MemberIndex, Omission, OmissionKind};
 
-/// The statements that have had no effect so far.
+/// What is wrong with measuring a workload that has no rate.
+pub const UNPACED: &str = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
+    percentiles are therefore too low; only `max` and `outage` are reliable";
+
+/// The omissions so far.
 #[derive(Debug, Default)]
 pub struct Omissions {
     /// The crash points that have not fired, each with its member and its statement.
@@ -16,26 +20,27 @@ pub struct Omissions {
     /// The kinds of the workloads that have no rate, and whose clients only pause after each
     /// response.
     pub unpaced: Vec<String>,
-    left_out: Vec<String>,
+    left_out: Vec<Omission>,
 }
 
 impl Omissions {
-    /// Adds a remark that `given`, usually a statement, did less than intended. A repeated remark
-    /// is kept once.
+    /// Notes that `given`, usually a statement, had less effect than intended.
     pub fn leave_out(&mut self, given: &dyn Display, why: &str) {
-        let remark = format!("`{given}` {why}");
-        if !self.left_out.contains(&remark) {
-            self.left_out.push(remark);
+        self.add(OmissionKind::NoEffect, given, why);
+    }
+
+    /// Notes an omission of any kind. A repeated one is kept once.
+    pub fn add(&mut self, kind: OmissionKind, given: &dyn Display, why: &str) {
+        let omission = Omission { kind, text: format!("`{given}` {why}") };
+        if !self.left_out.contains(&omission) {
+            self.left_out.push(omission);
         }
     }
 
-    /// Notes that the run reports percentiles. Adds a remark for each workload without a rate,
-    /// because those distort percentiles.
+    /// Notes that the scenario expects a percentile, which a workload without a rate distorts.
     pub fn note_percentiles(&mut self) {
-        let why = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
-             percentiles are therefore too low; only `max` and `outage` are reliable";
         for kind in std::mem::take(&mut self.unpaced) {
-            self.leave_out(&format!("workload {kind}"), why);
+            self.add(OmissionKind::NoLoad, &format!("workload {kind}"), UNPACED);
         }
     }
 
@@ -49,13 +54,14 @@ impl Omissions {
         self.armed.retain(|(whose, _)| *whose != member);
     }
 
-    /// Returns the remarks. `unanswered` lists the workloads without a successful operation.
-    pub fn remarks(mut self, unanswered: &[&str]) -> Vec<String> {
+    /// Returns all omissions. `unanswered` lists the workloads without a successful operation.
+    pub fn finish(mut self, unanswered: &[&str]) -> Vec<Omission> {
         for (_, given) in std::mem::take(&mut self.armed) {
             self.leave_out(&given, "never happened");
         }
-        self.left_out
-            .extend(unanswered.iter().map(|kind| format!("`workload {kind}` got no answer")));
+        for kind in unanswered {
+            self.add(OmissionKind::NoLoad, &format!("workload {kind}"), "got no answer");
+        }
         self.left_out
     }
 }

@@ -66,6 +66,13 @@ impl Script {
         self.before_cluster(Statement::option(name, value))
     }
 
+    /// Returns a copy with `option lenient`, for a script that detsim has written or changed.
+    #[must_use]
+    pub fn lenient(&self) -> Script {
+        let is_set = |it: &Statement| matches!(it, Statement::Option(set) if set.has("lenient"));
+        if self.has(is_set) { self.clone() } else { self.with_option("lenient", Value::Switch) }
+    }
+
     /// The index of the last line that is neither blank, a comment nor a `check`. Every line with
     /// a role in a `repeat` counts, such as its `end`.
     pub fn last_step(&self) -> Option<usize> {
@@ -193,6 +200,8 @@ pub enum Statement {
     Converge {
         /// The time limit.
         within: Option<Duration>,
+        /// The members that need not recover.
+        except: Vec<Target>,
     },
     /// Checks the history.
     Check {

@@ -96,6 +96,7 @@ impl Template {
         text: &str,
         vocabulary: Vocabulary,
     ) -> Result<Option<(Template, Vec<Script>)>, Vec<SyntaxError>> {
+        crate::limits::check_shape(file, text)?;
         let source = Source::read(file, text).map_err(|error| vec![error])?;
         if source.lines.iter().all(|line| line.mark == Mark::Plain && line.is_literal()) {
             return Ok(None);

@@ -69,12 +69,16 @@ pub(crate) fn either(items: &[String]) -> String {
 }
 
 /// The legal word nearest to `found`, if it is a plausible correction: one edit for short words,
-/// and a third of the length for long ones, but at most three edits.
+/// and a third of the length for long ones, but at most three edits. Letter case is ignored.
 pub fn nearest<'a>(found: &str, legal: impl IntoIterator<Item = &'a str>) -> Option<String> {
+    // Comparing takes time for each pair of letters.
+    if found.len() > 1_000 {
+        return None;
+    }
     let bound = (found.chars().count().max(3) / 3).min(3);
     legal
         .into_iter()
-        .map(|word| (strsim::osa_distance(found, word), word))
+        .map(|word| (strsim::osa_distance(&found.to_lowercase(), &word.to_lowercase()), word))
         .filter(|(distance, word)| *distance <= bound && *word != found)
         .min()
         .map(|(_, word)| word.to_owned())

@@ -63,8 +63,15 @@ pub fn is_variable(name: &str) -> bool {
 /// The flag that etcd would set from an environment variable: `data-dir` for `ETCD_DATA_DIR`.
 /// Returns `None` if the variable belongs to no flag of a server.
 pub fn set_by(variable: &str) -> Option<String> {
-    let flag = variable.strip_prefix("ETCD_")?.to_ascii_lowercase().replace('_', "-");
-    (is_flag(&flag) && flag != SERVER).then_some(flag)
+    meant_by(variable).filter(|flag| is_flag(flag) && flag != SERVER)
+}
+
+/// The flag that a variable is meant to set, whether or not any server has that flag.
+pub fn meant_by(variable: &str) -> Option<String> {
+    // etcd reads these although they set no flag, and container images set the last one.
+    const OTHERS: [&str; 4] = ["VERIFY", "UNSUPPORTED_ARCH", "CLIENT_DEBUG", "VERSION"];
+    let name = variable.strip_prefix("ETCD_").filter(|name| !OTHERS.contains(name))?;
+    Some(name.to_ascii_lowercase().replace('_', "-"))
 }
 
 /// The flag that a setting affects: `data-dir` for both `data-dir` and `ETCD_DATA_DIR`.

@@ -1,6 +1,8 @@
 //! Splits a line into tokens (words, quoted strings, `name=value` settings, semicolons) and a
 //! comment. Whitespace separates words. A `#` at the start of a word begins the comment.
 
+use crate::value::OTHER_QUOTES;
+
 /// A token and where it begins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
@@ -141,9 +143,14 @@ fn word(scanner: &mut Scanner<'_>) -> Result<TokenKind, LexError> {
     while scanner.peek().is_some_and(|next| !next.is_whitespace() && !matches!(next, ';' | '"')) {
         text.extend(scanner.next());
     }
-    let Some((name, value)) = text.split_once('=').filter(|(name, _)| is_setting_name(name)) else {
-        return Ok(TokenKind::Word(text));
-    };
+    let setting = text.split_once('=').filter(|(name, _)| is_setting_name(name));
+    let value = setting.map_or(&*text, |(_, value)| value);
+    if value.starts_with(OTHER_QUOTES) {
+        let what = "only straight double quotes (\") enclose a text. If this character is part \
+                    of the text, put the whole text in those";
+        return Err(LexError { column: scanner.column - value.chars().count() as u32, what });
+    }
+    let Some((name, value)) = setting else { return Ok(TokenKind::Word(text)) };
     let quoted = value.is_empty() && scanner.peek() == Some('"');
     let value = if quoted { scanner.quoted()? } else { value.to_owned() };
     Ok(TokenKind::Setting { name: name.to_owned(), value, quoted })
@@ -163,6 +170,14 @@ mod tests {
             .collect();
         assert_eq!(shown, ["1:put", "5:\"a key\"", "13:v=1", "17:x=y z", "25:;", "27:|", "29:->"]);
         assert_eq!(lexed.comment.as_deref(), Some(" why"));
+    }
+
+    #[test]
+    fn other_quotes_are_refused_at_the_start_of_a_text() {
+        for (line, column) in [("get 'k'", 5), ("expect n1 log=“a b”", 15), ("put k `v`", 7)] {
+            assert_eq!(lex(line).err().map(|error| error.column), Some(column), "{line}");
+        }
+        assert!(lex("put it's \"'v'\" # 'why'").is_ok());
     }
 
     #[test]

@@ -48,7 +48,8 @@ impl fmt::Display for Line {
             f.write_char(' ')?;
         }
         let blank = if comment.is_empty() || comment.starts_with([' ', '#']) { "" } else { " " };
-        write!(f, "#{blank}{comment}")
+        // A line break, as in the name of a file, would turn the rest into a statement.
+        write!(f, "#{blank}{}", comment.replace(['\n', '\r'], " "))
     }
 }
 

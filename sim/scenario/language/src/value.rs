@@ -23,7 +23,7 @@ pub enum ValueType {
     Span,
     /// A percentage with at most two decimals: `2.5%`.
     Percent,
-    /// Bytes: `512`, `64KB`, `1MB`.
+    /// Bytes: `512`, `64KB`, `1.5MB`.
     Size,
     /// Any string; quoted if it contains spaces.
     Text,
@@ -343,22 +343,52 @@ pub(crate) fn show_decimal(units: u64, decimals: u32) -> String {
     text.trim_end_matches('0').trim_end_matches('.').to_owned()
 }
 
-/// Reads `1.5s`, `20ms`, `7us`, `3ns`, `2m`, `1h` or `90d`. The result fits into 64 bits of
-/// nanoseconds.
-pub fn duration(text: &str) -> Option<Duration> {
-    let unit_at = text.find(|letter: char| letter.is_ascii_alphabetic())?;
-    let (number, unit) = text.split_at(unit_at);
-    let nanos = match unit {
-        "ns" => decimal(number, 0)?,
-        "us" => decimal(number, 3)?,
-        "ms" => decimal(number, 6)?,
-        "s" => decimal(number, 9)?,
-        "m" => digits(number)?.checked_mul(MINUTE_NS)?,
-        "h" => digits(number)?.checked_mul(HOUR_NS)?,
-        "d" => digits(number)?.checked_mul(DAY_NS)?,
-        _ => return None,
+/// Splits a text into its first number, the unit after it, and the rest. Spaces may separate them.
+fn quantity(text: &str) -> (&str, &str, &str) {
+    let end_of = |text: &str, is_part: fn(char) -> bool| {
+        text.find(|letter| !is_part(letter)).unwrap_or(text.len())
     };
-    Some(Duration::from_nanos(nanos))
+    let (number, rest) = text.split_at(end_of(text, |it| it.is_ascii_digit() || it == '.'));
+    let rest = rest.trim_start();
+    let (unit, rest) = rest.split_at(end_of(rest, char::is_alphabetic));
+    (number, unit, rest.trim_start())
+}
+
+/// A decimal number times a unit, and whether that product is a whole number.
+fn scaled(number: &str, unit: u64) -> Option<(u64, bool)> {
+    let decimals = number.split_once('.').map_or(0, |(_, part)| part.len().min(9) as u32);
+    let product = u128::from(decimal(number, decimals)?) * u128::from(unit);
+    let scale = 10_u128.pow(decimals);
+    Some((u64::try_from(product / scale).ok()?, product.is_multiple_of(scale)))
+}
+
+/// The units of durations in descending order, each with its spellings.
+const TIME_UNITS: [(&[&str], u64); 7] = [
+    (&["d", "day", "days"], DAY_NS),
+    (&["h", "hour", "hours"], HOUR_NS),
+    (&["m", "min", "minute", "minutes"], MINUTE_NS),
+    (&["s", "second", "seconds"], 1_000_000_000),
+    (&["ms"], 1_000_000),
+    // The micro sign, and the Greek letter that looks the same.
+    (&["us", "\u{b5}s", "\u{3bc}s"], 1_000),
+    (&["ns"], 1),
+];
+
+/// Reads `1.5s`, `200µs`, `90d`, or several parts with descending units, such as `1m30s`. The result
+/// fits into 64 bits of nanoseconds.
+pub fn duration(mut text: &str) -> Option<Duration> {
+    let mut units = TIME_UNITS.iter();
+    let mut sum: u64 = 0;
+    loop {
+        let (number, unit, rest) = quantity(text);
+        let (_, unit) = units.find(|(names, _)| names.contains(&unit))?;
+        let (nanos, _) = scaled(number, *unit).filter(|(_, is_whole)| *is_whole)?;
+        sum = sum.checked_add(nanos)?;
+        if rest.is_empty() {
+            return Some(Duration::from_nanos(sum));
+        }
+        text = rest;
+    }
 }
 
 const MINUTE_NS: u64 = 60_000_000_000;
@@ -393,14 +423,19 @@ pub fn show_percent(share: u32) -> String {
 
 const SIZE_UNITS: [(&str, u64); 3] = [("GB", 1 << 30), ("MB", 1 << 20), ("KB", 1 << 10)];
 
-/// Reads `512` or `64KB` as a number of bytes. The units are powers of 1024.
+/// Reads `512`, `64KB`, `1KiB` or `1.5MB` as a number of bytes, rounded down. All units are powers
+/// of 1024.
 pub(crate) fn size(text: &str) -> Option<u64> {
-    for (unit, bytes) in SIZE_UNITS {
-        if let Some(number) = text.strip_suffix(unit) {
-            return digits(number)?.checked_mul(bytes);
-        }
-    }
-    digits(text)
+    let (number, unit, "") = quantity(text) else { return None };
+    let shift = match unit {
+        "" | "B" => return digits(number),
+        "KB" | "kB" | "KiB" => 10,
+        "MB" | "MiB" => 20,
+        "GB" | "GiB" => 30,
+        "TB" | "TiB" => 40,
+        _ => return None,
+    };
+    scaled(number, 1 << shift).map(|(bytes, _)| bytes)
 }
 
 /// The names and numbers of a text like `a=4,b=64KB`, or `None` if it has another form.
@@ -415,12 +450,18 @@ pub fn show_size(bytes: u64) -> String {
     unit.map_or_else(|| bytes.to_string(), |(name, unit)| format!("{}{name}", bytes / unit))
 }
 
+/// Quotes that people and word processors write in place of `"`. No word may begin with one,
+/// because it would silently become a part of the text.
+pub(crate) const OTHER_QUOTES: [char; 16] =
+    ['\'', '`', '´', '‘', '’', '‚', '“', '”', '„', '«', '»', '‹', '›', '″', '＂', '「'];
+
 /// Text in script syntax: quoted unless it is one plain word. Outside quotes, `#` would begin a
 /// comment, `;` would end the word, `->` is the arrow of a link, and `|` separates the sides of a
 /// link or the alternatives of a choice.
 pub fn quoted_if_needed(text: &str) -> String {
     let plain = !text.is_empty()
         && !text.starts_with('#')
+        && !text.starts_with(OTHER_QUOTES)
         && text != "->"
         && !text.contains('|')
         && text.chars().all(|letter| letter.is_ascii_graphic() && !"\";\\".contains(letter));
@@ -461,6 +502,12 @@ mod tests {
         check(ValueType::Duration, "60m", "1h");
         check(ValueType::Duration, "1.000000001s", "1.000000001s");
         check(ValueType::Duration, "0ms", "0s");
+        for text in ["1m30s", "1m 30s", "1.5m", "90.000 s", "90 seconds", "90000000µs"] {
+            check(ValueType::Duration, text, "90s");
+        }
+        for text in ["1.5MB", "1.5MiB", "1536 kB", "1572864B"] {
+            check(ValueType::Size, text, "1536KB");
+        }
         check(ValueType::Span, "5s..15s", "5s..15s");
         check(ValueType::Span, "200us", "200us");
         check(ValueType::Percent, "2.50%", "2.5%");
@@ -479,6 +526,12 @@ mod tests {
             (ValueType::Duration, "s"),
             (ValueType::Duration, "-1s"),
             (ValueType::Duration, "1.s"),
+            (ValueType::Duration, "1s1m"),
+            (ValueType::Duration, "1m30"),
+            (ValueType::Duration, "1M"),
+            (ValueType::Duration, "0.5ns"),
+            (ValueType::Size, "1Mb"),
+            (ValueType::Size, "1.5"),
             (ValueType::Duration, "99999999999999999999s"),
             (ValueType::Span, "5s..1s"),
             (ValueType::Percent, "100.01%"),

@@ -4,7 +4,7 @@ use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
 use detsim::language::{Script, refuse_idle};
-use detsim::record::{Deviation, DeviationKind, RunRecord, Verdict};
+use detsim::record::{Deviation, DeviationKind, Ending, RunRecord, Verdict};
 use detsim::run::{self, Registry, Setup};
 use detsim::trace::{Difference, first_difference};
 use detsim::world::{Hosts, World};
@@ -178,7 +178,8 @@ impl<S: Simulator> Test<S> {
             let (sim, cluster) = world.application();
             application(sim, cluster);
             let mut record = run::run(&Setup { scenario: self.name(), script, seed }, &mut world);
-            if record.verdict == Verdict::Passed && !world.is_finished() {
+            let is_complete = record.execution.ending == Ending::Completed;
+            if is_complete && record.findings.is_empty() && !world.is_finished() {
                 let what = "the scenario ended before all clients had returned: let it `run` \
                     longer, or give the clients less to do"
                     .to_owned();

@@ -185,6 +185,8 @@ pub struct CallId(pub u64);
 /// [`World::advance`] returns it, so a request must not have reached its member before then.
 #[derive(Clone, Debug, PartialEq)]
 pub enum AppEvent {
+    /// The application has printed its first panic, with this message.
+    Panicked(String),
     /// The application has sent a request to the member or the application on this host.
     Invoked(CallId, MemberIndex, Call),
     /// A call has ended with this outcome.
@@ -385,6 +387,14 @@ pub trait Hosts {
     /// If a flag or the program is missing, so that `start` would fail.
     fn check_flags(&self, _launch: &Launch) -> Result<(), WorldError> {
         Ok(())
+    }
+    /// The names of the variables of a launch that are meant for etcd, but that its server ignores.
+    ///
+    /// # Errors
+    ///
+    /// If the server cannot be asked.
+    fn ignored_variables(&self, _launch: &Launch) -> Result<Vec<String>, WorldError> {
+        Ok(Vec::new())
     }
     /// Checks, before anything starts, that some server can be stalled like this.
     ///

@@ -471,6 +471,11 @@ impl Hosts for ProcessWorld {
         self.servers.iter().map(|server| server.release).collect()
     }
 
+    fn ignored_variables(&self, launch: &Launch) -> Result<Vec<String>, WorldError> {
+        let server = detsim_servers::choose(&self.servers, launch).map_err(server_error)?;
+        server.ignored_variables(launch).map_err(server_error)
+    }
+
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         if let Some(program) = &launch.program {
             return client::app::locate(program).map(drop);

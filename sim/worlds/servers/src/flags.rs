@@ -2,7 +2,7 @@
 //! translate them to the names of the server's release. That probes the binary, because patch
 //! releases add flags and `--help` omits some.
 
-use detsim_language::flags::{self, COMPAT_VERSION, SERVER};
+use detsim_language::flags::{self, COMPAT_VERSION, CONFIG_FILE, SERVER};
 pub use detsim_settings::Flags;
 use detsim_world::Launch;
 
@@ -107,6 +107,29 @@ impl Server {
         // Only the name matters, and an empty value lets all values share one cached answer.
         let value = if name == FEATURE_GATES { value } else { "" };
         Spelling { server: self, compat: None }.accepts(name, value)
+    }
+
+    /// The names of the variables that are meant for etcd, but have no effect on this server: it
+    /// has no such flag, or it reads a configuration file instead.
+    ///
+    /// # Errors
+    ///
+    /// As [`Server::flags`].
+    pub fn ignored_variables(&self, launch: &Launch) -> Result<Vec<String>, ServerError> {
+        let given = self.resolve_compat_version(&launch.flags)?;
+        let compat = given.iter().find(|(name, _)| name == COMPAT_VERSION).cloned();
+        let spelling = Spelling { server: self, compat };
+        let is_set = |(_, value): &&(String, String)| !value.is_empty();
+        let has_file =
+            given.iter().filter(is_set).any(|(name, _)| flags::setting(name) == CONFIG_FILE);
+        let mut ignored = Vec::new();
+        for (name, _) in launch.variables().filter(is_set) {
+            let Some(flag) = flags::meant_by(name) else { continue };
+            if (has_file && flag != CONFIG_FILE) || !spelling.accepts(&flag, "")? {
+                ignored.push(name.clone());
+            }
+        }
+        Ok(ignored)
     }
 
     /// Handles `compat-version`, which only detcd has. For detcd, it adds the default version. For

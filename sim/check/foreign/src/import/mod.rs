@@ -28,6 +28,7 @@ use std::path::{Path, PathBuf};
 
 use detsim_judge::check::Checker;
 use detsim_outcomes::formats::Json;
+use detsim_record::text;
 use detsim_record::{History, Internals, Outcome, RunRecord, Verdict};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
@@ -189,7 +190,6 @@ pub fn read(path: &Path, assumptions: &Assumptions) -> Result<Imported, ImportEr
 
 /// Imports the content of a file.
 fn parse(path: &Path, text: &str, assumptions: &Assumptions) -> Result<Imported, ImportError> {
-    let text = text.trim_start_matches('\u{feff}');
     match Format::of(text.trim_start()) {
         Some(Format::Operations) => {
             let records = json::records(path, text)?;
@@ -256,10 +256,9 @@ fn is_json(text: &str) -> bool {
     first.is_some_and(|first| first.starts_with('"'))
 }
 
-/// Reads a file. Invalid UTF-8 is reported as an unknown format.
 fn read_text(path: &Path) -> Result<String, ImportError> {
-    let bytes = std::fs::read(path).map_err(|error| ImportError::new(path, None, error))?;
-    String::from_utf8(bytes).map_err(|_| ImportError::unknown(path))
+    let read = text::read(path, text::bytes_max::unless_recorded(path, text::bytes_max::HISTORY));
+    read.map_err(|error| ImportError::new(path, None, error))
 }
 
 /// The fields that distinguish a run record from a bare history.

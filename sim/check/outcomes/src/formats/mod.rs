@@ -4,7 +4,8 @@
 //! * In format 1 (0.2.0), a plan has no end marker, and has `cut` in place of `partition`.
 //! * Up to format 2 (0.3.0), a plan or a record may have former names of checkers and rules, and
 //!   the option `database=`. A record keeps the calls between applications apart. Remarks, and
-//!   what was not checked, are plain sentences.
+//!   what was not checked, are plain sentences. Every plan is lenient, and a word of it may begin
+//!   with any quote but `"`.
 //!
 //! [`Build::FORMAT`] is the current format.
 

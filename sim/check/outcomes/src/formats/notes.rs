@@ -1,6 +1,6 @@
 //! Upgrades remarks, and lists of what was not checked. Up to format 2 they were plain sentences.
 
-use detsim_record::{Reason, Remark, RemarkKind, Unchecked};
+use detsim_record::{Omission, OmissionKind, Reason, Remark, RemarkKind, Unchecked};
 use serde_json::{Value, json};
 
 /// The items of a list that may be missing.
@@ -11,6 +11,12 @@ pub(super) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value
 pub(super) fn upgrade_remark(stored: &mut Value) {
     if let Some(text) = stored.as_str() {
         *stored = json!(Remark::new(RemarkKind::Unstated, text));
+    }
+}
+
+pub(super) fn upgrade_omission(stored: &mut Value) {
+    if let Some(text) = stored.as_str() {
+        *stored = json!(Omission { kind: OmissionKind::Unstated, text: text.to_owned() });
     }
 }
 

@@ -92,6 +92,7 @@ struct Stored {
 impl Stored {
     fn into_record(mut self) -> serde_json::Result<RunRecord> {
         self.remarks.iter_mut().for_each(notes::upgrade_remark);
+        notes::items(self.execution.get_mut("omissions")).for_each(notes::upgrade_omission);
         let of_checks = self.checks.iter_mut().map(|check| check.get_mut("not_checked"));
         let lists = of_checks.chain([self.execution.get_mut("limits")]);
         lists

@@ -10,6 +10,7 @@ pub const RECORDER: &str = "Recorded by ";
 pub const END: &str = "# End of file.";
 /// Begins a [`caveat_comment`].
 pub const INHERITED: &str = "Inherited from an older plan: ";
+const LENIENT: &str = "option lenient";
 const MAY_BE_TRUNCATED: &str = "may-be-truncated";
 const IDLE_CHECKER: &str = "idle-checker=";
 
@@ -138,11 +139,53 @@ pub(super) fn upgrade(stored: &str, recorder: Option<&Build>) -> String {
                 let kept = old.split(' ').filter(|word| !word.starts_with("database="));
                 Vec::from_iter(kept).join(" ")
             }
-            _ => return without_cut(line),
+            _ => return with_quoted_quotes(&without_cut(line)),
         };
         line.replacen(old, &new, 1)
     };
-    stored.split_inclusive('\n').map(upgrade_line).collect()
+    let mut text: String = stored.split_inclusive('\n').map(upgrade_line).collect();
+    if !text.lines().any(|line| line == LENIENT) {
+        let line_break = if text.ends_with('\n') { "" } else { "\n" };
+        text += &format!("{line_break}{LENIENT}\n");
+    }
+    text
+}
+
+/// Puts double quotes around each word or value that begins with an ASCII quote of another kind.
+/// The printer has always quoted other characters, and words with `"`, `;` or a backslash.
+fn with_quoted_quotes(line: &str) -> String {
+    let mut upgraded = String::new();
+    let mut rest = line;
+    while let Some(first) = rest.chars().next() {
+        let is_word_start = upgraded.is_empty() || upgraded.ends_with(' ');
+        let word = upgraded.rsplit(' ').next().unwrap_or_default();
+        let is_value_start = word.find('=').is_some_and(|at| at + 1 == word.len());
+        let (part, is_bare) = match first {
+            '#' if is_word_start => (rest, false),
+            '"' => (&rest[..end_of_string(rest)], false),
+            '\'' | '`' if is_word_start || is_value_start => {
+                (rest.split([' ', ';', '\r', '\n']).next().unwrap_or(rest), true)
+            }
+            _ => (&rest[..first.len_utf8()], false),
+        };
+        let quote = if is_bare { "\"" } else { "" };
+        upgraded.extend([quote, part, quote]);
+        rest = &rest[part.len()..];
+    }
+    upgraded
+}
+
+/// The length of the quoted string with which a text begins.
+fn end_of_string(text: &str) -> usize {
+    let mut letters = text.char_indices().skip(1);
+    while let Some((at, letter)) = letters.next() {
+        match letter {
+            '"' => return at + 1,
+            '\\' => _ = letters.next(),
+            _ => {}
+        }
+    }
+    text.len()
 }
 
 /// Replaces the keyword `cut` in a line. A host, a key or a value may have that name too.

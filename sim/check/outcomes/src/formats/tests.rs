@@ -27,6 +27,7 @@ fn each_former_name_leads_to_a_name_of_today() {
 
 #[test]
 fn only_older_plans_get_new_names() {
+    let lenient = |line| format!("{line}\noption lenient");
     for (old, new) in [
         ("  check locks watch anomalies  # pin", "  check linearizability watch  # pin"),
         ("allow finding G1a", "allow finding linearizability/aborted-read"),
@@ -38,14 +39,18 @@ fn only_older_plans_get_new_names() {
         ),
         ("option mmap database=none tls", "option mmap tls"),
         ("option database=none\nheal", "\nheal"),
+        (
+            "get 'k' to=`a; expect value=\"a 'b\" # 'c",
+            "get \"'k'\" to=\"`a\"; expect value=\"a 'b\" # 'c",
+        ),
         ("worlds loop", "needs virtual-time"),
         ("at 1s cut cut | n2", "at 1s partition cut | n2"),
     ] {
-        assert_eq!([read(1, old), read(2, old)], [new; 2]);
+        assert_eq!([read(1, old), read(2, old)], [new; 2].map(lenient));
         assert_eq!(read(Build::FORMAT, old), old);
     }
     for same in ["allow finding log", "expect finding stale-read", "put cut locks", "# cut n1"] {
-        assert_eq!(read(2, same), same);
+        assert_eq!(read(2, same), lenient(same));
     }
 }
 

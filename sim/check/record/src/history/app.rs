@@ -35,6 +35,9 @@ pub struct App {
     /// Whether `expect APP exits` or `expect APP log=` tests it. It then need not call etcd.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub has_expectation: bool,
+    /// When the application first reported a panic, and its message. It may have recovered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub panic: Option<(Time, String)>,
     /// The claims that the application has printed, in order.
     pub claims: Vec<TimedClaim>,
     /// For a sidecar, the programs that it has executed, in order, beginning with the sidecar

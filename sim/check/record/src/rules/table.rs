@@ -685,6 +685,10 @@ rules! {
     AppExit "app" / "exit", Crash, User;
     => "The application failed{after}: {why}"
 
+    /// An application of Go or Rust panics, even if it recovers or is restarted.
+    AppPanic "app" / "panic", Crash, User;
+    => "The application panicked{after}: {why}"
+
     // Liveness
 
     /// A process still runs when the time for a graceful stop has passed.

@@ -3,13 +3,15 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Activity, Finding, MemberIndex, OpId, Rule, Severity, Stack, Time, Unchecked};
+use crate::{
+    Activity, Finding, MemberIndex, Omission, OpId, Rule, Severity, Stack, Time, Unchecked,
+};
 
 /// What the user has asked to check and to tolerate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Policy {
-    /// The names in `check` statements; `all` stands for every checker.
+    /// The names in `check` statements. `all` stands for every checker, and so does an empty list.
     pub checkers: Vec<String>,
     /// The exemptions in `option without-exemption=`.
     pub withheld: Vec<String>,
@@ -26,6 +28,9 @@ pub struct Policy {
     /// The rules of the checker `app` in `option warn=`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warned: Vec<String>,
+    /// Whether the script has `option lenient`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_lenient: bool,
     /// Why the run cannot simply pass, if its plan comes from an earlier format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub caveat: Option<Caveat>,
@@ -48,10 +53,18 @@ impl Policy {
     /// In `accepted`, this word stands for the bugs that no patch of the server's minor version
     /// fixes.
     pub const UNFIXED: &str = "unfixed";
+    /// In `accepted`, this word makes the panic of an application a warning.
+    pub const PANIC: &str = "panic";
 
-    /// Whether the script asks for the checker with this name.
+    /// Whether `accepted` has this word.
+    pub fn accepts(&self, word: &str) -> bool {
+        self.accepted.iter().any(|accepted| accepted == word)
+    }
+
+    /// Whether the checker with this name is to examine the run.
     pub fn checks(&self, checker: &str) -> bool {
-        self.checkers.iter().any(|name| name == checker || name == Policy::ALL)
+        self.checkers.is_empty()
+            || self.checkers.iter().any(|name| name == checker || name == Policy::ALL)
     }
 
     /// Whether the known bug with this name is neither avoided nor accepted.
@@ -61,7 +74,7 @@ impl Policy {
 }
 
 /// How a script was carried out.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Execution {
     /// When each `run` statement began.
@@ -87,8 +100,17 @@ pub struct Execution {
     pub performance: Vec<PerformanceResult>,
     /// What the run cannot show because of how it was set up.
     pub limits: Vec<Unchecked>,
-    /// The statements that had no effect, in words.
-    pub omissions: Vec<String>,
+    /// Where the run has tested less than its scenario says.
+    pub omissions: Vec<Omission>,
+    /// What else the runner has seen that the user should know, in words.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub observations: Vec<String>,
+    /// When the last statement had ended, if the run came that far.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub script_ended: Option<Time>,
+    /// How the run differs from the same run without a crash, if the two were compared.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub comparison: Option<Vec<Finding>>,
     /// How the run's world, servers or files differ from those that its scenario names, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub substitutions: Vec<String>,

@@ -48,7 +48,11 @@ impl Scope {
                 Some((_, value)) => value.to_owned(),
             };
             self.variables.retain(|variable| variable.name != name);
-            self.variables.push(Setting::variable(text.find(name, line), name, &value));
+            self.variables.push(Setting::variable(
+                text.find(name, line),
+                name,
+                &shell::bounded(value),
+            ));
         }
     }
 

@@ -203,6 +203,13 @@ pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
     words
 }
 
+/// A variable's value, or an unknown one if it is longer than Linux passes to a program. Variables
+/// that refer to each other can otherwise grow exponentially.
+pub fn bounded(value: String) -> String {
+    const BYTES_MAX: usize = 128 << 10;
+    if value.len() > BYTES_MAX { unknown("a value that is past the limit of 128KB") } else { value }
+}
+
 /// Expands one lexical unit, and removes its quotes.
 fn expand(unit: &str, variables: &[Setting]) -> String {
     let inside = |open: usize| unit.get(open..unit.len() - 1).unwrap_or_default();

@@ -64,7 +64,7 @@ fn an_unreached_branch_changes_nothing_and_is_reported() {
     let (record, _) = traced("from 1h draw 1\n");
     assert_eq!(record.trace_hash, usual.trace_hash);
     let reported = "`from 1h draw 1` was never reached: the run ended first";
-    assert!(record.remarks.iter().any(|remark| remark.text == reported), "{:?}", record.remarks);
+    assert!(record.reason.starts_with(reported), "{}", record.reason);
 }
 
 #[test]

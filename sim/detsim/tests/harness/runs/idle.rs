@@ -37,7 +37,7 @@ fn a_fault_or_an_expectation_that_finds_nobody_is_unmet() {
 }
 
 #[test]
-fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
+fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_leaves_the_run_undecided() {
     for (statements, why) in [
         ("start all", "none of these members was down"),
         ("resume all", "none of these members was paused"),
@@ -56,11 +56,9 @@ fn a_needless_repair_or_a_scheduled_fault_that_finds_nobody_gets_a_remark() {
         ("kill n1\nexpect no-leader", "none of these members was running"),
     ] {
         let record = simulate(&format!("cluster n1\nstart n1\nput k v\n{statements}\n"));
-        assert_eq!(record.verdict, Verdict::Passed, "{statements}: {:?}", record.findings);
-        let [remark] = record.remarks.as_slice() else {
-            panic!("{statements}: {:?}", record.remarks)
-        };
-        assert!(remark.text.contains(why), "{statements}: {remark}");
+        assert_eq!(record.verdict, Verdict::Undecided, "{statements}: {:?}", record.findings);
+        assert!(record.reason.contains(why), "{statements}: {}", record.reason);
+        assert_eq!(record.execution.omissions.len(), 1, "{statements}");
     }
 }
 

@@ -25,8 +25,10 @@ fn script(text: &str) -> Script {
     parse("test", text, VOCABULARY).unwrap_or_else(|errors| panic!("{}", errors[0]))
 }
 
+/// The fake world's responses are made up, so by default only its exits are checked.
 fn run_in(text: &str, seed: u64, world: &mut FakeWorld) -> RunRecord {
-    run(&Setup { scenario: "test", script: &script(text), seed }, world)
+    let check = if text.contains("\ncheck ") { "" } else { "\ncheck process\n" };
+    run(&Setup { scenario: "test", script: &script(&format!("{text}{check}")), seed }, world)
 }
 
 fn run_text(text: &str) -> RunRecord {
@@ -252,7 +254,7 @@ fn a_cluster_that_does_not_recover_is_a_finding_only_if_it_could() {
     assert_eq!(record.checks.len(), 2, "what was seen is judged all the same");
     assert!(
         record.reason.ends_with(
-            "recovery was not required: voters: 3; running with intact disks: 2; of these, connected: 1"
+            "recovery was not required: voters: 3; running with intact disks: 1; of these, connected: 1"
         ),
         "{}",
         record.reason
@@ -396,47 +398,31 @@ fn an_unmet_expect_checked_fails_the_run() {
 }
 
 #[test]
-fn a_passing_run_reports_its_omissions() {
-    let remarks = |text: &str| {
-        let record = run_text(&format!("cluster n1 n2 n3\nstart all\n{text}"));
-        assert_eq!(record.verdict, Verdict::Passed, "{:?} {}", record.findings, record.reason);
-        record.remarks
+fn a_run_reports_its_omissions() {
+    let simulated = |text: &str| {
+        let record = idle::simulate(&format!("cluster n1 n2 n3\nstart all\n{text}"));
+        let remarks = detsim_record::words::texts(&record.remarks).join("; ");
+        (record.verdict, record.reason.split(". If").next().unwrap().to_owned(), remarks)
     };
-    let untested =
-        "nothing was tested: end the scenario with `check all`, or add an `expect` statement";
-    let unjudged = "the history was not checked: end the scenario with `check all`";
-    assert_eq!(detsim_record::words::texts(&remarks("run 5s\n")), [untested]);
-    assert_eq!(
-        detsim_record::words::texts(&remarks("workload register\nrun 1s\nput k v\n")),
-        [unjudged]
-    );
-    assert_eq!(
-        detsim_record::words::texts(&remarks("run 1s\ncheck watch\n")),
-        ["the scenario's checkers had nothing to check"]
-    );
-    assert_eq!(detsim_record::words::texts(&remarks("put k v\n")), [""; 0]);
-    assert_eq!(
-        detsim_record::words::texts(&remarks(
-            "nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n"
-        )),
-        [
+    for (text, verdict, reason, remarks) in [
+        ("workload register\nrun 1s\nput k v\n", Verdict::Passed, "", ""),
+        ("put k v\ncheck watch\n", Verdict::Passed, "", "`check watch` checked nothing"),
+        (
+            "nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n",
+            Verdict::Undecided,
             "`at 1s kill n1` did nothing: none of these members was running",
             "`nemesis kill every=999ms..9h` never fired in `run 2s`",
-        ]
-    );
-    let simulated = |text: &str| {
-        let script = script(&format!("cluster n1\nstart n1\n{text}"));
-        let setup = Setup { scenario: "test", script: &script, seed: 1 };
-        run(&setup, &mut loop_world(&script, 1)).remarks
-    };
-    assert_eq!(
-        detsim_record::words::texts(&simulated("workload register\nrun 1s\ncheck headers\n")),
-        [""; 0]
-    );
-    assert_eq!(
-        detsim_record::words::texts(&simulated("kill-at n1 after=sync count=9999\nput k v\n")),
-        ["`kill-at n1 after=sync count=9999` never happened"]
-    );
+        ),
+        (
+            "kill-at n1 after=sync count=9999\nput k v\n",
+            Verdict::Undecided,
+            "`kill-at n1 after=sync count=9999` never happened",
+            "",
+        ),
+        ("option lenient\nkill-at n1 after=sync count=9999\nput k v\n", Verdict::Passed, "", ""),
+    ] {
+        assert_eq!(simulated(text), (verdict, reason.to_owned(), remarks.to_owned()), "{text}");
+    }
 }
 
 #[test]

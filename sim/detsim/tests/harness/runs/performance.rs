@@ -30,8 +30,8 @@ fn every_performance_expectation_can_hold_and_can_fail() {
     assert_eq!(simulate(slow, "p10 write < 20ms").verdict, Verdict::Passed);
     assert_eq!(simulate("kill follower", "outage < 500ms").verdict, Verdict::Passed);
     for (fault, is_open) in [("kill n1 n2", true), ("kill follower", false)] {
-        let remarks = detsim_record::words::texts(&simulate(fault, "outage < 1m").remarks).concat();
-        assert_eq!(remarks.contains("holds only so far"), is_open, "{fault}: {remarks}");
+        let reason = simulate(fault, "outage < 1m").reason;
+        assert_eq!(reason.contains("holds only so far"), is_open, "{fault}: {reason}");
     }
     assert_eq!(simulate("", "p99 lease-grant < 1s").signature, "expect/unmeasured");
 }

@@ -93,5 +93,6 @@ fn a_member_that_was_removed_before_it_knew_a_peer_need_not_agree_on_the_leader(
          member-remove n4\nwait 1s\nstart n4\nheal\nconverge\nexpect n4 running\n",
     );
     let record = run(&Setup { scenario: "test", script, seed: 1 }, &mut loop_world(script, 1));
-    assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
+    assert_eq!(record.findings, []);
+    assert!(record.reason.starts_with("`converge` has left out n4"), "{}", record.reason);
 }

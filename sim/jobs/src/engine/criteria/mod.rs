@@ -18,11 +18,11 @@ use detsim::run::{Options, WARNABLE};
 pub use detsim_outcomes::command::UNTESTED;
 pub use detsim_outcomes::policy::{CAVEATS, REMARKS};
 use detsim_outcomes::policy::{Muted, UserPolicy};
-use detsim_record::{Policy, Unknown};
+use detsim_record::Policy;
 
 use self::muted::Mutes;
-use crate::engine::acceptable::require_known;
-use crate::engine::library::Loaded;
+use crate::engine::acceptable::{is_cause, require_known};
+use crate::engine::library::{FILE, Loaded};
 use crate::engine::paths::{shown, tidy_path};
 use crate::engine::{About, Usage};
 
@@ -94,12 +94,13 @@ impl Criteria {
     /// Adds one word of `--accept`, or fails if it is unknown.
     fn add_accepted(&mut self, word: String) -> Result<(), Usage> {
         match word.split_once('=') {
-            Some((UNTESTED | STEP | FIELD, _)) => self.accepted_in_job.push(word),
-            Some(_) => {
-                let forms = "`untested=SCENARIO`, `step=NAME` or `field=NAME`";
+            Some((UNTESTED | STEP | FIELD | FILE, _)) => self.accepted_in_job.push(word),
+            Some(_) if !is_cause(&word) => {
+                let forms = "`untested=SCENARIO`, `variable=NAME`, `placeholder=NAME`, `file=PATH`, \
+                             `step=NAME` or `field=NAME`";
                 return Err(Usage(format!("expected {forms}, found `{word}`")));
             }
-            None => {
+            _ => {
                 if word != NONE {
                     require_known(&word)?;
                 }
@@ -163,9 +164,15 @@ impl Criteria {
         self.failing.contains(word)
     }
 
+    /// All accepted words.
+    pub(crate) fn all_accepted(&self) -> BTreeSet<String> {
+        self.accepted_in_runs.iter().chain(&self.accepted_in_job).cloned().collect()
+    }
+
     /// The accepted names of one kind, such as [`STEP`].
     pub fn accepted<'a>(&'a self, kind: &'a str) -> impl Iterator<Item = &'a str> {
-        self.accepted_in_job.iter().filter_map(move |word| name_in(word, kind))
+        let words = self.accepted_in_job.iter().chain(&self.accepted_in_runs);
+        words.filter_map(move |word| name_in(word, kind))
     }
 
     /// The accepted names of one kind that were given on the command line. Only these must exist in
@@ -178,7 +185,7 @@ impl Criteria {
     /// word `none` concerns only those bugs, and goes too. The accepted causes of unknown responses
     /// stay.
     pub(crate) fn without_defects(mut self) -> Criteria {
-        self.accepted_in_runs.retain(|word| Unknown::ALL.iter().any(|cause| cause.name() == word));
+        self.accepted_in_runs.retain(|word| is_cause(word));
         self
     }
 

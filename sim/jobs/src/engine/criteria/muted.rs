@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use detsim::language::nearest;
 use detsim_outcomes::formats::{MUTED_FILES, failure_names};
 use detsim_outcomes::nights::{FailureStatus, Night, failure_histories};
+use detsim_record::text::{self, bytes_max};
 
 use crate::engine::paths::shown;
 use crate::engine::{About, Usage};
@@ -63,8 +64,8 @@ impl Mutes {
         };
         let mut mutes = Mutes::default();
         for file in files {
-            let bytes = std::fs::read(file).about(format!("cannot read {}", shown(file)))?;
-            mutes.add(file, &String::from_utf8_lossy(&bytes));
+            let read = text::read(file, bytes_max::SETTINGS);
+            mutes.add(file, &read.about(format!("cannot read {}", shown(file)))?);
         }
         mutes.require_keywords()?;
         Ok(mutes)
@@ -73,7 +74,7 @@ impl Mutes {
     /// Adds the lines of a file, which becomes the file that the user is told to edit.
     fn add(&mut self, file: &Path, text: &str) {
         file.clone_into(&mut self.file);
-        for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
+        for (number, line) in (1..).zip(text.lines()) {
             // Each word gets one space before it, so that ` #` also finds a comment that begins the
             // line. A `#` inside a word is part of the name.
             let line: String = line.split_whitespace().flat_map(|word| [" ", word]).collect();
@@ -101,13 +102,20 @@ impl Mutes {
         })
     }
 
-    /// Fails if a line begins with a misspelt keyword. Such a line would otherwise count as the
-    /// name of a failure, and every command except `nightly` would silently ignore it.
+    /// Fails if a line begins with neither a keyword nor the name of a failure. Such a line may be
+    /// meant to make a command stricter, and every command except `nightly` would ignore it.
     fn require_keywords(&self) -> Result<(), Usage> {
         for line in self.failures() {
             let word = line.first_word();
             if let Some(meant) = nearest(word, [ACCEPT, FAIL_ON]) {
                 return Err(Usage(format!("{}: expected `{meant}`, found `{word}`", line.place)));
+            }
+            if !is_failure_name(&line.text) {
+                return Err(Usage(format!(
+                    "{}: expected `{ACCEPT}`, `{FAIL_ON}` or the name of a failure, such as \
+                     `watch/reliable in ci/a.scenario`; found `{}`. A comment begins with `#`",
+                    line.place, line.text
+                )));
             }
         }
         Ok(())
@@ -161,6 +169,16 @@ impl Mutes {
     }
 }
 
+/// Whether a line has the form of a failure's name: `checker/rule` with anything after it, or one
+/// word such as `untested`, alone or before `in`, `on` or a detail.
+fn is_failure_name(line: &str) -> bool {
+    let (signature, rest) = line.split_once(' ').unwrap_or((line, ""));
+    let is_plain = |letter: char| letter.is_ascii_alphanumeric() || "-_/".contains(letter);
+    let is_located = rest.is_empty() || ["in ", "on ", "("].iter().any(|it| rest.starts_with(it));
+    let is_keyword = [ACCEPT, "fail"].iter().any(|it| signature.to_lowercase().starts_with(it));
+    signature.chars().all(is_plain) && (signature.contains('/') || (is_located && !is_keyword))
+}
+
 #[cfg(test)]
 mod tests {
     use detsim_outcomes::nights::failure_name;
@@ -193,7 +211,7 @@ mod tests {
     #[test]
     fn comments_and_spacing_are_not_part_of_a_name() {
         let odd = failure_name("a/b", "my  #1.scenario");
-        let text = format!("\u{feff}# known\r\n\n  a/b\tin  x#1 # see #7\r\nc/d\n{odd}  # odd\n");
+        let text = format!("# known\r\n\n  a/b\tin  x#1 # see #7\r\nc/d\n{odd}  # odd\n");
         let lines = parse(&text).lines;
         let lines = Vec::from_iter(lines.iter().map(|it| [&*it.place, &*it.text, &*it.reason]));
         let expected =

@@ -26,7 +26,8 @@ pub(crate) fn is_deployment(name: &str) -> bool {
             return false;
         }
         // If the file cannot be read, the attempt to load it as a scenario reports why.
-        std::fs::read(path).is_ok_and(|bytes| !is_detsim_file(&String::from_utf8_lossy(&bytes)))
+        let head = detsim_record::text::head(path);
+        !head.is_empty() && !is_detsim_file(&String::from_utf8_lossy(&head))
     })
 }
 
@@ -35,9 +36,10 @@ pub(crate) fn is_deployment(name: &str) -> bool {
 /// The test does not parse the text, so that a scenario with a syntax error is still reported as a
 /// scenario. A deployment file that matches by accident is refused when it is loaded as one.
 fn is_detsim_file(text: &str) -> bool {
-    let mut lines = text.lines().map(str::trim_start);
+    let mut lines = text.lines().map(|line| line.trim_start_matches(['\u{feff}', ' ', '\t']));
     lines.any(|line| line.starts_with("cluster ") || line.starts_with("<!DOCTYPE"))
         || text.contains("\"plan\":")
+        || text.contains("\"trace_hash\":")
 }
 
 /// Returns a warning for each deployment file that is in a named directory, but is not named

@@ -1,18 +1,20 @@
 //! Parses one file into a [`Loaded`] scenario. The file is a scenario, a plan, or a run's record or
 //! report, which contain its plan.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 
 use detsim::capability::Capability;
 use detsim::language::ast::{Expect, Statement};
 use detsim::language::choices::Template;
-use detsim::language::{Script, SyntaxError, refuse_idle};
+use detsim::language::{Script, SyntaxError, refuse_idle, refuse_slips};
 use detsim::run::{Options, Registry};
 use detsim::swarm::Cluster;
 use detsim::swarm::profiles::SwarmProfile;
 use detsim_outcomes::formats::StoredScript;
 use detsim_outcomes::tally::GENERATED;
+use detsim_record::text::{self, bytes_max};
 use detsim_record::words::counted;
 use detsim_record::{Build, Caveat};
 use detsim_reports::run_report;
@@ -92,7 +94,7 @@ impl Loaded {
     /// With the first error. It has no line number, because the user has never seen the script.
     pub fn composed(name: &str, text: &str, registry: Registry) -> Result<Loaded, Usage> {
         let script = registry.parse(name, text).map_err(|errors| errors[0].problem.clone());
-        Ok(Loaded::new(name, script.about(name)?, registry))
+        Ok(Loaded::new(name, script.about(name)?.lenient(), registry))
     }
 
     /// Returns a scenario with the same name and another script.
@@ -191,21 +193,29 @@ impl Loaded {
 }
 
 /// Like [`load`], for the file at `path`.
-pub(super) fn load_file(name: &str, path: &Path, registry: Registry) -> Result<Loaded, Usage> {
+pub(super) fn load_file(
+    name: &str,
+    path: &Path,
+    registry: Registry,
+    accepted: &BTreeSet<String>,
+) -> Result<Loaded, Usage> {
     if is_bundle(path) {
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
-    let text = std::fs::read_to_string(path).in_file(path)?;
-    load(name, &shown(path), &extract_plan(path, text)?, registry)
+    let text =
+        text::read(path, bytes_max::unless_recorded(path, bytes_max::SCRIPT)).in_file(path)?;
+    load(name, &shown(path), &extract_plan(path, text)?, registry, accepted)
 }
 
 /// Like [`parse`], but also refuses a script that could not test what it seems to test: it has a
-/// line without effect, or a misplaced header line, or it accepts an unknown bug.
+/// line without effect, a misplaced header line or a slip that is not `accepted`, or it accepts an
+/// unknown bug.
 pub(crate) fn load(
     name: &str,
     file: &str,
     text: &str,
     registry: Registry,
+    accepted: &BTreeSet<String>,
 ) -> Result<Loaded, Usage> {
     let (loaded, samples) = parse(name, file, text, registry)?;
     for script in &samples {
@@ -219,8 +229,17 @@ pub(crate) fn load(
             return Err(Usage(format!("{file}:{stray}")));
         }
         // The accepted bugs do not depend on the seed.
-        for defect in Options::of(script, 0).accepted() {
+        let options = Options::of(script, 0);
+        for defect in options.accepted() {
             acceptable::require_known(defect).about(format!("{file}: `option accept=`"))?;
+        }
+        // A script that detsim has generated or shrunk has no slips.
+        if !(options.is_lenient()
+            && (loaded.recorded_by.is_some() || loaded.planned_seed().is_some()))
+        {
+            let accepts =
+                |word: &str| accepted.contains(word) || options.accepted().any(|it| it == word);
+            refuse_slips(file, script, &accepts).map_err(|errors| syntax_errors(file, &errors))?;
         }
     }
     Ok(loaded)

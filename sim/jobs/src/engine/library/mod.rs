@@ -7,8 +7,9 @@
 
 pub mod cluster;
 mod loaded;
+mod misnamed;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use detsim::run::Registry;
@@ -16,6 +17,7 @@ use detsim::run::Registry;
 pub(crate) use self::loaded::load;
 use self::loaded::load_file;
 pub use self::loaded::{Form, Loaded, canonical, parse};
+pub use self::misnamed::FILE;
 use crate::engine::Usage;
 use crate::engine::paths::{DEFAULT_OUTPUT, SWEEP_LOG, has_script_extension};
 
@@ -28,6 +30,8 @@ pub struct Library {
     /// Sorted by name.
     entries: Vec<Entry>,
     registry: Registry,
+    /// The words of `--accept`, some of which let a slip in a file pass.
+    accepted: BTreeSet<String>,
 }
 
 /// A scenario that has been found, but not yet parsed.
@@ -45,6 +49,8 @@ struct Entry {
 #[derive(Debug)]
 enum Text {
     File(PathBuf),
+    /// A file that looks like a scenario, but is not named like one.
+    Misnamed(PathBuf),
     Embedded(&'static str),
 }
 
@@ -57,15 +63,19 @@ impl Entry {
     fn file(&self) -> Option<PathBuf> {
         match &self.text {
             Text::File(path) => Some(path.clone()),
-            Text::Embedded(_) => None,
+            Text::Misnamed(_) | Text::Embedded(_) => None,
         }
     }
 
-    fn load(&self, registry: Registry) -> Result<Loaded, Usage> {
+    /// Loads the scenario under this name. `None` for a misnamed file that the user accepts.
+    fn load(&self, name: &str, library: &Library) -> Option<Result<Loaded, Usage>> {
+        let Library { registry, accepted, .. } = library;
         match &self.text {
-            Text::File(path) => load_file(&self.name, path, registry),
+            Text::File(path) => Some(load_file(name, path, *registry, accepted)),
+            Text::Misnamed(path) => misnamed::refusal(path, accepted).map(Err),
             Text::Embedded(text) => {
-                load(&self.name, &format!("scenarios/{}.scenario", self.path), text, registry)
+                let file = format!("scenarios/{}.scenario", self.path);
+                Some(load(name, &file, text, *registry, accepted))
             }
         }
     }
@@ -121,7 +131,13 @@ impl Library {
         };
         let mut entries: Vec<Entry> = by_path.into_iter().map(entry).collect();
         entries.sort_by(|one, other| one.name.cmp(&other.name));
-        Library { entries, registry }
+        Library { entries, registry, accepted: BTreeSet::new() }
+    }
+
+    /// The same library, in whose files these words of `--accept` apply.
+    #[must_use]
+    pub fn accepting(self, accepted: BTreeSet<String>) -> Library {
+        Library { accepted, ..self }
     }
 
     /// The scenarios' names.
@@ -158,7 +174,7 @@ impl Library {
     /// If a name matches nothing, or a script cannot be read or has errors.
     pub fn select(&self, sought: &[String]) -> Result<Vec<Loaded>, Usage> {
         if sought.is_empty() {
-            let all = self.entries.iter().map(|entry| entry.load(self.registry));
+            let all = self.entries.iter().filter_map(|entry| entry.load(&entry.name, self));
             return all.filter(|loaded| !loaded.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
         let (files, mut names): (Vec<_>, Vec<_>) =
@@ -179,7 +195,7 @@ impl Library {
     ///
     /// If one of them has errors.
     pub fn group(&self, name: &str) -> Result<Vec<Loaded>, Usage> {
-        self.entries_named(name).map(|entry| entry.load(self.registry)).collect()
+        self.entries_named(name).filter_map(|entry| entry.load(&entry.name, self)).collect()
     }
 
     /// Loads exactly one scenario or plan.
@@ -202,10 +218,13 @@ impl Library {
     fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         let path = Path::new(sought);
         // A directory of the user's takes precedence over a group with the same name.
-        let files = Library::in_directory(path, self.registry).files();
-        if !files.is_empty() {
-            let load = |path: PathBuf| load_file(&path.display().to_string(), &path, self.registry);
-            return files.into_iter().map(load).collect();
+        let own = Library::in_directory(path, self.registry).entries;
+        let load = |entry: &Entry| {
+            entry.load(&entry.file().unwrap_or_default().display().to_string(), self)
+        };
+        let own: Vec<Loaded> = own.iter().filter_map(load).collect::<Result<_, _>>()?;
+        if !own.is_empty() {
+            return Ok(own);
         }
         let found = self.group(sought)?;
         if !found.is_empty() {
@@ -215,7 +234,7 @@ impl Library {
             return Ok(vec![cluster::load(sought, self.registry)?]);
         }
         if path.is_file() {
-            return Ok(vec![load_file(sought, path, self.registry)?]);
+            return Ok(vec![load_file(sought, path, self.registry, &self.accepted)?]);
         }
         // A directory of the user's own scenarios does not hide the shipped ones.
         let shipped = Library::embedded(self.registry).group(sought)?;
@@ -242,14 +261,16 @@ fn collect(root: &Path, paths: Vec<PathBuf>, entries: &mut Vec<(String, Text)>) 
         if path.ends_with(DEFAULT_OUTPUT) || path.join(SWEEP_LOG).exists() {
             continue;
         }
+        let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
         if let Ok(children) = list(&path) {
             collect(root, children, entries);
         } else if has_script_extension(&path) || path.is_dir() {
             // A directory that cannot be listed may hide scenarios. It becomes an entry, so that
             // the attempt to load it reports the error.
-            let name = path.strip_prefix(root).unwrap_or(&path).display().to_string();
             let name = name.strip_suffix(".scenario").unwrap_or(&name).to_owned();
             entries.push((name, Text::File(path)));
+        } else if misnamed::is_misnamed(&path) {
+            entries.push((name, Text::Misnamed(path)));
         }
     }
 }

@@ -13,6 +13,7 @@ use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::tally::GENERATED;
 use detsim_record::RunRecord;
+use detsim_record::text::{self, bytes_max};
 
 use super::directory::Store;
 use super::evidence;
@@ -213,7 +214,7 @@ impl Store {
 ///
 /// If the file cannot be read, or is no record.
 pub fn read_record(path: &Path) -> Result<RunRecord, Usage> {
-    let text = std::fs::read_to_string(path).in_file(path)?;
+    let text = text::read(path, bytes_max::RECORD).in_file(path)?;
     RunRecord::from_json(&text).about("cannot be read as a run record").in_file(path)
 }
 

@@ -72,9 +72,10 @@ impl Writer<'_> {
         // The checkers cannot decode a script's requests over TLS. That is accepted, because only
         // the resulting state of the cluster matters.
         let scripts = if self.step == Step::Runbook { ",undecoded-calls" } else { "" };
+        // The step `settings` reports the variables that a server ignores.
         lines!(self:
-            "option exact-flags all-endpoints measure accept=unfixed{scripts}",
-            "option recovery={patience} linger=1s fail-fast",
+            "option exact-flags all-endpoints measure accept=unfixed,variable=all{scripts}",
+            "option recovery={patience} linger=1s fail-fast lenient",
         );
         // CPU time matters only with a large database, so it is not simulated otherwise.
         let speed =

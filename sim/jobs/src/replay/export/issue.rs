@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use detsim::language::ast::Statement;
 use detsim_outcomes::run_summary::{defect_lines, tested};
 use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
+use detsim_reports::markdown;
 use detsim_reports::story::{self, Detail, Story, Topic};
 
 use super::Report;
@@ -46,8 +47,7 @@ pub fn write(report: &Report<'_>, reproduction: &str) -> String {
 {known}* detsim, a deterministic simulator, found this. With it, `detsim replay FILE` repeats the run \
 from the scenario below. It adds a few requests of its own, such as reads of `detsim-probe`.
 
-```text
-{scenario}```
+{scenario}
 
 ### Etcd version
 
@@ -55,24 +55,22 @@ from the scenario below. It adds a few requests of its own, such as reads of `de
 
 ### Etcd configuration (command line flags or environment variables)
 
-```text
-{flags}```
+{flags}
 
 ### Relevant log output
 
 These lines are from the simulated run, where `ts` counts seconds from its start.
 
-```text
-{logs}```
+{logs}
 ",
-        sentence = diagnosis.sentence,
+        sentence = markdown::prose(&diagnosis.sentence),
         proof = proof(record),
         guarantee = guarantee(report),
         steps = steps(report),
-        scenario = scenario(report),
+        scenario = markdown::block(&scenario(report)),
         version = tested(record).join(" and "),
-        flags = flags(report),
-        logs = logs(report),
+        flags = markdown::block(&flags(report)),
+        logs = markdown::block(&logs(report)),
     )
 }
 
@@ -88,7 +86,8 @@ fn proof(record: &RunRecord) -> String {
     }
     format!(
         " Here is the evidence, in which `rev` is the revision in the header of a response, and `@` \
-         precedes a key's modification revision:\n\n```text\n{proof}```"
+         precedes a key's modification revision:\n\n{}",
+        markdown::block(&proof)
     )
 }
 
@@ -138,7 +137,8 @@ fn steps(report: &Report<'_>) -> String {
     // If all requests are listed below, those for maintenance would otherwise appear twice.
     let listed =
         listed.filter(|event| event.topic != Topic::Maintenance || operations.len() > STEPS_MAX);
-    let mut steps = Vec::from_iter(listed.map(|event| (event.from, event.describe())));
+    let mut steps =
+        Vec::from_iter(listed.map(|event| (event.from, markdown::prose(&event.describe()))));
     for operation in operations {
         let is_cited = diagnosis.finding.operations.contains(&operation.id);
         if is_cited || operations.len() <= STEPS_MAX {
@@ -146,8 +146,10 @@ fn steps(report: &Report<'_>) -> String {
             let call = words::cut(&words::call(&operation.call), LINE_MAX / 2);
             let outcome = words::cut(&words::outcome(operation), LINE_MAX / 2);
             let text = format!(
-                "op {} sends `` {call} `` to {member}, and gets `` {outcome} ``",
-                operation.id.0
+                "op {} sends {} to {member}, and gets {}",
+                operation.id.0,
+                markdown::code(&call),
+                markdown::code(&outcome)
             );
             steps.push((operation.invoked.0, names.replace_ids(&text).into_owned()));
         }

@@ -3,9 +3,11 @@
 use detsim_language::ast::{Action, Flag, StartAction};
 use detsim_language::capability::Capability;
 use detsim_language::fault::{DiskFault, FaultTarget};
+use detsim_language::flags::CONFIG_FILE;
 use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
 use detsim_record::{
-    Call, Exemption, ExitCause, FaultEvent, MemberIndex, ProcessExit, Time, means_true,
+    Call, Exemption, ExitCause, FaultEvent, MemberIndex, OmissionKind, ProcessExit, Time,
+    means_true,
 };
 use detsim_spec::defects::{Defect, Workaround};
 use detsim_spec::exits;
@@ -55,6 +57,7 @@ impl Control<'_> {
         let is_translated = self.cluster.translates_flags;
         self.world.start(index, &Launch { is_translated, ..launch.clone() })?;
         self.note_flags(index, &launch);
+        self.note_ignored_variables(index, &launch)?;
         if is_forced {
             self.note_forced_cluster(index);
         }
@@ -116,7 +119,28 @@ impl Control<'_> {
         }
     }
 
-    /// Adds a remark for each flag that a simulated detcd ignores.
+    /// Notes an omission for each variable that a starting server ignores.
+    fn note_ignored_variables(
+        &mut self,
+        index: MemberIndex,
+        launch: &Launch,
+    ) -> Result<(), WorldError> {
+        if launch.variables().next().is_none() {
+            return Ok(());
+        }
+        let why = match self.history.processes.last().and_then(|process| process.release) {
+            _ if launch.flag(CONFIG_FILE).is_some() => "a server with a configuration file".into(),
+            Some(release) => format!("etcd {release}"),
+            None => self.cluster[index].name.clone(),
+        };
+        for name in self.world.ignored_variables(launch)? {
+            let kind = OmissionKind::Variable(name.clone());
+            self.omissions.add(kind, &name, &format!("is ignored by {why}: correct or remove it"));
+        }
+        Ok(())
+    }
+
+    /// Notes an omission for each flag that a simulated detcd ignores.
     fn note_ignored_flags(&mut self, index: MemberIndex, launch: &Launch) {
         for (name, value) in &launch.flags {
             let is_elsewhere =

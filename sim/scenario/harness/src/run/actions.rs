@@ -151,8 +151,8 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
         && late.copied().all(|member| why_slow(member).is_some())
         && let Some(work) = why_slow(slow)
     {
-        let why = format!("took more than {}s to stop: etcd waits for {work}", within.as_secs());
-        runner.omissions.leave_out(&runner.cluster[slow].name, &why);
+        let (name, seconds) = (&runner.cluster[slow].name, within.as_secs());
+        runner.note(format!("`{name}` took more than {seconds}s to stop: etcd waits for {work}"));
         within += deadlines::SLOW_STOP;
         runner.pass_until(until.after(deadlines::SLOW_STOP), have_stopped)?;
     }

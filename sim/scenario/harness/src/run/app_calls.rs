@@ -222,6 +222,7 @@ fn record(runner: &mut Runner<'_>, index: usize, event: AppEvent) -> Result<(), 
             };
             calls.watched.push(Watched { op, at: now, message });
         }
+        AppEvent::Panicked(message) => _ = app.panic.get_or_insert((now, message)),
         AppEvent::Unread(why) => note_unread(app, why, now),
         AppEvent::Executed(commands) => app.commands.extend(commands),
         AppEvent::Dialed(callee) => _ = app.callees.insert(callee),

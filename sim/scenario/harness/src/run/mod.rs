@@ -20,6 +20,7 @@ mod registry;
 mod runner;
 mod schedule;
 mod script;
+mod shared_keys;
 mod supervisor;
 mod targets;
 mod traffic;
@@ -33,8 +34,8 @@ use detsim_language::fault::{EffectCounts, FaultEffect, FaultTarget};
 use detsim_language::steps::Step;
 use detsim_language::value::show_duration;
 use detsim_record::{
-    Call, DeviationKind, Ending, Execution, Internals, Observed, Policy, Reason, Rule, Time,
-    Unchecked,
+    Call, DeviationKind, Ending, Execution, Internals, Observed, OmissionKind, Policy, Reason,
+    Rule, Time, Unchecked,
 };
 use detsim_world::World;
 
@@ -112,6 +113,9 @@ pub fn record(
         let why = format!("did not finish: `until={}` ended the run", show_duration(until));
         runner.omissions.leave_out(unfinished, &why);
     }
+
+    runner.execution.script_ended = stop.is_none().then(|| runner.world.now());
+    shared_keys::point_out(&mut runner, setup.script, registry.vocabulary());
 
     let Interpreter { scheduled, workloads, mut plan, .. } = interpreter;
     plan.push_scheduled(scheduled.into_iter().map(Scheduled::unchanged));
@@ -350,7 +354,7 @@ fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
             omissions.leave_out(&action, "never happened");
         }
     }
-    let omissions = omissions.remarks(&runner.traffic.unanswered());
+    let omissions = omissions.finish(&runner.traffic.unanswered());
     Execution { ending, omissions, ..std::mem::take(&mut runner.execution) }
 }
 
@@ -383,12 +387,11 @@ fn note_shortfalls(runner: &mut Runner<'_>) {
              before it sends again"
         );
         // If more than half of the requests are missing although no fault has slowed the cluster,
-        // the scenario has too few clients, and the user gets a remark. If more than a tenth are
+        // the scenario has too few clients, which is an omission. If more than a tenth are
         // missing, the report only says that the full rate was not tested.
         if made + MISSING_MIN.max(asked_after_start / 2) < asked_after_start && !has_faults {
-            runner
-                .omissions
-                .leave_out(&format!("workload {kind}"), &format!("{what}: raise `clients=`"));
+            let why = format!("{what}: raise `clients=`");
+            runner.omissions.add(OmissionKind::NoLoad, &format!("workload {kind}"), &why);
         } else if made + MISSING_MIN.max(asked / 10) < asked {
             runner.execution.limits.push(Unchecked::new(
                 Reason::NotReached,

@@ -15,6 +15,7 @@ pub fn of(script: &Script, executed: usize, options: &Options) -> Policy {
         accepted: options.accepted().map(str::to_owned).collect(),
         reproduced: options.reproduced().map(str::to_owned).collect(),
         warned: options.warned(),
+        is_lenient: options.is_lenient(),
         ..Policy::default()
     };
     for (position, step) in script.steps().iter().enumerate() {

@@ -447,6 +447,13 @@ impl<'w> Runner<'w> {
         self.history.load.usage.push(usage);
     }
 
+    /// Records an observation for the user, unless detsim has written the script.
+    pub fn note(&mut self, observation: String) {
+        if !self.options.is_lenient() && !self.execution.observations.contains(&observation) {
+            self.execution.observations.push(observation);
+        }
+    }
+
     /// Stops workloads from invoking new operations.
     pub fn begin_settling(&mut self) {
         if !self.traffic.is_settling() {

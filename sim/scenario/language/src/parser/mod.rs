@@ -15,6 +15,9 @@ use crate::statements::script::STATEMENT;
 use crate::statements::{examples, find_form, forms};
 use crate::syntax::{Parsed, Parser, Place, Syntax, Valid, Vocabulary, invalid};
 
+/// Parsing ends after this many errors, so that a large file of another kind is refused quickly.
+const ERRORS_MAX: usize = 1_000;
+
 /// The parser, and the state that spans several lines.
 #[derive(Default)]
 struct Reader {
@@ -34,6 +37,7 @@ struct Reader {
 /// Returns one error for each line that cannot be parsed, and for each `repeat` without an `end`. A
 /// script without statements is an error too.
 pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, Vec<SyntaxError>> {
+    crate::limits::check_shape(file, text)?;
     let mut reader =
         Reader { parser: Parser::new(vocabulary, app_hosts(text)), ..Reader::default() };
     let mut script = Script::default();
@@ -45,6 +49,9 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
                 let (column, problem) = reader.parser.explain(failure);
                 let (column, problem) = missing_hyphen(line, column).unwrap_or((column, problem));
                 errors.push(SyntaxError { file: file.to_owned(), line: number, column, problem });
+                if errors.len() == ERRORS_MAX {
+                    return Err(errors);
+                }
             }
         }
     }
@@ -63,7 +70,8 @@ pub fn parse(file: &str, text: &str, vocabulary: Vocabulary) -> Result<Script, V
 /// form a known word. For example, etcdctl has `member remove` where a scenario has
 /// `member-remove`. This is a guess: the two words could also be a key and its value.
 fn missing_hyphen(line: &str, column: u32) -> Option<(u32, Problem)> {
-    let words = Vec::from_iter(line.split(' '));
+    const WORDS_MAX: usize = 100;
+    let words = Vec::from_iter(line.split(' ').take(WORDS_MAX));
     let mut start = 1;
     for pair in words.windows(2) {
         let joined = pair.join("-");

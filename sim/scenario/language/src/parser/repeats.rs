@@ -2,12 +2,11 @@
 
 use super::{Parsed, Reader, invalid};
 use crate::ast::{Repeat, Statement};
+use crate::limits::ROUNDS_MAX;
 use crate::statements::script::REPEAT;
 
 /// Stands for the number of the innermost `repeat`'s round, from 1.
 pub(super) const ROUND: &str = "${round}";
-/// How often a line may be executed. A plan has a line for each time.
-const ROUNDS_MAX: u64 = 10_000;
 
 /// A `repeat` whose `end` has not been read.
 pub(super) struct OpenRepeat {

@@ -3,6 +3,7 @@
 use super::disks::DISK_FAULT;
 use crate::ast::{Revision, Target};
 use crate::lexer::{TokenKind, is_identifier, lex};
+use crate::limits::HOSTS_MAX;
 use crate::syntax::*;
 use crate::value::{value_for, word_for, words};
 
@@ -144,8 +145,11 @@ fn declare(parser: &mut Parser, names: fn(&mut Parser) -> &mut Vec<String>) -> P
     if keywords.chain(RESERVED.split(' ')).any(|keyword| keyword == word) {
         return invalid(parser.column(), format!("`{word}` is a keyword: choose another name"));
     }
-    parser.advance();
     names(parser).push(word.clone());
+    if parser.members.len() + parser.apps.len() > HOSTS_MAX {
+        return invalid(parser.column(), format!("this is past the limit of {HOSTS_MAX} hosts"));
+    }
+    parser.advance();
     Ok(word)
 }
 

@@ -18,13 +18,17 @@ use crate::lexer::TokenKind;
 use crate::syntax::*;
 use crate::value::{Parameter, Settings, ValueType, parameter, switch, words};
 
+const VALUE_SIZE: Then<Set<Word<u64>>> = Then(Set("size", SIZE), |_, bytes| {
+    crate::limits::check_setting("size", &crate::value::Value::Size(*bytes))
+});
+
 syntax! {
     pub const REQUEST: Request;
 
     "put k v" or "write" "set": "writes a key"
     "put k v as=first": "names the revision in the response, for later requests"
     Request::Put { key, value, size, lease, prev_kv } = ["put" {key: KEY} {value: VALUE}
-        {size: Or(Set("size", SIZE), 0)} {lease: LEASE} {prev_kv: Switch("prev-kv")}];
+        {size: Or(VALUE_SIZE, 0)} {lease: LEASE} {prev_kv: Switch("prev-kv")}];
 
     "get k" or "read": "reads a key"
     "get a to=z; expect count=2" or "range": "reads a range of keys, and checks the response"

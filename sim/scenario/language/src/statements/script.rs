@@ -21,6 +21,7 @@ use crate::capability::Capability::{self, *};
 use crate::error::did_you_mean;
 use crate::fault::BackupDamage;
 use crate::lexer::TokenKind;
+use crate::limits::check_setting;
 use crate::syntax::*;
 use crate::value::{
     Entry, Parameter, Settings, ValueType, parameter, switch, value_for, word_for, words,
@@ -149,9 +150,11 @@ syntax! {
     Statement::CollectGarbage = ["collect-garbage"];
 
     "converge within=10s": "waits until all members serve clients and have caught up"
-    Statement::Converge { within } = ["converge" {within: WITHIN}];
+    "converge except n3": "requires that of all running members but these"
+    Statement::Converge { within, except } = ["converge" {within: WITHIN} {except: EXCEPT}],
+        members except;
 
-    "check all" or "verify": "checks the history of the whole run; see `detsim list checkers`"
+    "check all" or "verify": "stops the workloads; names of checkers in place of `all` narrow the checks"
     Statement::Check { checkers } = ["check" {checkers: CHECKERS}];
 
     "allow finding linearizability": "lets the run pass despite findings of this checker or rule"
@@ -209,6 +212,16 @@ syntax! {
     Repeat::Template { text, rounds } =
         [{text: VERBATIM} {rounds: unwritten::<Vec<Statement>>()}];
 }
+
+/// The members after the word `except`, or none.
+const EXCEPT: Custom<Vec<Target>> = Custom {
+    parse: |parser| if parser.takes("except") { TARGETS.parse(parser) } else { Ok(Vec::new()) },
+    print: |targets| match targets.is_empty() {
+        true => String::new(),
+        false => format!(" except{}", TARGETS.print(targets)),
+    },
+    words: || vec!["except"],
+};
 
 /// Prints a text as it is, and matches no line.
 const VERBATIM: Custom<String> = custom(|_| Err(Failure::Mismatch), |text| format!(" {text}"));
@@ -274,7 +287,23 @@ const SOURCES: Custom<Vec<RandomSource>> = Custom {
 };
 
 const OPTIONS: Custom<Settings> =
-    custom(|parser| parser.settings(parser.vocabulary.options), Settings::to_string);
+    custom(|parser| limited(parser, parser.vocabulary.options, None), Settings::to_string);
+
+/// Parses settings whose values must be within the [limits](crate::limits), except for one.
+fn limited(
+    parser: &mut Parser,
+    parameters: &[Parameter],
+    unlimited: Option<&str>,
+) -> Parsed<Settings> {
+    let column = parser.column();
+    let settings = parser.settings(parameters)?;
+    let checked = settings
+        .0
+        .iter()
+        .filter(|(name, _)| Some(&**name) != unlimited)
+        .try_for_each(|(name, value)| check_setting(name, value));
+    checked.or_else(|what| invalid(column, what)).map(|()| settings)
+}
 
 /// The capabilities without which a world would ignore one of these options.
 fn needs_of_options(options: &Settings) -> impl Iterator<Item = Capability> {
@@ -338,7 +367,10 @@ const NEMESIS: Custom<Named> =
 fn named(parser: &mut Parser, what: &str, kinds: &[Entry]) -> Parsed<Named> {
     let names: Vec<&str> = kinds.iter().map(|entry| entry.name).collect();
     let entry = kinds[parser.one_of(what, &names)?];
-    Ok(Named { kind: entry.name.to_owned(), settings: parser.settings(entry.parameters)? })
+    // `workload kv` keeps nothing for a key that it has not written.
+    let unlimited = (entry.name == "kv").then_some("keys");
+    let settings = limited(parser, entry.parameters, unlimited)?;
+    Ok(Named { kind: entry.name.to_owned(), settings })
 }
 
 const CHECKER: Custom<String> =

@@ -377,7 +377,7 @@ impl<'a> Evidence<'a> {
                 heal,
                 Statement::start_all(),
                 Statement::Settle,
-                Statement::Converge { within: None },
+                Statement::Converge { within: None, except: Vec::new() },
             ];
             statements.extend(ending.map(|statement| (statement, Role::Ordinary)));
         }

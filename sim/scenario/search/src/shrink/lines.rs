@@ -123,7 +123,8 @@ impl Lines {
             let statement = match statement {
                 Statement::Seed(_) | Statement::Needs(_) => return None,
                 Statement::Option(Settings(mut options)) => {
-                    options.retain(|(name, value)| !is_default(name, value));
+                    // `Lines::script` makes every script lenient.
+                    options.retain(|(name, value)| name != "lenient" && !is_default(name, value));
                     if options.is_empty() {
                         return None;
                     }
@@ -171,7 +172,7 @@ impl Lines {
     pub fn script(&self, seed: u64) -> Option<Script> {
         let text = format!("seed {seed}\n{}", self.text());
         let script = parse("", &text, self.vocabulary).ok()?;
-        refuse_idle("", &script, self.vocabulary).is_ok().then_some(script)
+        refuse_idle("", &script, self.vocabulary).is_ok().then(|| script.lenient())
     }
 
     /// The index of each `at`, `run` and `wait` line, with the time since the line that is executed

@@ -22,7 +22,7 @@ struct Words {
 impl Words {
     fn fails(&mut self, attempt: &Attempt) -> bool {
         self.runs += 1;
-        let text = attempt.script.to_string();
+        let text = attempt.script.to_string().replace("option lenient\n", "");
         self.needed.iter().all(|word| word.split('|').any(|it| text.contains(it)))
             && (attempt.seed == 7 || text.contains(self.for_other_seeds))
             && digest(&(&text, attempt.seed)).checked_rem(self.passes_one_in) != Some(0)
@@ -93,7 +93,7 @@ fn everything_a_failure_does_not_need_is_removed() {
     let shrunk = shrunk(text, judge);
     assert_eq!(
         shrunk.script.to_string(),
-        "seed 7\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\n\
+        "seed 7\noption lenient\ncluster n1 n2 pre-vote=false\nstart all\nworkload register\n\
          at 10ms partition n1 | n2\nrun 20ms\ncheck all\n"
     );
     assert_eq!(shrunk.failing_seeds, Some(8));
@@ -191,7 +191,9 @@ fn pinned_lines_stay_word_for_word() {
     assert!(!shrunk.is_minimal, "nobody has tried the script without that line");
     let shrunk = shrunk.script.to_string();
     assert!(
-        shrunk.starts_with("seed 7\ncluster n2\nstart all\nat 2s kill n2 # pin\nrun "),
+        shrunk.starts_with(
+            "seed 7\noption lenient\ncluster n2\nstart all\nat 2s kill n2 # pin\nrun "
+        ),
         "{shrunk}"
     );
 }
@@ -203,6 +205,6 @@ fn lists_keep_only_the_items_and_stalls_only_the_places_that_matter() {
     let needed = &["start all", "a.c=2", "stall n1", "salt=7|wal/wal.go:13"];
     let shrunk = shrunk(text, &mut needing(needed));
     let text = shrunk.script.to_string().replace('"', "");
-    assert!(text.contains("go-variables=a.c=2\ncluster n1\n"), "{text}");
+    assert!(text.contains("go-variables=a.c=2\noption lenient\ncluster n1\n"), "{text}");
     assert!(text.contains("stall n1 places=wal/wal.go:13 longest"), "{text}");
 }

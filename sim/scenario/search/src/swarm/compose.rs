@@ -47,7 +47,10 @@ impl Swarm {
         if !given.procedure.is_empty() && given.has_fault_phase() {
             // Check the cluster first. The faults would otherwise excuse, or even fix, what the
             // procedure has broken.
-            given.procedure.extend([Statement::Settle, Statement::Converge { within: None }]);
+            given.procedure.extend([
+                Statement::Settle,
+                Statement::Converge { within: None, except: Vec::new() },
+            ]);
         }
     }
 }

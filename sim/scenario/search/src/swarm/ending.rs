@@ -27,10 +27,10 @@ impl Swarm {
                 statements.push(Statement::Workload(Named { kind: "wr".to_owned(), settings }));
             }
         }
-        statements.push(Statement::Converge { within: None });
+        statements.push(Statement::Converge { within: None, except: Vec::new() });
         let restart = final_restart(streams, self.scale, without);
         statements.extend(restart.into_iter().filter_map(|statement| self.fit(statement)));
-        statements.push(Statement::Converge { within: None });
+        statements.push(Statement::Converge { within: None, except: Vec::new() });
         statements.extend(read_all());
         statements.push(Statement::Check { checkers: Vec::new() });
         statements

@@ -400,5 +400,5 @@ fn fault_phases(
 fn script(story: String, statements: Vec<Statement>) -> Script {
     let comment = Line { comment: Some(format!(" {story}")), ..Line::default() };
     let given = statements.into_iter().map(Line::from);
-    Script { lines: std::iter::once(comment).chain(given).collect() }
+    Script { lines: std::iter::once(comment).chain(given).collect() }.lenient()
 }

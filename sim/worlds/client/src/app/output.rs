@@ -59,6 +59,7 @@ pub struct Output {
     second_began_at: Time,
     bytes_this_second: usize,
     has_misbehaved: bool,
+    has_panicked: bool,
     /// The assertions that were reported, each with its condition. Repetitions are not reported
     /// again.
     asserted: BTreeSet<(AssertionKind, String, Option<bool>)>,
@@ -139,6 +140,10 @@ impl Output {
         let is_text = stream != Stream::Sdk && (line.is_empty() || !other.trim().is_empty());
         if is_text && !line.is_empty() {
             self.log.write(now, (LogLevel::Info, cut(&other, LINE_CHARS_MAX)));
+            if let Some(message) = panic_in(&other).filter(|_| !self.has_panicked) {
+                self.has_panicked = true;
+                events.push(AppEvent::Panicked(cut(message, QUOTED_CHARS_MAX)));
+            }
         }
         for claim in claims {
             match claim {
@@ -223,6 +228,16 @@ impl Output {
     }
 }
 
+/// The part of a line that reports a panic, if it has one.
+fn panic_in(line: &str) -> Option<&str> {
+    // How Kubernetes' libraries, controller-runtime and `net/http` log a panic that they recover.
+    const RECOVERED: [&str; 2] = ["Observed a panic", "http: panic serving"];
+    let is_of_go = line.starts_with("panic: ") || line.starts_with("fatal error: ");
+    let is_of_rust = line.starts_with("thread '") && line.contains(" panicked at ");
+    let recovered = || RECOVERED.iter().find_map(|words| line.find(words)).map(|at| &line[at..]);
+    (is_of_go || is_of_rust).then_some(line).or_else(recovered)
+}
+
 /// Finds the message of a panic or an uncaught exception in Go, Rust, Java or Node.js. These
 /// runtimes print more lines after the message, whereas Python prints its exception last.
 fn fatal_error<'a>(lines: &[&'a str]) -> Option<&'a str> {
@@ -261,6 +276,20 @@ mod tests {
             let mut output = Output::default();
             output.write(Stream::Error, format!("working\n{error}\n{rest}").as_bytes(), NOW);
             assert_eq!(output.last_words(), error);
+        }
+    }
+
+    #[test]
+    fn the_first_panic_is_reported_even_if_it_is_recovered() {
+        for (before, message) in [
+            ("", "panic: assignment to entry in nil map"),
+            ("", "fatal error: concurrent map writes"),
+            ("", "thread 'tokio-runtime-worker' panicked at src/main.rs:3:5:"),
+            ("{\"level\":\"error\",\"msg\":\"", "Observed a panic\",\"panic\":\"nil map\"}"),
+            ("2027/01/05 ", "http: panic serving 10.0.0.1:4000: nil map"),
+        ] {
+            let text = format!("no panic: all is well\n{before}{message}\npanic: again\n");
+            assert_eq!(written(&text), [AppEvent::Panicked(message.to_owned())]);
         }
     }
 

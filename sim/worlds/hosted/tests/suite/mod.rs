@@ -18,7 +18,10 @@ use crate::time::sleep;
 /// A scenario that leaves all faults to the application, which has this many seconds.
 pub fn calm(cluster: &str, seconds: u32) -> Test {
     let rest = "heal\nconverge\ncheck all";
-    Test::new(&format!("cluster {cluster}\nstart all\nrun {seconds}s\n{rest}")).seeds(1..=1)
+    Test::new(&format!(
+        "option accept=no-effect\ncluster {cluster}\nstart all\nrun {seconds}s\n{rest}"
+    ))
+    .seeds(1..=1)
 }
 
 /// An application of one client.

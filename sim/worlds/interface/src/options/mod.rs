@@ -207,6 +207,11 @@ impl Options {
         self.settings.has("all-endpoints")
     }
 
+    /// Whether `option lenient` is set.
+    pub fn is_lenient(&self) -> bool {
+        self.settings.has("lenient")
+    }
+
     /// Whether `option fail-fast` is set.
     pub fn fails_fast(&self) -> bool {
         self.settings.has("fail-fast")

@@ -246,7 +246,12 @@ pub const OPTIONS: &[Parameter] = &[
         ValueType::Text,
         "the known bugs of etcd that do not fail the run, such as `15247,20418`. `unfixed` means \
          every bug that no patch release of the server's minor version fixes. The list may also \
-         name reasons for an `undecided` verdict, such as `undecoded-calls`",
+         name reasons for an `undecided` verdict, such as `undecoded-calls` or `no-effect`",
+    ),
+    switch(
+        "lenient",
+        "the run passes even if a statement has no effect, a `run` has no load, or `converge` \
+         leaves a member out. detsim sets this in the scenarios that it generates or shrinks",
     ),
     parameter(
         "until",

@@ -132,6 +132,10 @@ impl<W: OnKernel> Hosts for WithApps<W> {
         self.inner.releases()
     }
 
+    fn ignored_variables(&self, launch: &Launch) -> Result<Vec<String>, WorldError> {
+        self.inner.ignored_variables(launch)
+    }
+
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         match &launch.program {
             Some(program) => self.check_program(program),

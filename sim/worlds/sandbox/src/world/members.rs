@@ -101,6 +101,11 @@ impl Hosts for SandboxWorld {
         self.servers.iter().map(|server| server.release).collect()
     }
 
+    fn ignored_variables(&self, launch: &Launch) -> Result<Vec<String>, WorldError> {
+        let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
+        server.ignored_variables(launch).map_err(failed)
+    }
+
     fn check_flags(&self, launch: &Launch) -> Result<(), WorldError> {
         let server = detsim_servers::choose(&self.servers, launch).map_err(failed)?;
         server.flags(launch).map(drop).map_err(failed)

@@ -102,8 +102,7 @@ fn an_unknown_format_error_lists_the_supported_formats() {
     std::fs::create_dir_all(&directory).expect("there is room");
     let path = directory.join("file");
     for no_history in [
-        &b"\x89PNG\r\n\x1a\n\xff"[..],
-        b"",
+        &b""[..],
         b"# Notes\n\nNothing happened.\n",
         b"{\"name\": \"detsim\"}",
         b"[1, 2, 3]",

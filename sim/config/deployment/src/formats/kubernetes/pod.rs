@@ -157,7 +157,7 @@ impl Pod<'_> {
             self.field(path).unwrap_or_else(|| shell::unknown(path))
         } else if from.is_null() {
             let written = strings(&item["value"]).next().unwrap_or_default();
-            expand(&written, Syntax::Kubernetes, earlier, &mut Vec::new())
+            shell::bounded(expand(&written, Syntax::Kubernetes, earlier, &mut Vec::new()))
         } else {
             shell::unknown("a Secret or a resource")
         };

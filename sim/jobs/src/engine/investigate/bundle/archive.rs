@@ -8,6 +8,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use detsim_record::text;
 use detsim_sandbox::Input;
 use flate2::Compression;
 use flate2::read::GzDecoder;
@@ -22,7 +23,7 @@ pub const RECORD: &str = "run.json";
 /// The directory of the carried files.
 pub const FILES: &str = "files";
 /// A bundle is read into memory, and may expand to this size. A larger one counts as damaged.
-const BYTES_MAX: u64 = 4 << 30;
+const BYTES_MAX: u64 = text::bytes_max::RECORD;
 
 /// The programs and files that a run read from its machine. Each is identified by the SHA-256 of
 /// its content, in hexadecimal.
@@ -108,7 +109,10 @@ impl Archive {
     /// manifest lists. The error is a sentence for the user.
     pub fn read(path: &Path) -> Result<Archive, String> {
         let file = File::open(path).map_err(|error| error.to_string())?;
-        let mut entries = read_entries(file).map_err(damaged)?;
+        let mut entries = read_entries(file).map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => format!("the bundle cannot be unpacked: {error}"),
+            _ => damaged(error),
+        })?;
         let mut take_text = |name: &str| {
             let bytes = entries
                 .remove(name)
@@ -153,11 +157,18 @@ pub fn damaged(why: impl std::fmt::Display) -> String {
 fn read_entries(file: File) -> io::Result<BTreeMap<String, Vec<u8>>> {
     let mut tar = tar::Archive::new(GzDecoder::new(file).take(BYTES_MAX));
     let mut entries = BTreeMap::new();
+    let mut total: u64 = 0;
     for entry in tar.entries()? {
         let mut entry = entry?;
         let mut bytes = Vec::new();
         let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
         if entry.header().entry_type().is_file() {
+            total = total.saturating_add(entry.size());
+            text::require_at_most(total, BYTES_MAX)?;
+            bytes.try_reserve_exact(entry.size() as usize).map_err(|_| {
+                let why = format!("its entry {name:?} needs {}MB of memory", entry.size() >> 20);
+                io::Error::new(io::ErrorKind::FileTooLarge, why)
+            })?;
             entry.read_to_end(&mut bytes)?;
             entries.insert(name.trim_start_matches("./").to_owned(), bytes);
         } else if !entry.header().entry_type().is_dir() {

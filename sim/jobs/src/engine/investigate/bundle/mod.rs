@@ -52,7 +52,7 @@ pub fn save(
     }
     // Other runs may share these inputs, and the bundle must list only what this run reads.
     choice.inputs = Arc::new(choice.inputs.fresh_copy());
-    let mut plan = load(&run.scenario, PLAN, &run.plan, registry)?;
+    let mut plan = load(&run.scenario, PLAN, &run.plan, registry, &Default::default())?;
     let record = Case { scenario: &plan, seed: run.seed, choice: &choice }.run();
     if interrupt::is_requested() {
         return Err(Usage("no bundle was written, because the command was interrupted".to_owned()));
@@ -137,8 +137,13 @@ impl Bundle {
         let record = RunRecord::from_json(&archive.record)
             .about("this version of detsim cannot read the bundle's record")
             .in_file(file)?;
-        let plan =
-            load(&shown(file), &format!("{}: {PLAN}", shown(file)), &archive.plan, registry)?;
+        let plan = load(
+            &shown(file),
+            &format!("{}: {PLAN}", shown(file)),
+            &archive.plan,
+            registry,
+            &Default::default(),
+        )?;
         // The user agrees to the statements that `programs` lists, so no seed may choose others.
         if plan.template().is_some() {
             return Err(damaged(

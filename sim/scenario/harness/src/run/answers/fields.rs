@@ -84,7 +84,7 @@ mod tests {
     #[test]
     fn an_operand_of_another_type_is_neither_equal_nor_unequal() {
         for (subject, relation, operand) in
-            [("quota", NotEqual, "2GiB"), ("more", NotEqual, "flase"), ("version", Less, "4")]
+            [("quota", NotEqual, "2Gb"), ("more", NotEqual, "flase"), ("version", Less, "4")]
         {
             assert!(check(subject, relation, operand).unwrap_err().ends_with("like this"));
         }

@@ -45,6 +45,11 @@ fn select(selector: &str, page: &str) -> Result<Option<Vec<f64>>, String> {
     Ok(Some(named.iter().map(|(_, value)| *value).collect()))
 }
 
+/// Whether a metric exists, but has no series with the labels of this selector.
+pub fn has_no_series(selector: &str, page: &str) -> bool {
+    select(selector, page).is_ok_and(|values| values.is_some_and(|values| values.is_empty()))
+}
+
 /// Compares the sum of the selected series with a number or with another sum. A server creates a
 /// labelled counter only when it first counts, so a label value that no series has gives the sum 0.
 pub fn compare(comparison: &Comparison, page: &str) -> Result<(), String> {

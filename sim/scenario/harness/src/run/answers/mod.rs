@@ -6,8 +6,8 @@ mod metrics;
 
 use detsim_language::ast::{Answer, Operation, Request, WatchEnd};
 use detsim_record::{
-    AlarmEntry, Blob, Body, Call, DeviationKind, History, KeyValue, OpId, Outcome, Reply, Rule,
-    TxnOpReply, TxnReply, words,
+    AlarmEntry, Blob, Body, Call, DeviationKind, History, KeyValue, OpId, Outcome, Reason, Reply,
+    Rule, TxnOpReply, TxnReply, Unchecked, words,
 };
 use detsim_world::{Detail, RawResponse};
 
@@ -92,7 +92,15 @@ fn evaluate(
             fields::compare(comparison, member_id, &raw_response(runner, ended).fields)
         }
         Answer::Metric(comparison) if outcome.is_ok() => {
-            metrics::compare(comparison, &raw_response(runner, ended).page)
+            let page = raw_response(runner, ended).page;
+            if metrics::has_no_series(&comparison.subject, &page) {
+                let what = format!(
+                    "the spelling of the labels in `{}`: no series has them, which counts as 0",
+                    comparison.subject
+                );
+                runner.execution.limits.push(Unchecked::new(Reason::Undecidable, what));
+            }
+            metrics::compare(comparison, &page)
         }
         Answer::NoMetric(selector) if outcome.is_ok() => {
             metrics::absent(selector, &raw_response(runner, ended).page)
@@ -178,8 +186,8 @@ fn reply_matches(expected: &Answer, reply: &Reply) -> bool {
         Answer::ClusterVersion(expected) => {
             matches!(&reply.body, Body::Downgrade { version } if version == expected)
         }
-        Answer::None => count(&reply.body) == 0,
-        Answer::Count(total) => count(&reply.body) == *total,
+        Answer::None => count(&reply.body) == Some(0),
+        Answer::Count(total) => count(&reply.body) == Some(*total),
         Answer::Keys(expected) => {
             let found = key_values(&reply.body).into_iter().map(|kv| kv.key.clone());
             found.eq(expected.iter().map(|key| Blob::text(key)))
@@ -220,10 +228,10 @@ fn read_by(txn: &TxnReply) -> Vec<&KeyValue> {
     read.collect()
 }
 
-/// The number that `count=` is compared with. It is 0 for a response that lists nothing, such as
-/// that of `defragment`, so such a response also meets the expectation `none`.
-fn count(body: &Body) -> i64 {
-    match body {
+/// The number that `count=` is compared with. `None` for a response that has no list, such as that
+/// of `defragment`.
+fn count(body: &Body) -> Option<i64> {
+    Some(match body {
         Body::Range(range) => range.count,
         Body::DeleteRange { deleted, .. } => *deleted,
         Body::Members { members, .. } => members.len() as i64,
@@ -232,8 +240,11 @@ fn count(body: &Body) -> i64 {
         Body::LeaseTimeToLive { keys, .. } => keys.len() as i64,
         Body::Names(names) => names.len() as i64,
         Body::Permissions(permissions) => permissions.len() as i64,
-        other => key_values(other).len() as i64,
-    }
+        Body::Put { .. } | Body::Txn(_) | Body::Leader(_) | Body::Observed(_) => {
+            key_values(body).len() as i64
+        }
+        _ => return None,
+    })
 }
 
 /// Describes an outcome, including the value that `expected` asks about.
@@ -255,11 +266,12 @@ fn describe(expected: &Answer, outcome: &Outcome) -> String {
                 Body::Txn(_) => "not-succeeded ",
                 _ => "",
             };
-            format!("{branch}count={} {}", count(body), pairs.join(" "))
+            format!("{branch}count={} {}", count(body).unwrap_or_default(), pairs.join(" "))
         }
-        body if matches!(expected, Answer::Count(_) | Answer::None) => {
-            format!("count={} {}", count(body), words::body(body))
-        }
+        body if matches!(expected, Answer::Count(_) | Answer::None) => match count(body) {
+            Some(count) => format!("count={count} {}", words::body(body)),
+            None => format!("{}, which has no list to count", words::body(body)),
+        },
         body @ Body::LeaseTimeToLive { keys, .. } if !keys.is_empty() => {
             format!("{} keys={keys:?}", words::body(body))
         }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use detsim_language::ast::Statement;
 use detsim_language::fault::Fault;
 use detsim_language::value::Settings;
-use detsim_record::{MemberIndex, MemberName};
+use detsim_record::{MemberIndex, MemberName, OmissionKind};
 
 use crate::cluster::member::{Member, Process, Restart};
 use crate::run::app_calls::app_index;
@@ -68,7 +68,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
                 "was stopped before it had finished: add `expect {} exits` to wait for it",
                 app.name
             );
-            runner.omissions.leave_out(&app.name, &why);
+            runner.omissions.add(OmissionKind::IdleApp, &app.name, &why);
         }
         app.restart = Restart::ByScript;
         // A paused application cannot react to SIGTERM, and is only killed below. Either assignment
@@ -101,7 +101,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Adds a remark for each application that has tested nothing.
+/// Notes an omission for each application that has tested nothing.
 pub fn note_idle_apps(runner: &mut Runner<'_>) {
     for host in runner.cluster.apps() {
         let app = runner.history.app_on(host).expect("it was declared");
@@ -125,6 +125,6 @@ pub fn note_idle_apps(runner: &mut Runner<'_>) {
             None => "never called a member: check that its command uses `${endpoints}`".to_owned(),
         };
         let (statement, line) = declaration(runner, host);
-        runner.omissions.leave_out(&statement, &format!("at line {line} {why}"));
+        runner.omissions.add(OmissionKind::IdleApp, &statement, &format!("at line {line} {why}"));
     }
 }

@@ -16,6 +16,7 @@ use detsim_record::{
 use detsim_spec::errors::{LEARNER, NO_USER};
 use detsim_spec::outcomes::{DENIED, is_no_space_error};
 
+use super::coverage;
 use super::quiesce::{await_service, recovery_bound, settle};
 use super::survivors::survivors_of;
 use crate::cluster::active_faults::ActiveFault;
@@ -83,8 +84,12 @@ fn exclude_foreign_hosts(runner: &mut Runner<'_>, members: &mut Vec<MemberIndex>
 }
 
 /// Waits until all required members serve requests and have applied the same entries. This also
-/// stops the workloads and the applications.
-pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(), Stop> {
+/// stops the workloads and the applications. Nothing is required of the `excepted` members.
+pub fn converge(
+    runner: &mut Runner<'_>,
+    within: Option<Duration>,
+    excepted: &[MemberIndex],
+) -> Result<(), Stop> {
     // Recovery begins when the last restart has happened.
     await_stopped(runner, &runner.cluster.servers())?;
     let within = within.unwrap_or(runner.options.recovery()) + runner.cluster.recovery_delay;
@@ -94,7 +99,10 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     let until = deadline.max(runner.deadline(PROBE_GRACE));
 
     runner.history.survivors.clear();
-    let mut clusters = runner.cluster.clusters();
+    let mut clusters = coverage::clusters(runner, excepted);
+    if clusters.is_empty() {
+        return Err(Stop::Impossible("no member with a quorum is left to recover".to_owned()));
+    }
     for hosts in &mut clusters {
         await_recovery(runner, hosts, until, within)?;
     }
@@ -106,6 +114,7 @@ pub fn converge(runner: &mut Runner<'_>, within: Option<Duration>) -> Result<(),
     run_past_deadline(runner, &clusters)?;
     settle(runner)?;
     compare_members(runner, &clusters, within)?;
+    coverage::cover_others(runner, &clusters, excepted)?;
     note_quiet_period(runner);
     runner.execution.met.push(format!("recovery within {}", show_duration(within)));
     Ok(())

@@ -9,6 +9,7 @@ use detsim_language::fault::{Certificate, End, Installed};
 use detsim_language::flags::SERVER;
 use detsim_language::value::Settings;
 use detsim_record::MemberIndex;
+use detsim_record::text;
 
 use crate::cluster::certificates::{YEAR, validity};
 use crate::cluster::launch::{expand, expand_flags, expand_for, set_flag};
@@ -58,8 +59,8 @@ pub fn configure(
 /// the file.
 fn inline(content: &mut Content) -> Result<(), Stop> {
     if let Content::From(file) = content {
-        let text = std::fs::read_to_string(&file);
-        *content = Content::Text(text.map_err(|error| Stop::Harness(format!("{file}: {error}")))?);
+        let read = text::read(file.as_ref(), text::bytes_max::SETTINGS);
+        *content = Content::Text(read.map_err(|error| Stop::Harness(format!("{file}: {error}")))?);
     }
     Ok(())
 }

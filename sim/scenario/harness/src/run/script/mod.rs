@@ -4,6 +4,7 @@
 pub mod apps;
 mod availability;
 pub mod converge;
+mod coverage;
 mod expectations;
 mod hosts;
 mod objects;
@@ -24,7 +25,7 @@ use detsim_language::ast::{Flag, Origin, Statement, Target};
 use detsim_language::capability::Capability;
 use detsim_language::steps::Step;
 use detsim_language::{Script, needs};
-use detsim_record::{MemberName, PerMember};
+use detsim_record::{MemberName, OmissionKind, PerMember};
 
 use self::apps::add_app;
 use self::converge::converge;
@@ -51,6 +52,8 @@ pub struct Interpreter {
     /// The `at` lines for the next `run`, and then its nemeses.
     pub scheduled: Vec<Statement>,
     pub workloads: Workloads,
+    /// The last `converge`, `settle` or `check` that has stopped a workload or an application.
+    load_stopped_by: Option<String>,
     pub plan: Plan,
 }
 
@@ -64,6 +67,7 @@ impl Interpreter {
             streams_ranges,
             scheduled: Vec::new(),
             workloads: Workloads::default(),
+            load_stopped_by: None,
             plan: Plan::default(),
         }
     }
@@ -79,6 +83,7 @@ impl Interpreter {
         let mut statement = step.statement.clone();
         runner.execution.has_expectations |=
             matches!(statement, Statement::Expect(_) | Statement::Converge { .. });
+        self.follow_load(runner, step);
         match &mut statement {
             // These go in the plan's header.
             Statement::Seed(_) | Statement::Option(_) => return Ok(()),
@@ -130,7 +135,11 @@ impl Interpreter {
             Statement::Preload(origin) => preload(runner, origin)?,
             Statement::Settle | Statement::Check { .. } => settle(runner)?,
             Statement::CollectGarbage => _ = objects::collect_garbage(runner)?,
-            Statement::Converge { within } => converge(runner, *within)?,
+            Statement::Converge { within, except } => {
+                let excepted =
+                    if except.is_empty() { vec![] } else { runner.name_targets(except)? };
+                converge(runner, *within, &excepted)?;
+            }
             Statement::Expect(condition) => {
                 expect(runner, condition)?;
                 note_vacuous(runner, condition)?;
@@ -152,6 +161,38 @@ impl Interpreter {
         runner.execution.statements.push(began);
         self.plan.push(statement);
         Ok(())
+    }
+
+    /// Notes an omission for a `run` whose load an earlier statement has stopped.
+    fn follow_load(&mut self, runner: &mut Runner<'_>, step: &Step<'_>) {
+        let has_load = |runner: &Runner<'_>| {
+            let is_client = |host: &Member| host.is_app() && host.on.is_none() && host.is_up();
+            (runner.execution.has_workloads && !runner.traffic.is_settling())
+                || runner.cluster.members.iter().any(is_client)
+        };
+        let place = || match step.number {
+            0 => String::new(),
+            line => format!(" in line {line}"),
+        };
+        match step.statement {
+            Statement::Settle | Statement::Converge { .. } | Statement::Check { .. }
+                if has_load(runner) =>
+            {
+                self.load_stopped_by = Some(format!("`{}`{}", step.statement, place()));
+            }
+            _ if self.load_stopped_by.is_none() => {}
+            _ if has_load(runner) => self.load_stopped_by = None,
+            Statement::Run(_) => {
+                let cause = self.load_stopped_by.as_deref().unwrap_or_default();
+                let why = format!(
+                    "had no load{}, because {cause} had stopped it: start the workload again \
+                     above this line, or use `wait`",
+                    place()
+                );
+                runner.omissions.add(OmissionKind::NoLoad, step.statement, &why);
+            }
+            _ => {}
+        }
     }
 
     /// Keeps an `at` line or a nemesis for the next `run`. The `at` lines come first, and both

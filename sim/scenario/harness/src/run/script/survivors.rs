@@ -23,7 +23,11 @@ pub fn survivors_of(
     let healthy: Vec<MemberIndex> = voters.iter().copied().filter(can_serve).collect();
     let connected =
         largest_connected(&healthy, |one, other| !is_partitioned(facts, one, other, now));
-    let size = voters.len() + absent_founders(runner, cluster);
+    // `converge` may have left members out of `cluster`, and the quorum still counts them.
+    let mut whole = runner.cluster.clusters().into_iter();
+    let whole = whole.find(|hosts| cluster.iter().all(|host| hosts.contains(host)));
+    let whole = whole.as_deref().unwrap_or(cluster);
+    let size = whole.iter().copied().filter(is_voter).count() + absent_founders(runner, whole);
     if connected.len() > size / 2 {
         return Ok(connected);
     }
@@ -71,7 +75,7 @@ fn is_impaired(facts: &Facts, member: MemberIndex, now: Time) -> bool {
 
 /// Whether the link between two members is blocked in either direction, by a partition or by a
 /// certificate fault.
-fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
+pub fn is_partitioned(facts: &Facts, one: MemberIndex, other: MemberIndex, now: Time) -> bool {
     let blocking = facts
         .faults
         .of_kind(FaultKind::Partition)

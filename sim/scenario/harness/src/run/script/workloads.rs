@@ -11,6 +11,7 @@ use detsim_spec::defects::{NEWEST_MINOR, Workaround};
 use detsim_world::options::{KV, MONITOR, Options};
 use litemap::LiteMap;
 
+use crate::omissions::UNPACED;
 use crate::run::registry::Registry;
 use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
@@ -157,7 +158,9 @@ fn start(runner: &mut Runner<'_>, kind: &str, workload: Box<dyn Workload>) {
     let is_benchmark = runner.options.is_benchmark();
     let scrapes = is_first && is_benchmark && runner.world.capabilities().has(Capability::Http);
     if is_benchmark {
-        runner.omissions.note_percentiles();
+        for kind in runner.omissions.unpaced.clone() {
+            runner.note(format!("`workload {kind}` {UNPACED}"));
+        }
     }
     if !runner.history.load.is_paced {
         runner.read_usage(Reading::Beginning);

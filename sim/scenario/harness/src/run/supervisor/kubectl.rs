@@ -6,7 +6,7 @@ use detsim_record::MemberIndex;
 use crate::run::runner::Runner;
 
 /// The exit code and the output of a command line, if it is one of `kubectl` or `crictl`. The run
-/// then gets a remark that the tool is not simulated.
+/// then has an omission, because the tool is not simulated.
 pub fn answer(
     runner: &mut Runner<'_>,
     member: MemberIndex,
@@ -14,7 +14,8 @@ pub fn answer(
 ) -> Option<(u8, &'static str)> {
     let tool = ["kubectl", "crictl"].into_iter().find(|tool| line.starts_with(tool))?;
     let has = |words: &[&str]| line.split_whitespace().any(|word| words.contains(&word));
-    runner.omissions.leave_out(
+    runner.omissions.add(
+        detsim_record::OmissionKind::IdleApp,
         &tool,
         "is not simulated, so its output was derived from the state of etcd alone",
     );

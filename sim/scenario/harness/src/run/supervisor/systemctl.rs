@@ -152,7 +152,8 @@ fn change_other(runner: &mut Runner<'_>, member: MemberIndex, verb: Verb, unit: 
         stopped.remove(&key);
     }
     if runner.supervisors.policy(member).kind != Kind::Kubelet || !KUBELET_UNITS.contains(&unit) {
-        runner.omissions.leave_out(
+        runner.omissions.add(
+            detsim_record::OmissionKind::IdleApp,
             &format!("{unit}.service"),
             "is not simulated, so `systemctl` only reported success",
         );

@@ -330,7 +330,9 @@ impl AppSwarm<'_> {
     /// If they are not a valid scenario.
     fn script(&self, lines: &[String]) -> Script {
         let parsed = parse(&self.profile.name, &lines.join("\n"), self.vocabulary);
-        parsed.unwrap_or_else(|errors| panic!("a generated scenario is invalid: {}", errors[0]))
+        parsed
+            .unwrap_or_else(|errors| panic!("a generated scenario is invalid: {}", errors[0]))
+            .lenient()
     }
 }
 

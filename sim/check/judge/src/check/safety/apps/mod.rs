@@ -44,7 +44,21 @@ pub(in crate::check) fn check(
     leaders::check(history, &mut report);
     report.list_rule_total(Rule::WatchGap, "resumed watches of applications");
     check_exits(history, &mut report);
+    check_panics(history, &mut report);
     report.finish()
+}
+
+/// Reports the first panic of each of the user's programs. Kubernetes' API server is not among
+/// them: it aborts the handlers of requests that time out by panicking.
+fn check_panics(history: &History, report: &mut Report) {
+    let api_server = history.api_server().map(|app| app.host);
+    for app in history.apps.iter().filter(|app| Some(app.host) != api_server) {
+        report.count(&[Rule::AppPanic], 1);
+        if let Some((at, message)) = &app.panic {
+            let text = format!("{} (line {}) reports: {message}", history.app_name(app), app.line);
+            report.find(Rule::AppPanic, evidence(&[app], *at), text);
+        }
+    }
 }
 
 /// Reports each unexpected exit with a code other than 0, and remarks on other exits that may

@@ -10,7 +10,7 @@ use detsim_spec::outcomes::NO_SPACE;
 use super::*;
 
 /// The scenario itself checks little: only replies, and it does no final read.
-const SCRIPT: &str = "cluster n1 n2 n3\nstart all\n\
+const SCRIPT: &str = "option lenient\ncluster n1 n2 n3\nstart all\n\
                       put kept a\nput gone b\ndelete gone\nput changed c\nput leased d lease=7\n\
                       END\nput changed e; expect any\nwait 300ms\nheal\n\
                       converge within=10s\ncheck linearizability\n";

@@ -8,6 +8,7 @@ pub mod h1;
 pub mod h2;
 mod http;
 pub mod ids;
+pub mod nesting;
 pub mod node;
 pub mod peer;
 mod sizes;

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::{swap, take};
 
 use super::ApiError;
+use super::nesting::NESTED_MAX;
 use crate::proto::etcdserverpb as pb;
 use pb::range_request::{SortOrder, SortTarget};
 use pb::request_op::Request as Op;
@@ -169,11 +170,6 @@ fn branches(request: &pb::TxnRequest) -> impl Iterator<Item = &pb::RequestOp> {
 fn require_key(key: &[u8]) -> Result<(), ApiError> {
     if key.is_empty() { Err(ApiError::EmptyKey) } else { Ok(()) }
 }
-
-/// Maximum nesting depth of transactions. An entry is nested deeper than the request in it, so a
-/// request near the decoder's recursion limit could become an entry that no member can decode.
-/// The value is a chosen margin: each level takes two of the 100 levels that `prost` decodes.
-const NESTED_MAX: usize = 32;
 
 /// Checks a transaction's limits, and each operation in isolation. The limit for a nested
 /// transaction is `max_ops` minus the length of its parent's longest list.

@@ -4,6 +4,7 @@
 pub mod calls;
 pub mod check;
 pub mod error;
+pub mod nesting;
 
 pub use calls::{AuthRequest, AuthResponse, Request, Response};
 pub use error::{ApiError, CallError, Code};

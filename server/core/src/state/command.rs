@@ -8,7 +8,7 @@ use prost::Message as _;
 use serde::Deserialize;
 
 use super::nested::DeepTxn;
-use crate::api::{AuthRequest, check};
+use crate::api::{AuthRequest, check, nesting};
 use crate::auth::Caller;
 use crate::exit;
 use crate::id::MemberId;
@@ -76,8 +76,8 @@ impl Proposal {
     ///
     /// If the payload is neither a v3 request with an ID nor a known v2 request.
     pub fn decode(data: &bytes::Bytes) -> Result<Proposal, Unreadable> {
-        // Try a v3 request, then one that is nested too deeply for `prost`, then a v2 request.
-        let (id, header, command) = match pb::InternalRaftRequest::decode(data.clone()) {
+        // Try a v3 request, then one that is nested too deeply for that, then a v2 request.
+        let (id, header, command) = match nesting::decode::<pb::InternalRaftRequest>(data.clone()) {
             // The field `v2` has the number of a v2 request's method. A v2 request that is really
             // wrapped in that field is not supported, and is reported as unreadable.
             Ok(request) if request.v2.is_some() => return Proposal::decode_v2(data),

@@ -1,7 +1,6 @@
-//! Entries whose transactions exceed `prost`'s recursion limit. This member never proposes one, but
-//! etcd commits as many levels as its `--max-txn-ops` allows. They are decoded level by level into
-//! a flat list and processed without recursion, so no depth can overflow the stack. All other
-//! messages keep the recursion limit.
+//! Entries whose transactions are nested too deeply for `api::nesting`. This member never proposes
+//! one, but etcd commits as many levels as its `--max-txn-ops` allows. They are decoded level by
+//! level into a flat list and processed without recursion, so no depth can overflow the stack.
 //!
 //! `Entry`, `Txn` and `Op` repeat field numbers of the definitions in `server/proto`, and must stay
 //! in step with them.

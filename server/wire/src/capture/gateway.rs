@@ -13,6 +13,7 @@ use super::{Captured, Events, Opaque};
 use crate::grpc::{Ending, find_method};
 use crate::h1::{Head, Reader};
 use crate::http::Gateway;
+use crate::nesting::json_values;
 
 #[derive(Debug)]
 pub struct GatewayCapture {
@@ -79,7 +80,7 @@ impl Direction {
         if self.reader.is_in_body() && !part.contains(&b'\n') && !part.ends_with(b"}") {
             return Ok(Vec::new());
         }
-        let mut stream = serde_json::Deserializer::from_slice(&self.body).into_iter::<Value>();
+        let mut stream = json_values(&self.body);
         let values = stream.by_ref().map_while(Result::ok).collect();
         let read = stream.byte_offset();
         self.body.advance(read);

@@ -1,7 +1,7 @@
 //! The methods of etcd's services (contract-api.md, section 1.2).
 
 use bytes::Bytes;
-use detcd::api::{AuthRequest, AuthResponse, Request, Response};
+use detcd::api::{AuthRequest, AuthResponse, Request, Response, nesting};
 use detcd::config::CompatVersion;
 use detcd::member::io::{StreamItem, StreamKind, StreamMessage};
 use detcd::proto::{etcdserverpb as pb, v3electionpb, v3lockpb};
@@ -104,10 +104,20 @@ fn header_only(answer: pb::AuthEnableResponse) -> AuthResponse {
     AuthResponse::Done(answer.header)
 }
 
+/// The function that decodes a method's messages: `prost`'s, unless another is given.
+macro_rules! decoder {
+    () => {
+        Message::decode
+    };
+    ($decode:path) => {
+        $decode
+    };
+}
+
 /// A response's decoder. Its variant has the request's name unless a constructor is given.
 macro_rules! reader {
-    ($request:ident) => {
-        |bytes| Message::decode(bytes).map(Response::$request)
+    ($request:ident $(=> $decode:path)?) => {
+        |bytes| decoder!($($decode)?)(bytes).map(Response::$request)
     };
     ($request:ident $answer:ident) => {
         |bytes| Message::decode(bytes).map($answer)
@@ -118,14 +128,14 @@ macro_rules! reader {
 }
 
 /// Defines `UNARY` and `encode_request`. A row has the path, the variant of `Request` with its
-/// message, and optionally the constructor of the `Response`.
+/// message, and optionally the constructor of the `Response` or the decoder of both messages.
 macro_rules! unary {
-    ($($path:literal $request:ident($message:ty) $($answer:ident)?;)*) => {
+    ($($path:literal $request:ident($message:ty) $($answer:ident)? $(=> $decode:path)?;)*) => {
         /// Unary methods, the most frequently called first.
         pub const UNARY: &[Unary] = &[$(Unary {
             path: $path,
-            decode: |bytes| <$message>::decode(bytes).map(Request::$request),
-            read: reader!($request $($answer)?),
+            decode: |bytes| decoder!($($decode)?)(bytes).map(|it: $message| Request::$request(it)),
+            read: reader!($request $($answer)? $(=> $decode)?),
         },)*];
 
         /// Encodes a request on the client side.
@@ -134,7 +144,7 @@ macro_rules! unary {
                 $(Request::$request(message) => EncodedRequest {
                     path: $path,
                     message: frame(message),
-                    read: reader!($request $($answer)?),
+                    read: reader!($request $($answer)? $(=> $decode)?),
                 },)*
                 Request::Auth(request) => encode_auth_request(request),
             }
@@ -181,7 +191,7 @@ macro_rules! streaming {
 unary! {
     "/etcdserverpb.KV/Range" Range(pb::RangeRequest);
     "/etcdserverpb.KV/Put" Put(pb::PutRequest);
-    "/etcdserverpb.KV/Txn" Txn(pb::TxnRequest);
+    "/etcdserverpb.KV/Txn" Txn(pb::TxnRequest) => nesting::decode;
     "/etcdserverpb.KV/DeleteRange" DeleteRange(pb::DeleteRangeRequest);
     "/etcdserverpb.KV/Compact" Compact(pb::CompactionRequest);
     "/etcdserverpb.Lease/LeaseGrant" LeaseGrant(pb::LeaseGrantRequest);

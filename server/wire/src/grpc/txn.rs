@@ -1,6 +1,7 @@
 //! Counts a transaction's operations before decoding it, to bound memory use. Two encoded bytes can
 //! decode to a hundred, and `--max-txn-ops` does not limit the total of nested transactions.
 
+use detcd::api::nesting::LEVELS_MAX;
 use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
 
 pub(super) const PATH: &str = "/etcdserverpb.KV/Txn";
@@ -9,17 +10,15 @@ pub(super) const PATH: &str = "/etcdserverpb.KV/Txn";
 /// `is_too_large`.
 const OPS_MIN: usize = 128;
 
-/// `prost`'s recursion limit: it refuses messages that are nested more deeply.
-const DEPTH_MAX: usize = 100;
-
 /// Whether a `TxnRequest` has more comparisons and operations, including nested ones,
 /// than the square of `--max-txn-ops`. etcd has no such limit. The square leaves room for a full
 /// list of nested transactions that each have a nearly full list. Malformed input is left for the
 /// decoder to reject.
 pub(super) fn is_too_large(txn: &[u8], txn_ops: usize) -> bool {
     let limit = txn_ops.max(OPS_MIN).saturating_pow(2);
-    // An operation takes at least two bytes, so a short request needs no counting.
-    txn.len() / 2 > limit && count(txn, DEPTH_MAX) > limit
+    // An operation takes at least two bytes, so a short request needs no counting. The decoder
+    // refuses a request with `LEVELS_MAX` levels of transactions.
+    txn.len() / 2 > limit && count(txn, LEVELS_MAX) > limit
 }
 
 /// The field numbers of `TxnRequest`.

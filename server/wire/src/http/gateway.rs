@@ -8,7 +8,6 @@ use detcd::api::Code;
 use detcd::config::CompatVersion;
 use detcd::member::io::{CallOptions, Credentials};
 use detcd::proto::DESCRIPTORS;
-use prost::Message;
 use prost_reflect::{
     DescriptorPool, DeserializeOptions, DynamicMessage, MessageDescriptor, SerializeOptions,
 };
@@ -18,6 +17,7 @@ use super::outbox::Text;
 use super::transcode::Transcoder;
 use crate::grpc::{Framed, PATHS, Status, bearer, method_for_path};
 use crate::h1::{self, Head};
+use crate::nesting::{decode_dynamic, encode_dynamic, json_values};
 
 pub(super) static POOL: LazyLock<DescriptorPool> =
     LazyLock::new(|| DescriptorPool::decode(DESCRIPTORS).expect("they were made with the program"));
@@ -68,7 +68,7 @@ impl Gateway {
             return Err(Status::new(Code::InvalidArgument, "too many values in a body"));
         }
         let mut messages = Vec::new();
-        for value in serde_json::Deserializer::from_slice(body).into_iter::<Value>() {
+        for value in json_values(body) {
             let value = value.map_err(refuse)?;
             if messages.len() == MESSAGES_MAX {
                 return Err(Status::new(Code::InvalidArgument, "too many messages in a body"));
@@ -136,7 +136,7 @@ pub(super) fn call_options(head: &Head) -> CallOptions {
 fn to_protobuf(kind: &MessageDescriptor, value: Value) -> serde_json::Result<Bytes> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let message = DynamicMessage::deserialize_with_options(kind.clone(), value, &options)?;
-    Ok(message.encode_to_vec().into())
+    Ok(encode_dynamic(message).into())
 }
 
 /// Converts a protobuf message of type `kind` to JSON.
@@ -149,8 +149,8 @@ pub(super) fn to_json(kind: &MessageDescriptor, message: Bytes) -> String {
         .stringify_64_bit_integers(true)
         .use_proto_field_name(true)
         .skip_default_fields(true);
-    let message = DynamicMessage::decode(kind.clone(), message)
-        .expect("it was encoded from the same definitions");
+    let message =
+        decode_dynamic(kind.clone(), message).expect("it was encoded from the same definitions");
     let mut text = Vec::new();
     message
         .serialize_with_options(&mut serde_json::Serializer::new(&mut text), &options)
@@ -205,6 +205,7 @@ pub(super) fn http_status(code: Code) -> u16 {
 #[cfg(test)]
 mod tests {
     use detcd::proto::etcdserverpb as pb;
+    use prost::Message;
 
     use super::*;
 
@@ -243,5 +244,16 @@ mod tests {
             to_json(&gateway.output, answer.encode_to_vec().into()),
             r#"{"header":{"cluster_id":"18446744073709551615"},"count":"1"}"#
         );
+    }
+
+    #[test]
+    fn the_deepest_transaction_is_converted_in_both_directions() {
+        let (before, after) = (r#"{"success":[{"request_txn":"#, "}]}");
+        let levels = detcd::api::nesting::NESTED_MAX - 1;
+        let put = r#"{"success":[{"request_put":{"key":"aw=="}}]}"#;
+        let text = format!("{}{put}{}", before.repeat(levels), after.repeat(levels));
+        let gateway = Gateway::find("/v3/kv/txn").unwrap();
+        let message = gateway.read(text.as_bytes(), 128).unwrap().remove(0);
+        assert_eq!(to_json(&gateway.input, message), text);
     }
 }

@@ -206,7 +206,9 @@ fn the_deepest_transaction_can_be_read_from_the_log() {
     };
     let deepest = nest(NESTED_MAX);
     assert_eq!(txn(&deepest, 128), Ok(()));
-    assert_eq!(txn(&nest(NESTED_MAX + 1), 128), Err(ApiError::TooManyOps));
+    for max_ops in [128, 1_000] {
+        assert_eq!(txn(&nest(NESTED_MAX + 1), max_ops), Err(ApiError::TooManyOps));
+    }
     let command = Command::Txn(deepest);
     let entry = Bytes::from(Proposal { id: 1, caller: Caller::default(), command }.encode());
     assert!(matches!(Proposal::decode(&entry), Ok(Proposal { command: Command::Txn(_), .. })));

@@ -81,7 +81,7 @@ fn written(cluster: &mut Cluster) -> Vec<&'static str> {
 
 #[test]
 fn a_transaction_of_any_depth_is_applied_in_one_revision() {
-    for levels in [3, 100, 20_000] {
+    for levels in [3, 100, 200, 20_000] {
         let mut cluster = Cluster::ready(3);
         commit(&mut cluster, entry(levels, put("k", 0)));
         assert_eq!(cluster.host(0).stop, None);
@@ -122,7 +122,7 @@ fn a_deep_transaction_needs_permission_for_its_innermost_operation() {
     let mut cluster = crate::member::tests::auth::users::guarded(3, |_| {});
     for (key, revisions) in [("x", 0), ("a", 1)] {
         let mut txn = pb::TxnRequest { success: vec![put(key, 0)], ..Default::default() };
-        for _ in 0..100 {
+        for _ in 0..200 {
             let success = vec![pb::RequestOp { request: Some(Op::RequestTxn(Box::new(txn))) }];
             txn = pb::TxnRequest { success, ..Default::default() };
         }

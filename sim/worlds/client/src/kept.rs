@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use detcd::api::Code;
+use detcd_wire::nesting::decode_dynamic;
 use detsim_language::response::{CODES, kebab_case};
 use detsim_record::{Call, OpId};
 use detsim_world::{Detail, FieldValue, RawResponse};
@@ -65,7 +66,7 @@ impl KeptResponses {
         match method {
             None => raw.page = String::from_utf8_lossy(content).into_owned(),
             Some(path) => {
-                let message = DynamicMessage::decode(response_of(path), &content[..])
+                let message = decode_dynamic(response_of(path), content.clone().into())
                     .expect("the client has encoded this message itself");
                 flatten("", &message, &mut raw.fields);
             }

@@ -11,6 +11,7 @@
 
 pub mod archive;
 pub mod baseline;
+mod deep;
 mod names;
 mod notes;
 mod record;

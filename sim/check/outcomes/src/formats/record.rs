@@ -10,6 +10,7 @@ use detsim_record::{
 use serde::Deserialize;
 use serde_json::{Value, from_value};
 
+use super::deep::read_deep;
 use super::{has_former_names, names, notes, script};
 
 /// The JSON form of a record.
@@ -26,7 +27,7 @@ impl Json for RunRecord {
     }
 
     fn from_json(text: &str) -> serde_json::Result<RunRecord> {
-        let mut record = serde_json::from_str::<Stored>(text)?.into_record()?;
+        let mut record = read_deep::<Stored>(text)?.into_record()?;
         upgrade(&mut record);
         Ok(record)
     }
@@ -34,7 +35,7 @@ impl Json for RunRecord {
 
 /// Reads a history as it stands in a record. The error names line and column.
 pub fn read_history(text: &str) -> serde_json::Result<History> {
-    serde_json::from_str(text)
+    read_deep(text)
 }
 
 /// A record of any format, with the fields of [`RunRecord`] and [`Observed`] side by side. A field

@@ -47,6 +47,8 @@ pub enum Command {
         /// A description.
         what: String,
     },
+    /// An entry that detsim cannot decode. It may have changed anything.
+    Undecoded,
     /// The log starts from the state in another cluster's snapshot. If the revision is bumped, all
     /// earlier revisions are compacted.
     Restored {

@@ -401,7 +401,8 @@ impl Bounds {
     pub fn may_be_too_large(&self, call: &Call) -> bool {
         let parts = payloads(call);
         let bytes = parts.iter().map(|bytes| *bytes as u64 + ENCODING_OVERHEAD).sum::<u64>();
-        bytes + ENCODING_OVERHEAD > self.settings.max_request_bytes
+        let wrappers = 1 + crate::limits::nested_count(call) as u64;
+        bytes + wrappers * ENCODING_OVERHEAD > self.settings.max_request_bytes
     }
 }
 

@@ -20,6 +20,7 @@ pub fn command(command: &Command) -> String {
         Command::Downgrade(None) => "the downgrade ends".to_owned(),
         Command::LeaseCheckpoints(_) => "a checkpoint of leases".to_owned(),
         Command::Internal { what } => what.clone(),
+        Command::Undecoded => "an entry that cannot be decoded".to_owned(),
         Command::Restored { bumped: 0, .. } => "a snapshot's content".to_owned(),
         Command::Restored { bumped, .. } => {
             format!("a snapshot's content, {bumped} revisions higher")

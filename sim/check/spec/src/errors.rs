@@ -3,6 +3,7 @@
 
 use detsim_record::{AuthCall, Call, ConcurrencyCall, History, Operation, Outcome};
 
+use crate::limits::TOO_MANY_VALUES;
 use crate::model::{Model, NOT_PRIMARY, Refusal, stream_refusal, users};
 use crate::outcomes::{
     DENIED, INVALID_TOKEN, NO_SPACE, OLD_AUTH_REVISION, TOO_LARGE, is_timeout_text, revokes_token,
@@ -149,9 +150,12 @@ pub fn applies(call: &Call, text: &str) -> Option<bool> {
     }
     let is_http = matches!(call, Call::Http { .. });
     Some(match text {
+        // A login needs no permission and no user.
+        DENIED | NO_USER if matches!(call, Call::Authenticate { .. }) => false,
         // etcd cancels a watch instead of returning an error, and keeps its stream open.
         _ if is_auth_error(text) => !is_http && !matches!(call, Call::Watch(_)),
         TOO_LARGE => call.is_proposal(),
+        TOO_MANY_VALUES => matches!(call, Call::Txn(_)),
         NO_SPACE | CORRUPT => {
             call.is_linearizable()
                 || call.is_serializable_read()
@@ -178,6 +182,11 @@ fn service_error_applies(call: &Call, text: &str) -> Option<bool> {
         "invalid auth management" | "role name is empty" | "permission not given" => {
             matches!(call, Call::Auth(_))
         }
+        "bcrypt: password length exceeds 72 bytes" => matches!(call, Call::Auth(it) if matches!(
+            &**it,
+            AuthCall::UserAdd { password, .. } | AuthCall::UserPassword { password, .. }
+                if password.len() > users::PASSWORD_BYTES_MAX
+        )),
         "root user does not exist" | "root user does not have root role" => {
             matches!(call, Call::Auth(it) if **it == AuthCall::Enable)
         }

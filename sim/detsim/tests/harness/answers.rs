@@ -646,3 +646,41 @@ fn an_expected_count_covers_every_kind_of_list() {
         assert!(run.findings[0].explanation.contains(" count=1 "), "{:?}", run.findings);
     }
 }
+
+#[test]
+fn a_login_needs_neither_a_token_nor_a_permission() {
+    let lines = "user add root password=a\nuser grant root root\nauth enable\n\
+                 login root password=a\nwait 1s\nlogin root password=a";
+    for text in ["permission denied", "invalid auth token", "user name is empty"] {
+        is_found(lines, "answers/false-error", fails(text));
+    }
+}
+
+#[test]
+fn the_first_addition_of_a_member_cannot_repeat_a_removed_id() {
+    is_found("get k", "answers/false-error", |history| {
+        let peer_urls = vec!["http://10.0.0.9:2380".to_owned()];
+        last(history).call = Call::MemberAdd { peer_urls, is_learner: true };
+        fails("member not found")(history);
+    });
+}
+
+#[test]
+fn a_snapshot_has_a_raft_index() {
+    is_found("save monday", "answers/wrong-field", |history| {
+        let Body::Snapshot { index, .. } = &mut reply(history).body else { panic!() };
+        *index = 0;
+    });
+}
+
+#[test]
+fn a_gap_is_listed_only_in_the_runs_to_which_it_applies() {
+    for (line, words) in [
+        ("save monday", "the sizes of snapshots"),
+        ("txn then put k b", "the headers inside transactions"),
+        ("lease-grant 7 ttl=60s", "the fields that the record omits"),
+    ] {
+        let lists = |lines| passing(lines).not_checked.iter().any(|it| it.text.contains(words));
+        assert!(lists(line) && !lists("put k a\nget k"), "{line}");
+    }
+}

@@ -3,6 +3,7 @@
 mod active_faults;
 mod answers;
 mod checkers;
+mod decoding;
 mod delays;
 mod exemptions;
 mod expected_findings;

@@ -12,7 +12,7 @@ use detsim_spec::model::{NOT_PRIMARY, Refusal, with_code};
 use prost::DecodeError;
 use thiserror::Error;
 
-use super::ServerFrame;
+use super::{Clients, ConnectionId, ServerFrame};
 
 /// The reason why a client cannot decode what a server has sent.
 #[derive(Debug, Error)]
@@ -26,9 +26,23 @@ pub enum Unreadable {
     /// A message does not have the type of its method.
     #[error("a client cannot decode a response as the protobuf message of its method: {0}")]
     Message(#[from] DecodeError),
+    /// A unary call has got two responses, or has succeeded without one.
+    #[error("a client did not get exactly one response to a unary call that succeeded")]
+    Cardinality,
     /// The server has responded wrongly to something that only a [`crate::Dialect`] sends.
     #[error("the server mishandled a protocol feature of `option dialects`: {0}")]
     Dialect(String),
+}
+
+impl Clients {
+    /// Notes that the responses on a connection cannot be decoded. The world must then report the
+    /// connection as closed. Requests that were not sent yet are left out, because a port that does
+    /// not speak the protocol at all has only refused them.
+    pub fn note_unreadable(&mut self, connection: ConnectionId, error: &Unreadable) {
+        let sent = self.operations_on(connection).into_iter();
+        let sent = sent.filter(|op| self.pending[op].unsent.is_none());
+        self.undecoded.extend(sent.map(|op| (op, error.to_string())));
+    }
 }
 
 type Read = fn(Bytes) -> Result<Response, DecodeError>;
@@ -36,29 +50,27 @@ type Read = fn(Bytes) -> Result<Response, DecodeError>;
 /// What an open call expects from the server: one response, or a stream of messages.
 #[derive(Debug)]
 pub(super) enum Expected {
-    Reply { read: Read, message: Bytes },
+    Reply { read: Read, message: Option<Bytes> },
     Items(StreamKind),
 }
 
 impl Expected {
     pub fn reply(read: Read) -> Expected {
-        Expected::Reply { read, message: Bytes::new() }
+        Expected::Reply { read, message: None }
     }
 
     /// Handles a message that has used `bytes` of its stream's flow-control window. Returns a frame
     /// for a streamed message. A unary response is kept until its call ends.
-    ///
-    /// The messages of a unary call are not counted. A second one replaces the first, and a call
-    /// that succeeds without one gets the response whose fields all have their default values.
     pub fn message(
         &mut self,
         op: OpId,
         message: Bytes,
         bytes: u64,
-    ) -> Result<Option<ServerFrame>, DecodeError> {
+    ) -> Result<Option<ServerFrame>, Unreadable> {
         Ok(match self {
+            Expected::Reply { message: Some(_), .. } => return Err(Unreadable::Cardinality),
             Expected::Reply { message: reply, .. } => {
-                *reply = message;
+                *reply = Some(message);
                 None
             }
             Expected::Items(kind) => {
@@ -68,11 +80,12 @@ impl Expected {
     }
 
     /// The frame that ends the call.
-    pub fn end(self, op: OpId, ending: Ending) -> Result<ServerFrame, DecodeError> {
+    pub fn end(self, op: OpId, ending: Ending) -> Result<ServerFrame, Unreadable> {
         Ok(match (self, ending) {
             (_, Ending::Unprocessed) => ServerFrame::Unprocessed(op),
             (Expected::Reply { read, message }, Ending::Done) => {
-                ServerFrame::Reply(op, Box::new(Ok(read(message)?)), Code::Ok)
+                let response = read(message.ok_or(Unreadable::Cardinality)?)?;
+                ServerFrame::Reply(op, Box::new(Ok(response)), Code::Ok)
             }
             (Expected::Reply { .. }, Ending::Failed(code, text)) => {
                 ServerFrame::Reply(op, Box::new(Err(call_error(code, text))), code)
@@ -158,4 +171,23 @@ pub(super) fn call_error(code: Code, text: String) -> CallError {
 pub(super) fn miscoded(code: Code, text: &str) -> Option<String> {
     // The names of the variants of `Code` are those that the specification uses.
     Refusal::from_text(text)?.miscoded(&format!("{code:?}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_unary_call_succeeds_with_exactly_one_response() {
+        let end_after = |count| {
+            let mut expected = Expected::reply(|_| Ok(Response::Put(pb::PutResponse::default())));
+            for _ in 0..count {
+                expected.message(OpId(0), Bytes::new(), 0)?;
+            }
+            expected.end(OpId(0), Ending::Done)
+        };
+        assert!(matches!(end_after(1), Ok(ServerFrame::Reply(..))));
+        assert!(matches!(end_after(0), Err(Unreadable::Cardinality)));
+        assert!(matches!(end_after(2), Err(Unreadable::Cardinality)));
+    }
 }

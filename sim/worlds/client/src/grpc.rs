@@ -143,7 +143,7 @@ impl Codec {
             ChannelEvent::Message { stream, message, bytes } => {
                 let call = self.calls.get_mut(&stream);
                 let (op, expected) = call.expect("the channel knows the same calls");
-                return Ok(expected.message(*op, message, bytes.into())?);
+                return expected.message(*op, message, bytes.into());
             }
             ChannelEvent::Ended { stream, ending } => {
                 let call = self.calls.remove(&stream);

@@ -158,6 +158,8 @@ pub struct Clients {
     own_credentials: Option<Credentials>,
     /// The events that the world has not taken yet.
     pub events: VecDeque<ClientEvent>,
+    /// See `History::undecoded`.
+    pub undecoded: Vec<(OpId, String)>,
     settings: Settings,
     pool: Pool,
     pending: BTreeMap<OpId, Pending>,
@@ -204,6 +206,7 @@ impl Clients {
             use_gateway: false,
             own_credentials: None,
             events: VecDeque::new(),
+            undecoded: Vec::new(),
             pool: Pool::new(settings.calls_per_connection),
             settings,
             pending: BTreeMap::new(),

@@ -230,6 +230,9 @@ impl KernelSockets<'_> {
             Ok(frames) => (frames, None),
             Err(error) => (Vec::new(), Some((*endpoint, error))),
         };
+        if let Some((_, error)) = &unreadable {
+            clients.note_unreadable(id, error);
+        }
         let is_broken = alert.is_some() || unreadable.is_some();
         if let Some(alert) = alert
             && !alert.is_empty()

@@ -18,6 +18,7 @@ macro_rules! implement_world {
             fn capabilities(&self) -> &Capabilities { &self.testbed().capabilities }
             fn conclude(&mut self, history: &mut detsim_record::History) {
                 history.tcp_timeouts = self.testbed().tcp_timeouts();
+                history.undecoded = self.testbed().clients.undecoded.clone();
             }
             fn now(&self) -> Time { self.testbed().now() }
             fn simulation(&self) -> Option<&dyn Simulation> { Some(self) }

@@ -183,6 +183,9 @@ impl ClientHost {
         // Close the connection if the server violates the protocol, as gRPC's own clients do.
         let frames = connection.codec.decode(&plain);
         let is_lost = read.is_err() || frames.is_err();
+        if let Err(error) = &frames {
+            clients.note_unreadable(id, error);
+        }
         if let Err(error) = read {
             self.failure = Some(error);
         }

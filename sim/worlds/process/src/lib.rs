@@ -435,6 +435,7 @@ impl World for ProcessWorld {
 
     fn conclude(&mut self, history: &mut History) {
         history.harness_busy = std::mem::take(&mut self.busy.periods);
+        history.undecoded = std::mem::take(&mut self.clients.undecoded);
     }
 
     fn announce(&mut self, event: &NemesisEvent) {

@@ -13,6 +13,7 @@
 //!
 //! Most checkers run once for each store, which is a cluster between two restores (see `stores`).
 
+mod gaps;
 mod health;
 mod liveness;
 mod report;
@@ -101,10 +102,11 @@ pub(crate) fn unabridged(
         check_log_before(since, &run, selection, &mut reports);
     }
 
-    // Undecoded calls make the run undecided. One report is enough to say so.
-    let affected = reports.iter_mut().find(|(checker, _)| needs_all_writes(**checker));
-    if let Some((undecoded, (checker, report))) = Undecoded::of(history, internals).zip(affected) {
-        report.append(undecided_report(*checker, Unknown::UndecodedCalls, &undecoded.what));
+    // What was not decoded makes the run undecided. One report is enough to say so.
+    if let Some((checker, report)) = reports.iter_mut().find(|(it, _)| needs_all_writes(**it)) {
+        for Undecoded { cause, what, .. } in Undecoded::all(history, internals) {
+            report.append(undecided_report(*checker, cause, &what));
+        }
     }
     // So does an unread setting, for all checkers but those of exits and applications.
     let mut affected = reports
@@ -351,7 +353,9 @@ impl<'a> Subject<'a> {
                 self.store,
                 &answers::Known::of(effects, timeline(), self.progress(), floors(), health),
             ),
-            Checker::Authorization => authorization::check(effects, effect_internals, health),
+            Checker::Authorization => {
+                authorization::check(effects, effect_internals, timeline(), self.progress(), health)
+            }
             Checker::Replicas => {
                 replicas::check(effects, effect_internals.filter(is_exact), self.progress(), health)
             }

@@ -3,15 +3,16 @@
 //! A report says in two ways what was checked. The methods that *count* add to a rule's number of
 //! obligations. The methods that *list* add a line for people to read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    CheckReport, Finding, History, MemberIndex, OpId, Operation, Reason, Rule, Time, Unchecked,
-    Unknown, Waived, Waiver,
+    CheckReport, Exemption, Finding, History, MemberIndex, OpId, Operation, Reason, Rule, Time,
+    Unchecked, Unknown, Waived, Waiver, words,
 };
 use detsim_spec::answers::Disagreement;
 
 use super::Checker;
+use super::gaps::Gap;
 
 /// A report under construction.
 pub(super) struct Report {
@@ -20,6 +21,10 @@ pub(super) struct Report {
     /// The number of obligations, by rule and by waiver. `None` stands for obligations that were
     /// checked.
     obligations: BTreeMap<(Rule, Option<Waiver>), u64>,
+    /// The gaps that apply to this run.
+    gaps: BTreeSet<Gap>,
+    /// The exemptions that have excused a delay or an error.
+    excuses: BTreeSet<Exemption>,
 }
 
 /// The operations, members and time of a finding.
@@ -80,7 +85,8 @@ impl Violation {
 impl Report {
     pub fn new(checker: Checker) -> Report {
         let report = CheckReport { checker: checker.name().to_owned(), ..CheckReport::default() };
-        Report { checker, report, obligations: BTreeMap::new() }
+        let (gaps, excuses) = Default::default();
+        Report { checker, report, obligations: BTreeMap::new(), gaps, excuses }
     }
 
     /// Records a violation.
@@ -94,7 +100,7 @@ impl Report {
         self.report.undecided = true;
         self.report.unknown.entry(cause.name().to_owned()).or_insert_with(|| what.clone());
         let reason = match cause {
-            Unknown::UndecodedCalls => Reason::NotDecoded,
+            Unknown::UndecodedCalls | Unknown::UndecodedData => Reason::NotDecoded,
             Unknown::UnreadSetting => Reason::NotRead,
             _ => Reason::Undecidable,
         };
@@ -240,9 +246,31 @@ impl Report {
         }
     }
 
+    /// Lists a known gap as not checked, once.
+    pub fn gap(&mut self, gap: Gap) {
+        self.gaps.insert(gap);
+    }
+
+    /// Notes that an exemption has excused a delay or an error. The cause of an exemption may be
+    /// too slight to explain that, so it is listed as not checked.
+    pub fn note_excuse(&mut self, exemption: Exemption) {
+        self.excuses.insert(exemption);
+    }
+
     /// Adds the counts of obligations to the report and returns it. Panics if a counted rule does
     /// not belong to the checker, or an exemption does not belong to its rule.
     pub fn finish(mut self) -> CheckReport {
+        for (reason, text) in std::mem::take(&mut self.gaps).into_iter().map(Gap::note) {
+            self.not_checked(reason, text);
+        }
+        if !self.excuses.is_empty() {
+            let names = Vec::from_iter(self.excuses.iter().map(|it| format!("`{}`", it.name())));
+            let what = format!(
+                "whether the delays and errors that are exempted as {} were due to those causes",
+                words::and(names)
+            );
+            self.not_checked(Reason::Undecidable, what);
+        }
         for (&(rule, waiver), &count) in &self.obligations {
             assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
             let counts = self.report.obligations.entry(rule.name().to_owned()).or_default();

@@ -316,6 +316,10 @@ pub struct History {
     /// record them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub tcp_timeouts: Vec<(Time, MemberIndex)>,
+    /// The operations whose connection a client closed because it could not decode what the member
+    /// sent, each with the decoder's error.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub undecoded: Vec<(OpId, String)>,
     /// With `option forced-loss`: when a new cluster was first forced, and the commit index that
     /// its member's WAL had then. Later entries may be lost.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -28,6 +28,9 @@ causes! {
     /// An application's connection to a member cannot be decoded, for example because it uses TLS.
     /// Other clients' responses are checked only until that application may have written something.
     UndecodedCalls "undecoded-calls";
+    /// A member's response or an entry of the Raft log cannot be decoded. Responses are checked
+    /// only until such an entry.
+    UndecodedData "undecoded-data";
     /// A cluster was restored from a snapshot whose content is not in the record.
     Snapshot "unknown-snapshot";
     /// The users and roles come from an imported snapshot, or too many changes to them have unknown

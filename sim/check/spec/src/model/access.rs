@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{AuthCall, Call, Caller, Command, Committed};
 
-use super::users::{NO_END, Need, ROOT, Users, key_needs};
+use super::users::{Need, ROOT, Users, key_needs};
 use super::{Model, Span};
 use crate::requests::leases_of;
 
@@ -45,6 +45,7 @@ impl Access {
             | Downgrade(_)
             | LeaseCheckpoints(_)
             | Internal { .. }
+            | Undecoded
             | Restored { .. }
             | Imported(_) => return true,
         };
@@ -53,7 +54,7 @@ impl Access {
         // is exempt, and so may revoke a lease even with an old auth revision.
         if !self.may(caller, Need::Root) {
             let keys = leases.into_iter().filter_map(|id| model.lease(id)).flat_map(|it| &it.keys);
-            needs.extend(keys.map(|key| Need::Write(key, &NO_END)));
+            needs.extend(keys.map(Need::write));
         }
         // etcd compares the auth revision as a part of each permission check. So an entry that
         // needs no permission, such as the revoke of a lease without keys, passes for any caller.
@@ -101,7 +102,7 @@ impl Access {
         self.users.change(change);
     }
 
-    fn may(&self, caller: Option<&Caller>, need: Need<'_>) -> bool {
-        self.users.may(caller.map(|it| &*it.user), need)
+    fn may(&self, caller: Option<&Caller>, need: Need) -> bool {
+        self.users.may(caller.map(|it| &*it.user), &need)
     }
 }

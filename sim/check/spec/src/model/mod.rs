@@ -296,7 +296,8 @@ impl Model {
             | Command::ClusterVersion(_)
             | Command::Downgrade(_)
             | Command::LeaseCheckpoints(_)
-            | Command::Internal { .. } => None,
+            | Command::Internal { .. }
+            | Command::Undecoded => None,
         }
     }
 

@@ -9,8 +9,8 @@ use detsim_record::{
 /// The name of the role that may do everything, and of the user who must have that role.
 pub const ROOT: &str = "root";
 
-/// The `range_end` of a single key.
-pub static NO_END: Blob = Blob::short(b"");
+/// bcrypt ignores the bytes of a password beyond this length.
+pub(crate) const PASSWORD_BYTES_MAX: usize = 72;
 
 const USER_EXISTS: &str = "etcdserver: user name already exists";
 const USER_NOT_FOUND: &str = "etcdserver: user name not found";
@@ -43,14 +43,32 @@ pub struct Users {
 }
 
 /// A permission that a request needs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need<'a> {
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// Any login, even that of a user who has been deleted since.
+    Login,
     /// The root role.
     Root,
+    /// Being this user, or having the root role.
+    User(String),
+    /// This role, or the root role.
+    Role(String),
     /// Read access to a whole range, given by `key` and `range_end`.
-    Read(&'a Blob, &'a Blob),
+    Read(Blob, Blob),
     /// Write access to a whole range.
-    Write(&'a Blob, &'a Blob),
+    Write(Blob, Blob),
+}
+
+impl Need {
+    /// Read access to one key.
+    pub fn read(key: &Blob) -> Need {
+        Need::Read(key.clone(), Blob::default())
+    }
+
+    /// Write access to one key.
+    pub fn write(key: &Blob) -> Need {
+        Need::Write(key.clone(), Blob::default())
+    }
 }
 
 impl Users {
@@ -123,9 +141,12 @@ impl Users {
         (self.is_enabled && !self.users.contains_key(user)).then_some(USER_NOT_FOUND)
     }
 
-    /// Whether this is the user's password.
+    /// Whether this is the user's password, as far as bcrypt reads it.
     pub fn accepts(&self, user: &str, password: &str) -> bool {
-        self.passwords.get(user).is_some_and(|own| own == password)
+        let is_same = |own: &String| {
+            own.bytes().take(PASSWORD_BYTES_MAX).eq(password.bytes().take(PASSWORD_BYTES_MAX))
+        };
+        self.passwords.get(user).is_some_and(is_same)
     }
 
     /// Applies a change, unless [`Users::refusal`] refuses it. The caller's rights are not checked.
@@ -184,19 +205,18 @@ impl Users {
     }
 
     /// Whether a user has a permission. `None` is an unauthenticated caller.
-    pub fn may(&self, user: Option<&str>, need: Need<'_>) -> bool {
-        if !self.is_enabled {
-            return true;
-        }
-        let Some(roles) = user.and_then(|user| self.users.get(user)) else { return false };
-        if roles.contains(ROOT) {
-            return true;
-        }
+    pub fn may(&self, user: Option<&str>, need: &Need) -> bool {
+        let Some(user) = user.filter(|_| self.is_enabled) else { return !self.is_enabled };
         let (right, key, range_end) = match need {
+            _ if self.has_role(user, ROOT) => return true,
+            Need::Login => return true,
             Need::Root => return false,
+            Need::User(name) => return name == user,
+            Need::Role(role) => return self.has_role(user, role),
             Need::Read(key, range_end) => (Right::Read, key, range_end),
             Need::Write(key, range_end) => (Right::Write, key, range_end),
         };
+        let Some(roles) = self.users.get(user) else { return false };
         let grants = roles.iter().filter_map(|role| self.roles.get(role)).flatten();
         let sufficient = grants.filter(|it| it.right == right || it.right == Right::ReadWrite);
         covers(sufficient, key, range_end)
@@ -209,7 +229,7 @@ fn covers<'a>(grants: impl Iterator<Item = &'a Permission>, key: &Blob, range_en
     let is_below = |key: &Vec<u8>, end: &Option<Vec<u8>>| end.as_ref().is_none_or(|end| key < end);
     let (mut reached, mut end) = limits(key, range_end);
     if !is_below(&reached, &end) {
-        (_, end) = limits(key, &NO_END);
+        (_, end) = limits(key, &Blob::default());
     }
     // All keys of the range below `reached` are covered.
     while is_below(&reached, &end) {
@@ -237,21 +257,21 @@ fn limits(key: &Blob, range_end: &Blob) -> (Vec<u8>, Option<Vec<u8>>) {
 }
 
 /// The permissions that a request of the `KV` service needs for the keys that it names.
-pub fn key_needs(call: &Call) -> Vec<Need<'_>> {
+pub fn key_needs(call: &Call) -> Vec<Need> {
     let mut needs = Vec::new();
     for part in call.parts() {
         match part {
             Part::Compare(Compare { key, range_end, .. })
             | Part::Range(Range { key, range_end, .. }) => {
-                needs.push(Need::Read(key, range_end));
+                needs.push(Need::Read(key.clone(), range_end.clone()));
             }
             Part::Put(put) => {
-                needs.push(Need::Write(&put.key, &NO_END));
-                needs.extend(put.prev_kv.then_some(Need::Read(&put.key, &NO_END)));
+                needs.push(Need::write(&put.key));
+                needs.extend(put.prev_kv.then(|| Need::read(&put.key)));
             }
             Part::Delete(DeleteRange { key, range_end, prev_kv }) => {
-                needs.push(Need::Write(key, range_end));
-                needs.extend(prev_kv.then_some(Need::Read(key, range_end)));
+                needs.push(Need::Write(key.clone(), range_end.clone()));
+                needs.extend(prev_kv.then(|| Need::Read(key.clone(), range_end.clone())));
             }
         }
     }

@@ -1,7 +1,7 @@
 //! Decodes committed log entries into the run record's commands.
 
 use bytes::Bytes;
-use detcd::api::AuthRequest;
+use detcd::api::{AuthRequest, nesting};
 use detcd::proto::raftpb::ConfChangeType as Kind;
 use detcd::proto::{etcdserverpb as pb, raftpb, v2pb};
 use detsim_record::{Call, Caller, Command, MemberEntry, MembershipChange, Release};
@@ -33,7 +33,7 @@ pub fn decode_normal(data: &Bytes) -> Decoded {
         return Decoded::of(Command::TermStart, 0);
     }
     // An entry does not say which of the two encodings it has. Like etcd, try the newer one first.
-    let Ok(mut request) = pb::InternalRaftRequest::decode(data.clone()) else {
+    let Ok(mut request) = nesting::decode::<pb::InternalRaftRequest>(data.clone()) else {
         return decode_v2(data);
     };
     let header = request.header.take().unwrap_or_default();
@@ -45,12 +45,9 @@ pub fn decode_normal(data: &Bytes) -> Decoded {
 }
 
 fn decode_v2(data: &Bytes) -> Decoded {
-    let request = match v2pb::Request::decode(data.clone()) {
-        Ok(request) => request,
-        Err(error) => {
-            return Decoded::of(Command::Internal { what: format!("unreadable: {error}") }, 0);
-        }
-    };
+    // The decoder skips unknown fields, so it accepts many entries that are no v2 requests.
+    let request = v2pb::Request::decode(data.clone()).ok().filter(|it| !it.method().is_empty());
+    let Some(request) = request else { return Decoded::of(Command::Undecoded, 0) };
     let other =
         || Command::Internal { what: format!("v2 {} {}", request.method(), request.path()) };
     Decoded::of(
@@ -129,12 +126,8 @@ fn membership_change(change: &raftpb::ConfChange) -> Option<MembershipChange> {
 
 /// Decodes a configuration change into a description and a membership change.
 pub fn decode_conf_change(data: &Bytes) -> Decoded {
-    let change = match raftpb::ConfChange::decode(data.clone()) {
-        Ok(change) => change,
-        Err(error) => {
-            let what = format!("unreadable: {error}");
-            return Decoded::of(Command::ConfChange { what, change: None }, 0);
-        }
+    let Ok(change) = raftpb::ConfChange::decode(data.clone()) else {
+        return Decoded::of(Command::Undecoded, 0);
     };
     let verb = match change.r#type() {
         Kind::ConfChangeAddNode => "add",

@@ -106,6 +106,15 @@ fn only_transactions_that_write_are_writes() {
 }
 
 #[test]
+fn an_entry_that_cannot_be_decoded_is_not_taken_for_a_harmless_one() {
+    // The first entry is truncated, and so is the transaction in the second.
+    for data in [&b"\x32\x05\x12"[..], b"\x32\x01\x12"] {
+        assert_eq!(decode_normal(&Bytes::from(data)).command, Command::Undecoded);
+    }
+    assert_eq!(decode_conf_change(&Bytes::from(&b"\x08"[..])).command, Command::Undecoded);
+}
+
+#[test]
 fn other_entries_get_a_description() {
     assert_eq!(decode_normal(&Bytes::new()).command, Command::TermStart);
     let version = pb::InternalRaftRequest {

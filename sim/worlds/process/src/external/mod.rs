@@ -473,6 +473,8 @@ impl World for ExternalWorld {
         let mut own = self.revision_watch.take().map(|watch| watch.revisions).unwrap_or_default();
         let writes = history.operations.iter().filter(|operation| is_change(operation));
         own.extend(writes.filter_map(|write| Some(write.reply()?.header.revision)));
+        history.undecoded = std::mem::take(&mut self.clients.undecoded);
+        history.undecoded.retain(|(op, _)| !is_own(*op));
         let prefix = self.namespace.prefix.clone();
         let revisions = renumber(history, &own);
         history.external = Some(External { prefix, revisions, gap, unanswered: Vec::new() });

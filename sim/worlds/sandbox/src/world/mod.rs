@@ -187,8 +187,8 @@ impl OnKernel for SandboxWorld {
 
     fn dispatch(&mut self, host: HostId, event: Event) {
         match host {
-            // If the clients cannot decode a server's bytes, they treat the connection as closed.
-            // Unlike the loop world, this world does not report that as a bug of the member.
+            // Bytes that the clients cannot decode are in `History::undecoded`. Unlike in the loop
+            // world, the fault may be the decoder's, so they do not count as a bug of the member.
             CLIENTS => _ = self.testbed.dispatch_to_clients(event),
             _ => self.handle(member_on(host), event),
         }

@@ -178,6 +178,18 @@ impl<'a> Health<'a> {
         self.windows[..begun].iter().filter(move |window| window.until >= from)
     }
 
+    /// Whether a fault, or links or disks that are too slow, may have held back a proposal at some
+    /// time in `from..=to`.
+    pub(super) fn may_delay_proposals(&self, from: Time, to: Time) -> bool {
+        // The window of a first start never ends if that member is never started.
+        let delays = |window: &Window| window.impairs() && window.exemption != Exemption::Starting;
+        let is_slow = |window: &Window| {
+            window.exemption == Exemption::SlowHardware && window.from <= to && from <= window.until
+        };
+        self.during(from, to).any(delays)
+            || (self.grants(Exemption::SlowHardware) && load::overloads(self).iter().any(is_slow))
+    }
+
     /// The fault that delayed a member's timers, or its responses on their way to clients, in
     /// `from..=to`.
     pub(super) fn delay(&self, member: MemberIndex, from: Time, to: Time) -> Option<Waiver> {

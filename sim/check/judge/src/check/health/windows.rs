@@ -160,8 +160,11 @@ fn add_broken_connections(history: &History, windows: &mut Vec<Window>) {
     let mut add = |exemption, (one, other), at: Time, lingers: Duration| {
         windows.push(Window::new(exemption, Scope::link(one, other), at, at.after(lingers)));
     };
-    for (at, member) in facts.unnoticed_disconnections().chain(history.tcp_timeouts.iter().copied())
-    {
+    // A client closes a connection whose data it cannot decode. The run is then undecided.
+    let undecoded = history.undecoded.iter().filter_map(|(op, _)| history.find_operation(*op));
+    let closed = undecoded.map(|operation| (operation.completed, operation.member));
+    let timed_out = history.tcp_timeouts.iter().copied();
+    for (at, member) in facts.unnoticed_disconnections().chain(timed_out).chain(closed) {
         add(Exemption::DeadConnection, (None, Some(member)), at, Duration::ZERO);
     }
     for &InstantFault { ref fault, at } in &facts.faults.instant {

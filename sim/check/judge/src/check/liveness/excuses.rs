@@ -8,7 +8,7 @@ use detsim_record::{
     Call, ConcurrencyCall, Exemption, FaultKind, History, Operation, QuietPeriod, Rule, Waiver,
 };
 use detsim_spec::deadlines::{CLOCK_RESOLUTION, TIMER_DELAY, UNSYNCED_WAIT};
-use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
+use detsim_spec::errors::{CONNECTION_LOST, Meaning, STREAM_ENDED, error_of, is_unserved, meaning};
 use detsim_spec::exits::is_storage_error;
 use detsim_spec::outcomes::{NO_SPACE, TIMED_OUT, is_timeout};
 use detsim_spec::watches::stream_of;
@@ -227,6 +227,12 @@ fn unreached_process(health: &Health<'_>, obligation: &Obligation<'_>) -> Option
         return None;
     }
     let process = health.history.process_of(operation)?;
+    // A connection that is lost had been established, so it has reached a process. Unless the member
+    // had an earlier one, that was this process.
+    let first = health.history.processes.iter().find(|it| it.member == operation.member);
+    if error_of(operation) == Some(CONNECTION_LOST) && first == Some(process) {
+        return None;
+    }
     let is_reached = health.history.sent_to(operation.member).any(|earlier| {
         earlier.has_succeeded()
             && earlier.precedes(operation)

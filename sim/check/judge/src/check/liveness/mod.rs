@@ -59,7 +59,11 @@ pub(super) fn check<'a>(
     let mut reported = BTreeSet::new();
     for obligation in obligations {
         // Every obligation is counted, even if its operation already has a finding.
-        let is_required = report.count_obligation(obligation.rule, excuse(health, &obligation));
+        let waiver = excuse(health, &obligation);
+        let is_required = report.count_obligation(obligation.rule, waiver);
+        if let Some(waiver) = waiver {
+            report.note_excuse(waiver.exemption);
+        }
         if is_required && reported.insert((obligation.rule, obligation.operation.id)) {
             let text = format!(
                 "{}, and no fault or load explains that",

@@ -2,14 +2,14 @@
 //! necessary, and end at its bound. `scenarios/exemptions` does the same for the other excuses.
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, ConcurrencyCall, Exemption, FaultEvent, FaultKind,
-    MemberIndex, Outcome, RaftState, Ready, Release, ServerProcess, Watch, WatchMessage,
+    AuthCall, Blob, Body, Call, CheckReport, ConcurrencyCall, Event, Exemption, FaultEvent,
+    FaultKind, MemberIndex, Outcome, RaftState, Ready, Release, ServerProcess, Watch, WatchMessage,
 };
 use detsim_spec::errors::{CONNECTION_LOST, STREAM_ENDED};
 use detsim_spec::outcomes::TIMED_OUT;
 
 use super::responsiveness::tests::led;
-use crate::check::tests::script::{Script, begins, ends, get, put, us};
+use crate::check::tests::script::{Script, begins, ends, get, kv, put, us};
 use crate::check::{self, Checker, Selection};
 
 /// A second, in the microseconds of a script.
@@ -33,6 +33,8 @@ fn check(exemption: Exemption, inside: u64, outside: u64, happens: impl Fn(&mut 
     assert!(
         excused.iter().flat_map(|report| &report.waived).any(|it| it.exemption == exemption.name())
     );
+    let mut unchecked = excused.iter().flat_map(|report| &report.not_checked);
+    assert!(unchecked.any(|it| it.text.contains(exemption.name())), "it is not listed");
     assert!(!passes(&judge(inside, vec![exemption])), "it is not needed");
     assert!(!passes(&judge(outside, Vec::new())), "it goes beyond its bound");
 }
@@ -191,4 +193,24 @@ fn a_later_watch_does_not_show_that_a_shared_stream_was_alive() {
         let later = script.invoke(41 * S, watch());
         script.watched(later, 41 * S + 1, created());
     });
+}
+
+#[test]
+fn the_last_fragment_of_a_response_is_due_like_an_event() {
+    let is_found = |fragment| {
+        let mut script = led();
+        let watch = Watch { key: Blob::text("a"), fragment: true, ..Watch::default() };
+        let watch = script.invoke(30 * S, Call::Watch(watch));
+        let created = WatchMessage { created: true, revision: 1, ..Default::default() };
+        script.watched(watch, 30 * S + 1, created);
+        script.put(31 * S, 31 * S + 1, "a", "1", 2);
+        let event = Event { is_delete: false, kv: kv("a", "1", 2, 2, 1), prev_kv: None };
+        let events = vec![event];
+        let message = WatchMessage { revision: 2, events, fragment, ..Default::default() };
+        script.watched(watch, 31 * S + 2, message);
+        script.history.ended = us(50 * S);
+        let selection = Selection::of(&[Checker::Watch]);
+        !check::all(&script.history, Some(&script.internals), &selection)[0].findings.is_empty()
+    };
+    assert_eq!([false, true].map(is_found), [false, true]);
 }

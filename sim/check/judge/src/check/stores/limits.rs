@@ -1,7 +1,9 @@
-//! Handles runs whose members have different limits, such as `--max-txn-ops`. The model has one set
-//! of limits, so operations that a member answered by another limit are rewritten for the model.
+//! Handles members with limits of their own: a different `--max-txn-ops`, or those that only detcd
+//! has. The model has one set of limits, so operations that a member answered by another limit are
+//! rewritten for the model.
 
 use detsim_record::{Body, Call, History, Operation, Outcome, Reply};
+use detsim_spec::limits::exceeds_own_limit;
 use detsim_spec::model::{Model, Refusal};
 use detsim_spec::outcomes::{Completion, completion};
 
@@ -25,8 +27,11 @@ fn translated(history: &History, operation: &Operation) -> Option<Operation> {
     let own = || history.process_of(operation).map(|it| &it.settings);
     match (&operation.call, completion(operation)) {
         (call, Completion::Refused(Refusal::TooManyOps)) => {
-            let own = own().filter(|it| it.max_txn_ops < history.settings.max_txn_ops)?;
-            let is_right = Model::new(own).refusals(call).contains(&Refusal::TooManyOps);
+            let process = history.process_of(operation)?;
+            let is_lower = process.settings.max_txn_ops < history.settings.max_txn_ops;
+            let is_right = exceeds_own_limit(process, call)
+                || (is_lower
+                    && Model::new(&process.settings).refusals(call).contains(&Refusal::TooManyOps));
             if !is_right {
                 return None;
             }

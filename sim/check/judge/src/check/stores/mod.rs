@@ -143,14 +143,13 @@ pub(in crate::check) fn split<'a>(run: &'a View<'a>, forced: Option<&Forced>) ->
     }
     // A restored store inherits from its source as that was recorded. So the stores are modified
     // only after all have been built.
-    let undecoded = Undecoded::of(history, run.internals.as_deref());
+    let undecoded = Undecoded::all(history, run.internals.as_deref());
+    let effective = undecoded.iter().map(|it| it.effective).fold(Time::NEVER, Time::min);
     for store in &mut stores {
         if let Some(forced) = forced {
             forced.apply(store);
         }
-        if let Some(Undecoded { effective, .. }) = undecoded
-            && effective != Time::NEVER
-        {
+        if effective != Time::NEVER {
             store.effects = Some(store.effects().before(effective));
             store.is_partial = true;
         }

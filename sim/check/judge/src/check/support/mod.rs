@@ -12,6 +12,7 @@ pub(crate) mod replay;
 pub(crate) mod writes;
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// The IDs of a list in ascending order. Each client lists all leases, so this must be cheap.
 pub(in crate::check) fn sorted(ids: &[i64]) -> Cow<'_, [i64]> {
@@ -20,4 +21,9 @@ pub(in crate::check) fn sorted(ids: &[i64]) -> Cow<'_, [i64]> {
         ids.to_mut().sort_unstable();
     }
     ids
+}
+
+/// The URLs in a list, without the scheme, which a world with TLS replaces.
+pub(in crate::check) fn addresses(urls: &str) -> BTreeSet<&str> {
+    urls.split(',').filter_map(|it| it.trim().rsplit("://").next()).collect()
 }

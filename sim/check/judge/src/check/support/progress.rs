@@ -37,7 +37,7 @@ pub(in crate::check) struct Progress<'a> {
     /// For each member and start time of its process: pairs of a time and an index that the process
     /// had applied by then.
     marks: BTreeMap<(MemberIndex, Time), Vec<(Time, u64)>>,
-    /// Whether every process syncs an entry before it applies the entry. See `SYNCS_FIRST`.
+    /// See [`syncs_first`].
     syncs_first: bool,
 }
 
@@ -49,8 +49,7 @@ impl<'a> Progress<'a> {
         effects: &'a [Effect],
         changes: &'a [Change],
     ) -> Self {
-        let syncs_first =
-            history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST);
+        let syncs_first = syncs_first(history);
         let applied_by = applied_by(history, internals);
         let marks = BTreeMap::new();
         let mut progress =
@@ -151,6 +150,12 @@ impl<'a> Progress<'a> {
         let applied = earlier.take(LOOK_BACK).find(|it| it.member == member && started < it.at);
         applied.map_or(reported, |it| it.index.max(reported))
     }
+}
+
+/// Whether every process syncs an entry before it applies the entry, so that no entry has had an
+/// effect before its `at`.
+pub(in crate::check) fn syncs_first(history: &History) -> bool {
+    history.processes.iter().filter_map(|it| it.release).all(|it| it >= SYNCS_FIRST)
 }
 
 /// For each entry of one complete log, a time by which some member had applied it.

@@ -22,9 +22,11 @@ use detsim_record::{
     RaftState, Reason, Rule, Time, Wait,
 };
 use detsim_spec::deadlines::TERMS_MAX;
+use detsim_spec::errors::error_of;
 
 pub(in crate::check) use self::service::report_external;
 use crate::check::Checker;
+use crate::check::gaps::Gap;
 use crate::check::health::Health;
 use crate::check::report::{Evidence, Report};
 
@@ -43,6 +45,15 @@ pub(in crate::check) fn check(
 ) -> CheckReport {
     let mut report = Report::new(Checker::Recovery);
     service::check(health, internals, &mut report);
+    if !history.recovery_extensions.is_empty() {
+        report.gap(Gap::ExtendedRecovery);
+    }
+    if history.operations.iter().any(|it| history.is_of_app(it) && error_of(it).is_some()) {
+        report.gap(Gap::AppErrors);
+    }
+    if history.apps.iter().any(|app| !app.commands.is_empty()) {
+        report.gap(Gap::ScriptDamage);
+    }
     if health.recovery_periods.is_empty() {
         let why = "recovery: the run did not end with all faults healed and a quorum of intact \
                    members running";

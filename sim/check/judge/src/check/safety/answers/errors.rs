@@ -12,6 +12,7 @@ use detsim_spec::errors::{
     CORRUPT, ELECTION_NO_LEADER, LEARNER, NOT_LEADER, UNHEALTHY_FOR_NO_REASON, is_auth_error,
     login_of, may_lack_token,
 };
+use detsim_spec::limits::{TOO_MANY_VALUES, may_have_too_many_values, may_skip_token_wait};
 use detsim_spec::model::Refusal;
 use detsim_spec::outcomes::{INVALID_TOKEN, NO_SPACE};
 
@@ -56,10 +57,18 @@ pub(super) fn check(known: &Known<'_>, operation: &Operation, text: &str) -> Fit
             minor.is_some_and(|it| it < since),
             "only releases before 3.{since} return that error"
         );
+    } else if text == TOO_MANY_VALUES {
+        let process = known.history.process_of(operation);
+        require!(
+            process.is_some_and(|it| may_have_too_many_values(it, &operation.call)),
+            "only detcd has that limit, and only for far larger requests"
+        );
     } else if text == ELECTION_NO_LEADER {
         return waits::check_no_leader(known, operation, operation.completed);
     } else if text.ends_with("unhealthy cluster") || text.ends_with("not enough started members") {
         return members::check_quorum_refusal(known, operation);
+    } else if text.ends_with("member not found") {
+        return members::check_removed_id(known, operation);
     } else if text == NOT_LEADER {
         let states = known.raft_states(operation);
         require!(
@@ -135,6 +144,7 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     if history.is_of_app(operation) || matches!(&operation.call, Call::Watch(it) if it.stream > 0) {
         return Ok(());
     }
+    require!(!matches!(operation.call, Call::Authenticate { .. }), "a login has no token");
     let Some(login) = login_of(history, operation) else { return Ok(()) };
 
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
@@ -150,10 +160,9 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     // waiting one entry too early.
     let caught_up =
         health.healthy_for(member, Needs::Quorum, login.completed, health.bounds.election());
-    let is_unseen = login.member != member
-        && is_etcd
-        && known.floors.before(operation).current_at <= login.completion()
-        && invoked < caught_up;
+    let is_behind =
+        login.member != member && known.floors.before(operation).current_at <= login.completion();
+    let is_unseen = is_behind && is_etcd && invoked < caught_up;
     // etcd discards its tokens during a shutdown, while it still answers requests. A kill or a
     // power loss is not among the exits.
     let last_moments = completed..=completed.after(TIMER_DELAY);
@@ -169,7 +178,8 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
             || is_signed
             || may_have_expired
             || may_lose_tokens(known, member, login.invoked, completed)
-            || may_lack_token(history, operation),
+            || may_lack_token(history, operation)
+            || (is_behind && may_skip_token_wait(history, operation)),
         "the token from op {} had neither expired nor been revoked",
         login.id.0
     );

@@ -132,6 +132,10 @@ fn check_header(known: &Known<'_>, operation: &Operation, reply: &Reply) -> Fit 
         );
     }
     match reply.body {
+        // The checker `linearizability` places a read by its revision, but without the log's times.
+        Body::Range(_) | Body::Txn(_) if operation.call.is_linearizable_read() => {
+            known.log.map_or(Ok(()), |_| check_revision_exists(known, operation, shown))
+        }
         // The checkers `linearizability` and `reads` compare these revisions with the model.
         Body::Range(_) | Body::Put { .. } | Body::DeleteRange { .. } | Body::Txn(_) => Ok(()),
         // These headers need not have a revision.
@@ -173,14 +177,26 @@ fn check_observations(known: &Known<'_>, operation: &Operation, all: &[Observati
         all.is_sorted_by(|one, next| one.position() < next.position()),
         "the observer received a leader or a value that is not newer than the previous one"
     );
-    for Observation { at: _, revision, kv } in all {
+    // etcd watches the leader's key, and so skips none of its values. detcd sends the newest one.
+    let is_skip = |pair: &[Observation]| {
+        let (one, next) = (&pair[0].kv, &pair[1].kv);
+        one.create_revision == next.create_revision && one.version + 1 < next.version
+    };
+    require!(
+        !known.health.is_served_by_etcd(operation) || !all.windows(2).any(is_skip),
+        "the observer missed a value of a leader"
+    );
+    for Observation { at, revision, kv } in all {
         require!(
             kv.mod_revision <= *revision,
             "the observer received a key of revision {} in a response with the older revision \
              {revision}",
             kv.mod_revision
         );
-        check_revision_exists(known, operation, *revision)?;
+        require!(
+            known.timeline.is_none_or(|it| it.may_exist_by(*revision, *at)),
+            "the observer received revision {revision}, which did not exist at that time"
+        );
         check_key_value(known, kv)?;
     }
     Ok(())
@@ -364,6 +380,12 @@ fn check_snapshot(known: &Known<'_>, operation: &Operation, revision: i64, index
     if operation.invoked == operation.completed {
         return Ok(());
     }
+    // A member that serves has applied entries. Before 3.5, only a write saves their index.
+    let minor = known.history.process_of(operation).and_then(|it| it.minor());
+    require!(
+        index > 0 || known.history.processes.is_empty() || minor.is_some_and(|it| it < 5),
+        "the snapshot has no raft index"
+    );
     if let Some(log) = known.log {
         let (_, most) = log.own_indexes(operation);
         require!(

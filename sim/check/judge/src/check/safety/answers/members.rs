@@ -1,5 +1,7 @@
 //! Checks what responses say about the members and their leader.
 
+use std::collections::BTreeSet;
+
 use detsim_record::{Body, Call, MemberEntry, Operation, RaftRole};
 use detsim_spec::deadlines::CLOCK_RESOLUTION;
 
@@ -175,5 +177,22 @@ pub(super) fn check_quorum_refusal(known: &Known<'_>, operation: &Operation) -> 
                 process.started < since && !known.is_excused(process.member, since, until)
             });
     require!(!is_all_healthy, "all members had been healthy for long enough");
+    Ok(())
+}
+
+/// Checks an addition that failed with "member not found", which means that the new member's ID is
+/// that of a removed one. An ID is a hash of the peer URLs and the time, so a member with the same
+/// URLs must have been added before, and some member removed.
+pub(super) fn check_removed_id(known: &Known<'_>, operation: &Operation) -> Fit {
+    let Call::MemberAdd { peer_urls, .. } = &operation.call else { return Ok(()) };
+    let urls = BTreeSet::from_iter(peer_urls);
+    let is_same = |call: &Call| matches!(call, Call::MemberAdd { peer_urls, .. } if BTreeSet::from_iter(peer_urls) == urls);
+    let mut earlier = known.changes.iter().filter(|it| !operation.precedes(it));
+    let was_added = earlier.any(|it| it.id != operation.id && is_same(&it.call));
+    // `--force-new-cluster` removes members without a request.
+    let was_removed = known
+        .may_have_applied(operation, |it| matches!(it, Call::MemberRemove { .. }))
+        || known.history.facts().processes.forced().next().is_some();
+    require!(was_added && was_removed, "no member with these URLs had been added and removed");
     Ok(())
 }

@@ -8,6 +8,7 @@
 
 mod errors;
 mod fields;
+mod gaps;
 mod known;
 mod members;
 mod owners;
@@ -18,6 +19,7 @@ use detsim_spec::errors::{applies, bare, error_of};
 
 pub(in crate::check) use self::known::Known;
 use self::waits::Waits;
+use crate::check::gaps::Gap;
 use crate::check::report::Report;
 use crate::check::{Checker, Store};
 
@@ -96,6 +98,10 @@ pub(in crate::check) fn check(store: &Store<'_>, known: &Known<'_>) -> CheckRepo
                 );
             }
         }
+    }
+    gaps::list(store, known, &mut report);
+    if waits.has_skipped_turn {
+        report.gap(Gap::RepeatedLock);
     }
     owners::check(history, &mut report);
     report.list_rule_total(Rule::WrongField, "responses checked field by field");

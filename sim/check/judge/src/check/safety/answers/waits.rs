@@ -21,11 +21,13 @@ pub(super) struct Waits<'a> {
     entrants: OnceCell<Entrants>,
     /// The turns of each lock or election, by its name.
     turns: BTreeMap<Blob, Turns<'a>>,
+    /// Whether a call timed out after its key's turn, which may have been that of an earlier call.
+    pub has_skipped_turn: bool,
 }
 
 impl<'a> Waits<'a> {
     pub fn new(known: &'a Known<'a>) -> Waits<'a> {
-        Waits { known, entrants: OnceCell::new(), turns: BTreeMap::new() }
+        Waits { known, entrants: OnceCell::new(), turns: BTreeMap::new(), has_skipped_turn: false }
     }
 
     /// Checks a call that has failed with an error that asserts nothing, usually a timeout. The
@@ -74,6 +76,7 @@ impl<'a> Waits<'a> {
             // Calls with the same lease share a key, so the key may be that of an earlier call.
             let is_own = timeline.earliest_time(created) >= Some(operation.invoked)
                 || entrants.is_first(operation, &key);
+            self.has_skipped_turn |= !is_own && turn <= at_due;
             require!(
                 !is_own || at_due < turn || !timeline.is_certain_at(turn),
                 "the caller's key {key:?} had been first in the queue since revision {turn}"

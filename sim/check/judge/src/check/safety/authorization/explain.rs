@@ -7,7 +7,7 @@ use detsim_record::{Call, Operation, Outcome, Rule, Time};
 use detsim_spec::model::users::Users;
 use detsim_spec::outcomes::DENIED;
 
-use super::{Authorization, needs};
+use super::Authorization;
 use crate::check::report::{Evidence, Report};
 
 /// An operation that is being checked.
@@ -79,7 +79,7 @@ impl<'a> Authorization<'a> {
             (phase.from <= other.invoked && other.completed < phase.to)
                 && other.member != own.member
                 && is_allowed(other) == Some(!allowed)
-                && needs(other) == needs(own)
+                && self.required(other) == self.required(own)
                 && self.callers(other, other.completed) == [case.caller]
         });
         let members: BTreeSet<_> = near.map(|it| it.member).collect();

@@ -5,10 +5,12 @@
 //! states between its invocation and completion. Other requests use the member's local state. That
 //! state may be stale, but is no older than the member's last linearizable reply.
 //!
-//! Not checked: permissions on leases, which depend on their keys, and whether the caller was
-//! allowed to make a request for which `needs` lists no permission, such as `Snapshot`.
+//! `detsim_spec::permissions` says what each request needs. The permissions that depend on the keys
+//! of a lease are checked in `leases`.
 
+mod callers;
 mod explain;
+mod leases;
 mod phases;
 mod replies;
 #[cfg(test)]
@@ -17,28 +19,32 @@ mod tests;
 use std::collections::BTreeMap;
 
 use detsim_record::{
-    AuthCall, Blob, Body, Call, CheckReport, Exemption, History, Internals, MemberIndex, OpId,
-    Operation, Outcome, Reason, Restored, Rule, Time, Unknown, Waiver, Watched,
+    AuthCall, Blob, Call, CheckReport, Command, Committed, Exemption, History, Internals,
+    MemberIndex, OpId, Operation, Outcome, Reason, Restored, Rule, Time, Unknown, Waiver, Watched,
 };
+use detsim_spec::deadlines::CLOCK_RESOLUTION;
 use detsim_spec::errors::{NO_USER, bare};
-use detsim_spec::model::users::{NO_END, Need, Users, key_needs};
+use detsim_spec::model::users::{Need, Users};
 use detsim_spec::outcomes::{DENIED, OLD_AUTH_REVISION};
-use detsim_spec::requests::leases_of;
+use detsim_spec::permissions::{Fit, Required};
 
 use self::explain::Case;
+use self::leases::LeaseKeys;
 use self::phases::{AuthState, Phase};
 use self::replies::Claim;
+use super::linearizability::Timeline;
 use crate::check::Checker;
+use crate::check::gaps::Gap;
 use crate::check::health::Health;
 use crate::check::report::Report;
-
-/// The start key of a watch whose key is empty.
-static FIRST_KEY: Blob = Blob::short(b"\0");
+use crate::check::support::progress::{Progress, syncs_first};
 
 /// Checks every operation of a run that has a request about users or roles.
 pub(in crate::check) fn check(
     history: &History,
     internals: Option<&Internals>,
+    timeline: Option<&Timeline>,
+    log: Option<&Progress<'_>>,
     health: &Health<'_>,
 ) -> CheckReport {
     let mut report = Report::new(Checker::Authorization);
@@ -58,9 +64,10 @@ pub(in crate::check) fn check(
         );
         return report.finish();
     }
-    let authorization = Authorization::of(history, internals, health);
+    let authorization = Authorization::of(history, internals, log, health);
+    let lease_keys = LeaseKeys::of(history, timeline, log, health);
     for operation in history.own_operations() {
-        authorization.judge(operation, &mut report);
+        authorization.judge(operation, &lease_keys, &mut report);
     }
     for watched in &history.watched {
         let watch = history.operation(watched.op);
@@ -112,6 +119,8 @@ struct Freshness {
 /// Permissions and logins over time.
 struct Authorization<'a> {
     history: &'a History,
+    /// The verified log and its changes of users and roles, if its times precede their effects.
+    log: Option<(&'a Progress<'a>, Vec<&'a Committed>)>,
     phases: Vec<Phase>,
     /// The waiver for outcomes that only a change of unknown outcome explains. `None` if that
     /// exemption is turned off.
@@ -131,10 +140,15 @@ impl<'a> Authorization<'a> {
     fn of(
         history: &'a History,
         internals: Option<&Internals>,
+        log: Option<&'a Progress<'a>>,
         health: &Health<'_>,
     ) -> Authorization<'a> {
+        let is_change =
+            |entry: &&Committed| matches!(entry.command, Command::Client(Call::Auth(_)));
+        let log = log.filter(|_| syncs_first(history));
         let mut authorization = Authorization {
             history,
+            log: log.map(|log| (log, log.internals.committed.iter().filter(is_change).collect())),
             phases: phases::of(history, internals),
             doubt_waiver: None,
             doubtful_since: Time::NEVER,
@@ -222,7 +236,7 @@ impl<'a> Authorization<'a> {
     }
 
     /// Checks that an operation was served or denied as its caller's permissions require.
-    fn judge(&self, operation: &Operation, report: &mut Report) {
+    fn judge(&self, operation: &Operation, lease_keys: &LeaseKeys<'_>, report: &mut Report) {
         let created = self.created.get(&operation.id);
         // A watch is served once it is created. `judge_cancellation` checks its refusal.
         let refusal = match (&operation.call, &operation.outcome) {
@@ -232,9 +246,9 @@ impl<'a> Authorization<'a> {
             _ => return,
         };
         let ended = created.copied().unwrap_or(operation.completed);
-        // The login of another cluster is not in this one's history.
-        let is_foreign = operation.login.is_some() && self.own_login(operation).is_none();
-        if ended >= self.checked_until() || is_foreign {
+        // The runner records a snapshot that it has only seen as a file as a call that took no time.
+        let is_file = matches!(operation.call, Call::Snapshot { .. }) && operation.invoked == ended;
+        if ended >= self.checked_until() || self.has_foreign_login(operation) || is_file {
             return;
         }
         let from = self.oldest_state_time(operation, refusal);
@@ -244,17 +258,79 @@ impl<'a> Authorization<'a> {
         if let Some(Claim { rule, what, holds }) = replies::of(operation, &callers, minor) {
             self.check_and_report(case, rule, what, &holds, report);
         }
-        let needs = needs(operation);
-        if let Some(refusal) = refusal {
-            self.judge_refusal(case, refusal, &callers, &needs, report);
-        } else if !needs.is_empty() {
-            let holds = |users: &Users| callers.iter().any(|it| may(users, *it, &needs));
-            let what = "was served without permission";
-            let is_permitted = self.check_and_report(case, Rule::NotAllowed, what, &holds, report);
-            if is_permitted {
-                self.judge_login(case, &needs, report);
-            }
+        let required = self.required(operation);
+        match refusal {
+            Some(DENIED) => self.judge_denial(case, &callers, required, lease_keys, report),
+            Some(refusal) => self.judge_refusal(case, refusal, &callers, report),
+            None => self.judge_service(case, &callers, &required, lease_keys, report),
         }
+    }
+
+    /// What an operation needs on its server.
+    fn required(&self, operation: &Operation) -> Required {
+        Required::of(operation, self.history.process_of(operation))
+    }
+
+    /// Whether authentication may have been enabled for a caller who is not root.
+    fn may_be_restricted(&self, case: Case<'_>, callers: &[Option<&str>]) -> bool {
+        let mut states = self.states_in(case.from, case.ended);
+        states.any(|state| callers.iter().any(|it| !state.users.may(*it, &Need::Root)))
+    }
+
+    /// Checks that the caller of a served request had the permissions for it.
+    fn judge_service(
+        &self,
+        case: Case<'_>,
+        callers: &[Option<&str>],
+        required: &Required,
+        lease_keys: &LeaseKeys<'_>,
+        report: &mut Report,
+    ) {
+        let needs = &required.needs;
+        if required.fit == Fit::Unguarded && self.may_be_restricted(case, callers) {
+            report.gap(Gap::UnguardedRelease);
+        }
+        if !needs.is_empty() {
+            let holds = |users: &Users| callers.iter().any(|it| may(users, *it, needs));
+            let what = "was served without permission";
+            if !self.check_and_report(case, Rule::NotAllowed, what, &holds, report) {
+                return;
+            }
+            self.judge_login(case, needs, report);
+        }
+        if let Some(of_leases) = &required.of_leases {
+            self.judge_use_of_leases(case, callers, of_leases, lease_keys, report);
+        }
+    }
+
+    /// Checks that the caller of a denied request may have lacked a permission for it.
+    fn judge_denial(
+        &self,
+        case: Case<'_>,
+        callers: &[Option<&str>],
+        Required { mut needs, of_leases, fit }: Required,
+        lease_keys: &LeaseKeys<'_>,
+        report: &mut Report,
+    ) {
+        let mut is_exact = fit == Fit::Exact;
+        match of_leases.map(|it| self.needs_of_leases(case.operation, &it, lease_keys)) {
+            Some(Some(of_keys)) => needs.extend(of_keys.possible),
+            Some(None) => {
+                is_exact = false;
+                report.gap(Gap::LeaseKeys);
+            }
+            None => {}
+        }
+        if fit != Fit::Exact && self.may_be_restricted(case, callers) {
+            report.gap(Gap::Denials);
+        }
+        let (needs, what) = if is_exact {
+            (needs, "was denied despite having permission")
+        } else {
+            (vec![Need::Root], "was denied, although root may do anything")
+        };
+        let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, &needs));
+        self.check_and_report(case, Rule::Denied, what, &holds, report);
     }
 
     /// The time of the oldest state of users and roles that can have decided an operation. A
@@ -263,36 +339,25 @@ impl<'a> Authorization<'a> {
         let stale = operation.invoked.min(self.applied_up_to(operation));
         if refusal == Some(OLD_AUTH_REVISION) {
             self.signed_at(operation).map_or(stale, |signed| stale.min(signed))
-        } else if is_local(&operation.call) {
+        } else if is_local(&operation.call)
+            || (refusal.is_none() && !is_checked_in_log(&operation.call))
+        {
             stale
         } else {
             operation.invoked
         }
     }
 
-    /// Checks that a refusal was justified, if it is about the caller or its permissions.
+    /// Checks that a refusal other than a denial was justified, if it is about the caller.
     fn judge_refusal(
         &self,
         case: Case<'_>,
         refusal: &str,
         callers: &[Option<&str>],
-        needs: &[Need<'_>],
         report: &mut Report,
     ) {
         let call = &case.operation.call;
         match refusal {
-            DENIED if is_known_in_full(call) => {
-                let holds = |users: &Users| callers.iter().any(|it| !may(users, *it, needs));
-                let what = "was denied despite having permission";
-                self.check_and_report(case, Rule::Denied, what, &holds, report);
-            }
-            // The call may need permissions that `needs` does not know, so only root is certain to
-            // have them.
-            DENIED => {
-                let holds = |users: &Users| callers.iter().any(|it| !users.may(*it, Need::Root));
-                let what = "was denied, although root may do anything";
-                self.check_and_report(case, Rule::Denied, what, &holds, report);
-            }
             NO_USER if !adds_user(call) => {
                 // Either the request was anonymous and authentication was on, or it arrived while
                 // authentication was still off and was therefore proposed without its user.
@@ -323,10 +388,10 @@ impl<'a> Authorization<'a> {
     }
 
     /// Checks that a served request's login was still valid, if it needed one.
-    fn judge_login(&self, case: Case<'_>, needs: &[Need<'_>], report: &mut Report) {
+    fn judge_login(&self, case: Case<'_>, needs: &[Need], report: &mut Report) {
         let mut states = self.states_in(case.from, case.ended);
         let allows_anonymous =
-            |state: &AuthState| needs.iter().any(|need| state.users.may(None, *need));
+            |state: &AuthState| needs.iter().any(|need| state.users.may(None, need));
         if needs_valid_login(&case.operation.call) && !states.any(allows_anonymous) {
             report.count(&[Rule::LoggedOut], 1);
             if self.is_logged_out(case.operation, case.ended) {
@@ -388,11 +453,12 @@ impl<'a> Authorization<'a> {
         // missing permission.
         let has_other_reason =
             message.created && !([DENIED, NO_USER].contains(&reason) && denies_only_permissions());
-        if has_other_reason || message.cancel_reason.is_empty() || *at >= self.checked_until() {
+        let is_unknown = *at >= self.checked_until() || self.has_foreign_login(operation);
+        if has_other_reason || message.cancel_reason.is_empty() || is_unknown {
             return;
         }
         let from = self.applied_up_to(operation).min(operation.invoked);
-        let needs = needs(operation);
+        let needs = self.required(operation).needs;
         let callers = self.callers(operation, *at);
         // A watch that began while authentication was off may be anonymous, whatever token it was
         // sent with.
@@ -408,69 +474,21 @@ impl<'a> Authorization<'a> {
         }
     }
 
-    /// The users as whom the operation may have been sent; `None` stands for no user. A request
-    /// that waits for its member may be sent with a later login. A shared watch stream keeps the
-    /// login with which it was opened.
-    fn callers(&self, operation: &Operation, ended: Time) -> Vec<Option<&'a str>> {
-        if let Some((_, user)) = self.own_login(operation) {
-            return vec![Some(user)];
-        }
-        // `all[n]` is the shared user after `n` logins. Before the first login there is none.
-        let logins = self.logins[..self.logins_by(ended)].iter().map(|(_, user)| Some(*user));
-        let all: Vec<Option<&str>> = std::iter::once(None).chain(logins).collect();
-        match &operation.call {
-            Call::Watch(watch) if watch.stream > 0 => all,
-            _ => all[self.logins_before(operation)..].to_vec(),
-        }
-    }
-
-    /// The login of the operation's client and its user, if that client does not use the shared
-    /// login.
-    fn own_login(&self, operation: &Operation) -> Option<(&'a Operation, &'a str)> {
-        let login = self.history.operation(operation.login?);
-        let Call::Authenticate { user, .. } = &login.call else { return None };
-        Some((login, user))
-    }
-
-    /// When the operation's token was issued, if it is a JSON web token. Such a token keeps the
-    /// revision of the auth store that it was issued at.
-    fn signed_at(&self, operation: &Operation) -> Option<Time> {
-        if !self.history.process_at(operation.member, operation.invoked)?.signs_tokens() {
-            return None;
-        }
-        let shared = self.logins[..self.logins_before(operation)].last().copied();
-        self.own_login(operation).or(shared).map(|(login, _)| login.completed)
-    }
-
-    /// The number of logins completed by `time`.
-    fn logins_by(&self, time: Time) -> usize {
-        self.logins.partition_point(|(login, _)| login.completed <= time)
-    }
-
-    /// The number of logins that precede an operation. A login that completes at the same instant
-    /// need not precede it.
-    fn logins_before(&self, operation: &Operation) -> usize {
-        self.logins.partition_point(|(login, _)| login.precedes(operation))
-    }
-
-    /// Whether every login that the operation may have used was invalid before its invocation.
-    fn is_logged_out(&self, operation: &Operation, ended: Time) -> bool {
-        let is_revoked = |(login, user): &(&Operation, &str)| {
-            self.revocations.iter().any(|revocation| {
-                revocation.user == *user
-                    && login.completed <= revocation.invoked
-                    && revocation.completed <= operation.invoked
-            })
-        };
-        match (self.own_login(operation), self.logins_before(operation).checked_sub(1)) {
-            (Some(own), _) => is_revoked(&own),
-            (None, Some(last)) => self.logins[last..self.logins_by(ended)].iter().all(is_revoked),
-            (None, None) => false,
-        }
-    }
-
-    /// The time up to which the operation's member must have applied all acknowledged changes.
+    /// The time up to which the operation's member must have applied all acknowledged changes of
+    /// users and roles.
     fn applied_up_to(&self, operation: &Operation) -> Time {
+        let logged = self.log.as_ref().map_or(Time::ZERO, |(log, changes)| {
+            // No later change was acknowledged before the first one that the member may lack.
+            let reached = log.reached(operation.member, operation);
+            let lacking = changes.get(changes.partition_point(|entry| entry.index <= reached));
+            lacking.map_or(Time::NEVER, |entry| entry.at.before(CLOCK_RESOLUTION))
+        });
+        self.current_at(operation).max(logged.min(operation.invoked))
+    }
+
+    /// The time up to which the operation's member must have applied all acknowledged requests, as
+    /// its earlier responses show.
+    fn current_at(&self, operation: &Operation) -> Time {
         let Some(bounds) = self.freshness.get(&operation.member) else { return Time::ZERO };
         let by_then = bounds.partition_point(|it| it.since <= operation.invoked);
         bounds[..by_then].last().map_or(Time::ZERO, |it| it.applied_up_to)
@@ -478,8 +496,8 @@ impl<'a> Authorization<'a> {
 }
 
 /// Whether the caller has all these permissions.
-fn may(users: &Users, caller: Option<&str>, needs: &[Need<'_>]) -> bool {
-    needs.iter().all(|need| users.may(caller, *need))
+fn may(users: &Users, caller: Option<&str>, needs: &[Need]) -> bool {
+    needs.iter().all(|need| users.may(caller, need))
 }
 
 fn adds_user(call: &Call) -> bool {
@@ -503,10 +521,10 @@ fn is_local(call: &Call) -> bool {
     call.is_serializable_read() || !proves_freshness(call) || matches!(call, Call::Compact { .. })
 }
 
-/// Whether `needs` returns every permission that the call requires. It omits the permissions for
-/// the keys of a lease.
-fn is_known_in_full(call: &Call) -> bool {
-    call.is_about_keys() && leases_of(call).is_empty()
+/// Whether a call that goes through the log has all its permissions checked there. The login that a
+/// grant or a revocation needs is checked when the request arrives.
+fn is_checked_in_log(call: &Call) -> bool {
+    !matches!(call, Call::LeaseGrant { .. } | Call::LeaseRevoke { .. })
 }
 
 /// Whether the caller of an operation may have lacked the permission to read the keys with this
@@ -517,48 +535,12 @@ pub(in crate::check) fn may_lack_read(
     operation: &Operation,
     prefix: &Blob,
 ) -> bool {
-    let authorization = Authorization::of(health.history, internals, health);
+    let authorization = Authorization::of(health.history, internals, None, health);
     let from = authorization.oldest_state_time(operation, None);
     let callers = authorization.callers(operation, operation.completed);
-    let needs = [Need::Read(prefix, &prefix.prefix_end())];
+    let needs = [Need::Read(prefix.clone(), prefix.prefix_end())];
     let mut states = authorization.states_in(from, operation.completed);
     health.history.imported > 0
         || operation.completed >= authorization.checked_until()
         || states.any(|state| callers.iter().any(|caller| !may(&state.users, *caller, &needs)))
-}
-
-/// The permissions that the caller needs, as far as the operation shows them.
-fn needs(operation: &Operation) -> Vec<Need<'_>> {
-    let mut needs = key_needs(&operation.call);
-    match &operation.call {
-        Call::Watch(watch) => {
-            let key = if watch.key.is_empty() { &FIRST_KEY } else { &watch.key };
-            needs.push(Need::Read(key, &watch.range_end));
-        }
-        Call::LeaseTimeToLive { .. } => {
-            if let Some(Body::LeaseTimeToLive { keys, .. }) = operation.body() {
-                needs.extend(keys.iter().map(|key| Need::Read(key, &NO_END)));
-            }
-        }
-        call if call.is_membership_change() => needs.push(Need::Root),
-        Call::Compact { .. }
-        | Call::MoveLeader { .. }
-        | Call::HashKv { .. }
-        | Call::Hash
-        | Call::Defragment => needs.push(Need::Root),
-        // Users may read their own user and roles, so those reads need not come from root. No
-        // permission is required of `Status` either.
-        Call::Auth(it)
-            if matches!(
-                **it,
-                AuthCall::Status | AuthCall::UserGet { .. } | AuthCall::RoleGet { .. }
-            ) => {}
-        Call::Auth(_) => needs.push(Need::Root),
-        // `key_needs` has covered `Range`, `Put`, `DeleteRange` and `Txn`. Any other request passes
-        // whoever has sent it: a login, the other requests about leases, a request about alarms or
-        // to the lock and election services, `MemberList`, `Status`, `Downgrade`, `Snapshot`,
-        // `Http` and `Foreign`. `judge_refusal` still checks that root is not denied.
-        _ => {}
-    }
-    needs
 }

@@ -110,7 +110,10 @@ pub(in crate::check) fn check(
     );
     report.not_checked(
         Reason::NotSpecified,
-        format!("the errors of {name}, and its responses that are not about keys"),
+        format!(
+            "the errors of {name}, its responses that are not about keys, missing previous values, \
+             and events that it withholds after a sudden fault"
+        ),
     );
     if !server.is_complete(i64::MAX) {
         report.not_checked(

@@ -5,10 +5,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Reason, Rule, Time};
+use detsim_record::{Body, Call, Command, Committed, OpId, Operation, Rule, ServerProcess, Time};
 
 use super::Leases;
 use super::lifetime::Lifetime;
+use crate::check::gaps::Gap;
 use crate::check::report::Report;
 use crate::check::support::progress::Progress;
 
@@ -126,6 +127,20 @@ impl Leases<'_> {
         report.find_timed(rule, last, entry.at, text);
     }
 
+    /// Whether a member may have lost a checkpoint by a time. While any member is older than 3.6,
+    /// all keep checkpoints only in memory, and lose them when they start or install a snapshot.
+    fn may_have_forgotten(&self, checkpoint: &Committed, by: Time) -> bool {
+        let processes = &self.health.history.processes;
+        // A member logs that it has installed a snapshot only afterwards.
+        let until = by.after(self.health.bounds.election());
+        let has_loaded = |process: &ServerProcess| {
+            (checkpoint.at..=by).contains(&process.started)
+                || self.health.start_or_install_time(process.member, checkpoint.at, until).is_some()
+        };
+        processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6))
+            && processes.iter().any(has_loaded)
+    }
+
     /// Checks that no leader reports more time for a lease than its checkpoint saved, until the
     /// next renewal. It reports only the first such response.
     fn check_later_ttls(
@@ -136,13 +151,6 @@ impl Leases<'_> {
         left: Duration,
         report: &mut Report,
     ) {
-        // Before 3.6, members keep checkpoints only in memory by default.
-        if log.history.processes.iter().any(|it| it.minor().is_some_and(|minor| minor < 6)) {
-            return report.not_checked(
-                Reason::NotSpecified,
-                "whether later TTLs respect a checkpoint: a member is older than 3.6",
-            );
-        }
         let bounds = &self.health.bounds;
         let proposed = self.earliest_proposal(entry);
         // A renewal restores the whole TTL, so only the responses before the next one count.
@@ -160,6 +168,9 @@ impl Leases<'_> {
                 && answer.completed < renewed
                 && ttl_s > most.as_secs() as i64
             {
+                if self.may_have_forgotten(entry, answer.completed) {
+                    return report.gap(Gap::ForgottenCheckpoint);
+                }
                 let fact = format!(
                     "reports a remaining TTL of {ttl_s} s, although log entry {} has \
                      checkpointed only {} s",

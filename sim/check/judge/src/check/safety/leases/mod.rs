@@ -32,6 +32,7 @@ use self::clocks::Clocks;
 use self::lifetime::{End, Lifetime};
 use self::terms::Terms;
 use crate::check::Checker;
+use crate::check::gaps::Gap;
 use crate::check::health::{Health, Needs};
 use crate::check::report::Report;
 use crate::check::stores::may_have_ttl;
@@ -58,6 +59,10 @@ pub(in crate::check) fn check(
     let mut lifetimes = lifetime::lifetimes(history);
     if lifetimes.is_empty() {
         return report.finish();
+    }
+    let releases = BTreeSet::from_iter(history.processes.iter().map(|it| it.release));
+    if releases.len() > 1 && health.leaderships.is_empty() {
+        report.gap(Gap::MixedReleases);
     }
     lists::add_ends(history, &mut lifetimes);
     if log.is_none() {
@@ -315,6 +320,9 @@ impl Leases<'_> {
         let Some(last) = known.max_by_key(|it| terms.counts_from(it)) else { return };
         let least =
             self.earliest_expiry(lifetime, terms.counts_from(last), completed).since(completed);
+        if least.is_zero() {
+            report.gap(Gap::ExtendedLease);
+        }
         if ttl_s < least.as_secs() as i64 {
             let fact = format!(
                 "reports a remaining TTL of {ttl_s} s, but after {last} at least {} ms must remain",

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use detsim_record::{Blob, KeyValue, Time};
+use detsim_record::{Blob, Call, Command, Committed, KeyValue, Time};
 use detsim_spec::model::Model;
 
 use crate::check::support::progress::Effect;
@@ -45,6 +45,9 @@ pub(in crate::check) struct Timeline {
     /// The earliest time at which each revision can have existed, from revision 1 on. A revision
     /// that is not listed has the time of the next listed revision.
     earliest_time: Vec<(i64, Time)>,
+    /// When the entry that made each revision was first applied or synced, in ascending order of
+    /// the revisions. Empty unless a verified log shows that.
+    logged: Vec<(i64, Time)>,
     /// Actual and possible compactions: the revision and the earliest time.
     compactions: Vec<(i64, Time)>,
     /// The compact revision at the last call of `note_step`; -1 for none.
@@ -62,6 +65,7 @@ impl Timeline {
             basis,
             effects: Vec::new(),
             earliest_time: vec![(1, Time::ZERO)],
+            logged: Vec::new(),
             compactions: Vec::new(),
             compacted_to: -1,
             guessed: BTreeSet::new(),
@@ -80,6 +84,25 @@ impl Timeline {
         if self.model.compact_revision() > self.compacted_to {
             self.compacted_to = self.model.compact_revision();
             self.compactions.push((self.compacted_to, invoked));
+        }
+    }
+
+    /// Records that no revision and no compaction existed before its entry. `entries` is the log
+    /// that `effects` describes, and no member may have applied an entry before its time.
+    pub fn note_entry_times(&mut self, entries: &[Committed]) {
+        let mut revision = 1;
+        for (entry, effect) in entries.iter().zip(&self.effects) {
+            // The content of a snapshot has no time of its own, and does not count as a success.
+            if effect.has_succeeded && effect.revision > revision {
+                self.logged.push((effect.revision, entry.at));
+            }
+            revision = effect.revision;
+            if let Command::Client(Call::Compact { revision, .. }) = entry.command
+                && effect.has_succeeded
+                && let Some((_, earliest)) = self.compactions.iter_mut().find(|it| it.0 == revision)
+            {
+                *earliest = entry.at.max(*earliest);
+            }
         }
     }
 
@@ -104,7 +127,8 @@ impl Timeline {
         self.guessed.first().is_none_or(|first| *first > revision)
     }
 
-    /// The earliest time at which the revision can have existed; `None` if it never did.
+    /// The earliest time at which the revision can have existed, judging only by when requests were
+    /// invoked; `None` if it never did.
     pub fn earliest_time(&self, revision: i64) -> Option<Time> {
         if revision < 1 {
             return None;
@@ -115,7 +139,9 @@ impl Timeline {
 
     /// Whether the revision can have existed by the time `at`.
     pub fn may_exist_by(&self, revision: i64, at: Time) -> bool {
+        let logged = self.logged.binary_search_by_key(&revision, |(own, _)| *own).ok();
         self.earliest_time(revision).is_some_and(|earliest| earliest <= at)
+            && logged.is_none_or(|position| self.logged[position].1 <= at)
     }
 
     /// The earliest time of the order's own compaction to this revision, or else of the first

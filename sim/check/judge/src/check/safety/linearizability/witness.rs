@@ -19,8 +19,9 @@ use detsim_spec::outcomes::{Completion, completion};
 
 use super::timeline::{Basis, Timeline};
 use crate::check::report::{Evidence, Violation};
+use crate::check::support::addresses;
 use crate::check::support::attribution::{doubt, is_same_request};
-use crate::check::support::progress::Effect;
+use crate::check::support::progress::{Effect, syncs_first};
 use crate::check::support::replay::Replay;
 
 /// The result of verifying the log.
@@ -53,6 +54,9 @@ pub(super) fn verify(history: &History, internals: &Internals) -> Result<Witness
     pass.check_real_time();
     if pass.violations.is_empty() {
         pass.timeline.basis = Basis::VerifiedLog;
+        if syncs_first(history) {
+            pass.timeline.note_entry_times(entries);
+        }
     } else if let Some(doubt) = doubt(history, internals) {
         return Err(format!("{}, but {doubt}", pass.violations[0].explanation));
     }
@@ -529,14 +533,19 @@ fn returned(operation: &Operation) -> Moment {
     }
 }
 
-/// Whether a member of another cluster has made this write, to register with v3 discovery.
+/// Whether a member of another cluster has made this write, to register its name and its peer URLs
+/// with v3 discovery.
 fn is_registration(history: &History, call: &Call) -> bool {
     let Call::Put(put) = call else { return false };
     history.processes.iter().any(|process| {
         let Some(token) = process.flag("discovery-token") else { return false };
         // Without `--name`, etcd calls its member `default`.
         let name = process.flag("name").unwrap_or("default");
+        // The value has `name=URL` for each peer URL.
+        let value = String::from_utf8_lossy(&put.value.0);
+        let own = process.flag("initial-advertise-peer-urls");
         put.key.0.starts_with(format!("/_etcd/registry/{token}/members/").as_bytes())
-            && put.value.0.starts_with(format!("{name}=").as_bytes())
+            && value.split(',').all(|item| item.starts_with(&format!("{name}=")))
+            && own.is_none_or(|urls| addresses(urls) == addresses(&value))
     })
 }

@@ -28,6 +28,8 @@ pub(in crate::check) fn check(
         .operations
         .iter()
         .filter(|operation| operation.call.is_serializable_read())
+        // Any other outcome says nothing about the keys.
+        .filter(|read| matches!(completion(read), Completion::Answered(_) | Completion::Refused(_)))
         .collect();
     match timeline {
         Some(timeline) => {
@@ -49,8 +51,7 @@ pub(in crate::check) fn check(
     report.finish()
 }
 
-/// Checks that a reply shows the state at a committed revision, or that a refusal can be true. Any
-/// other outcome says nothing about the keys, so it passes, although the report counts the read.
+/// Checks that a reply shows the state at a committed revision, or that a refusal can be true.
 fn check_read(operation: &Operation, timeline: &Timeline, floor: Floor, report: &mut Report) {
     let wrong = match completion(operation) {
         Completion::Answered(reply) => wrong_reply(operation, reply, timeline, floor),

@@ -140,3 +140,13 @@ fn a_local_read_is_refused_only_for_what_was_compacted() {
     script.ok(22, 23, Call::Compact { revision: 3, physical: false }, 3, Body::Compact);
     assert_eq!(rules(&script), Vec::<String>::new());
 }
+
+#[test]
+fn a_read_that_has_failed_does_not_count_as_checked() {
+    let mut script = store();
+    let op = script.invoke(30, local("a", 0));
+    script.fail(op, 31, "etcdserver: no leader");
+    let timeline = linearizability::check(&script.history, None, 10_000).timeline;
+    let report = check(&script.history, timeline.as_ref(), &Floors::of(&script.history));
+    assert!(report.checked.is_empty() && report.obligations.is_empty(), "{report:?}");
+}

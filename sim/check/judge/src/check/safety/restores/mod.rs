@@ -137,6 +137,10 @@ fn check_stale_file(
         ));
     };
     report.count(&[Rule::StaleSnapshot], 1);
+    report.not_checked(
+        Reason::NotRecorded,
+        "whether a snapshot that a script has saved holds the writes since the first script began",
+    );
     if revision < least {
         let text = format!(
             "the snapshot from {save} has revision {revision}, although every member had \

@@ -50,7 +50,7 @@ impl<'a> Uninterrupted<'a> {
         }
         let run = View::of(history, Some(internals));
         let model_of = |store: &Store<'_>| match &store.effects().internals {
-            Some(log) if store.unknown.is_none() => replay_log(record, log),
+            Some(log) if store.unknown.is_none() => replay_log(&store.effects().history, log),
             _ => None,
         };
         let models = stores::split(&run, None).iter().map(model_of).collect();
@@ -282,17 +282,17 @@ fn is_alike(one: &Operation, other: &Operation, crash: Time) -> bool {
         == (other.client, other.member, other.invoked, &other.call)
 }
 
-/// The model after replaying the log. `None` unless the log is complete, belongs to a single
+/// The model after replaying a store's log on its initial state. `None` unless the log is complete, belongs to a single
 /// cluster, and was recorded instead of inferred from WALs.
-fn replay_log(record: &RunRecord, internals: &Internals) -> Option<Model> {
+fn replay_log(history: &History, internals: &Internals) -> Option<Model> {
     let log = &internals.committed;
     let cluster = log.first()?.cluster;
     let is_whole = log.iter().zip(1..).all(|(it, at)| (it.cluster, it.index) == (cluster, at));
     if !is_whole || internals.is_inferred {
         return None;
     }
-    let mut replay = Replay::new(&record.history, internals);
-    let mut model = Model::new(&record.history.settings);
+    let mut replay = Replay::new(history, internals);
+    let mut model = Model::of(history);
     for entry in log {
         replay.apply(&mut model, entry);
     }

@@ -181,3 +181,14 @@ fn additional_messages_and_entries_before_the_crash_show_nondeterminism() {
     let findings = found(|killed, _| killed.internals.committed.extend_from_within(..1));
     assert_eq!(rule(&findings), ["another-run"]);
 }
+
+#[test]
+fn the_log_of_a_restored_cluster_is_replayed_on_its_snapshot() {
+    let mut script = crate::check::tests::script::Script::new();
+    let content = detsim_record::Imported { revision: 9, ..Default::default() };
+    script.history.origin =
+        Some(detsim_record::Restored { content: Some(content), ..Default::default() });
+    let write = script.put(1, 2, "a", "1", 10);
+    script.log(1, write);
+    assert_eq!(replay_log(&script.history, &script.internals).unwrap().revision(), 10);
+}

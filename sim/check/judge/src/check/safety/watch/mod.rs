@@ -11,6 +11,8 @@ mod state;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use detsim_record::words::counted;
 use detsim_record::{CheckReport, History, Internals, Reason, Rule, Unknown};
 use detsim_spec::deadlines::TIMER_DELAY;
@@ -21,6 +23,7 @@ use self::silence::Silences;
 pub(in crate::check) use self::state::WatchState;
 use super::linearizability::Timeline;
 use crate::check::Checker;
+use crate::check::gaps::Gap;
 use crate::check::health::Health;
 use crate::check::liveness::{self, Obligation, excuse, slow_reader};
 use crate::check::report::{Report, Violation};
@@ -100,6 +103,7 @@ pub(in crate::check) fn check(
     }
     report.count_and_list(RULES_OF_EACH_WATCH, watches.len(), "watches");
     count_events(events, timeline, &mut report);
+    list_gaps(history, &mut report);
     report
         .list_rule_total(Rule::Undelivered, "watches required to deliver every acknowledged event");
     report.list_checked(ended_without_leader, "watches ended for lack of a leader");
@@ -112,6 +116,21 @@ pub(in crate::check) fn check(
         }
     }
     report.finish()
+}
+
+/// Lists what is not checked about cancellations.
+fn list_gaps(history: &History, report: &mut Report) {
+    let cancellations = history.watched.iter().filter(|it| it.message.canceled);
+    let cancelled = BTreeSet::from_iter(cancellations.clone().map(|it| it.op));
+    // A watch with its own stream is closed with that stream, and gets no confirmation.
+    let mut shared = history.own_operations().filter(|it| it.watch().is_some_and(|w| w.stream > 0));
+    if shared.any(|watch| watch.has_succeeded() && !cancelled.contains(&watch.id)) {
+        report.gap(Gap::UnconfirmedCancellation);
+    }
+    let mut compactions = cancellations.filter(|it| it.message.compact_revision > 0);
+    if history.external.is_some() && compactions.next().is_some() {
+        report.gap(Gap::EarlyCompaction);
+    }
 }
 
 /// Counts the events for each rule that checked them. Some rules need a timeline.

@@ -90,6 +90,11 @@ impl<'a> Silences<'a> {
                 require(Rule::Undelivered, since, health.history.recovery_within(until), &pending);
             }
         }
+        // A client passes on no event of a fragmented response until it has the last fragment.
+        if state.awaits_fragment() {
+            let pending = "the rest of a fragmented response";
+            require(Rule::Undelivered, previous_response, silence_max, pending);
+        }
         if watch.request_progress_ms > 0
             && let Some(next_revision) = state.next_revision()
         {

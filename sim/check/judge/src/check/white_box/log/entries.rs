@@ -1,7 +1,7 @@
 //! Checks that each entry about members, versions, users or the end of an alarm has a reason: a
 //! client's request, or the flags and releases of the members.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use detsim_record::{
     Call, Command, Committed, DowngradeAction, History, MembershipChange, Operation, Release, Rule,
@@ -10,6 +10,7 @@ use detsim_record::{
 use detsim_spec::describe;
 
 use crate::check::report::Report;
+use crate::check::support::addresses;
 use crate::check::support::attribution::is_same_request;
 use crate::check::support::progress::Progress;
 
@@ -169,11 +170,6 @@ impl<'a> Reasons<'a> {
             .values()
             .all(|name| self.started(name, entry).any(|it| it.minor().is_none_or(&test)))
     }
-}
-
-/// The URLs in a list, without the scheme, which a world with TLS replaces.
-fn addresses(urls: &str) -> BTreeSet<&str> {
-    urls.split(',').filter_map(|it| it.trim().rsplit("://").next()).collect()
 }
 
 /// Whether a request can have caused this entry.

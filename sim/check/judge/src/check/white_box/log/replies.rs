@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use detsim_record::{
     Alarm, Blob, Body, Call, Command, Committed, ConcurrencyCall, DowngradeAction, KeyValue,
-    MemberIndex, Operation, Outcome, Release, Reply, Rule,
+    Leadership, Operation, Outcome, Release, Reply, Rule,
 };
 use detsim_spec::errors::{
     CORRUPT, ELECTION_NO_LEADER, ELECTION_NOT_LEADER, SESSION_EXPIRED, bare,
@@ -63,8 +63,7 @@ struct Pending<'a> {
 /// Checks all claims in one pass over the log.
 pub(super) fn check(log: &Progress<'_>, report: &mut Report) {
     let Progress { history, internals, .. } = *log;
-    let leaders = history.facts().leaderships(&internals.raft);
-    let claims = Claims { log, leaders: leaders.iter().map(|led| led.member).collect() };
+    let claims = Claims { log, leaderships: history.facts().leaderships(&internals.raft) };
     // The claims whose first index the replay has not reached yet.
     let mut coming = Vec::new();
     for operation in &history.operations {
@@ -122,8 +121,7 @@ fn lease_ids(model: &Model) -> Vec<i64> {
 /// Turns responses into claims.
 struct Claims<'a> {
     log: &'a Progress<'a>,
-    /// The members that have ever led.
-    leaders: BTreeSet<MemberIndex>,
+    leaderships: Vec<Leadership>,
 }
 
 impl<'a> Claims<'a> {
@@ -274,7 +272,9 @@ impl<'a> Claims<'a> {
     fn of_lease(&self, operation: &Operation, id: i64, keys: &[Blob]) -> Option<Claim<'a>> {
         let last = self.log.written(operation.completed);
         // The server is not known, so assume the former or current leader that is furthest behind.
-        let first = self.leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
+        let begun = self.leaderships.iter().filter(|it| it.from <= operation.completed);
+        let leaders = BTreeSet::from_iter(begun.map(|it| it.member));
+        let first = leaders.iter().map(|it| self.log.reached(*it, operation)).min()?.min(last);
         let since = self.log.effect(first).revision + 1;
         let listed: BTreeSet<Blob> = keys.iter().cloned().collect();
         claim(Rule::WrongLeases, last, move |State { model, .. }| {

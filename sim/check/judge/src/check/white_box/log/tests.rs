@@ -4,11 +4,11 @@
 use detsim_record::{
     Alarm, AlarmEntry, AuthCall, Blob, Body, Call, Caller, CheckReport, Command, ConcurrencyCall,
     Contender, DeleteRange, DowngradeAction, FaultEvent, FaultKind, MemberEntry, MemberIndex,
-    MembershipChange, ProcessFlags, Put, RaftRole, RaftState, Release, Retention, ServerProcess,
-    StatusSample,
+    MembershipChange, Observation, ProcessFlags, Put, RaftRole, RaftState, Release, Retention,
+    ServerProcess, StatusSample,
 };
 
-use crate::check::tests::script::{Script, begins, follower, put, us};
+use crate::check::tests::script::{Script, begins, follower, found_one, get, kv, put, us};
 use crate::check::{Selection, all, attribute_entries};
 
 const S: u64 = 1_000_000;
@@ -143,11 +143,14 @@ fn skipped_entries_are_listed_once_as_not_checked() {
     let old = report("leases", |server| {
         server.script.history.processes[0].release = Release::parse("3.5.21");
         server.leases();
+        server.now = 300 * S;
         for _ in 0..2 {
-            server.logs(Command::LeaseCheckpoints(vec![(7, 600)]));
+            server.logs(Command::LeaseCheckpoints(vec![(7, 301)]));
         }
+        server.script.internals.installs.push((MemberIndex(0), us(server.now)));
+        server.tells_ttl(600, &["l/7"]);
     });
-    for (report, words) in [(forced, "--force-new-cluster"), (old, "older than 3.6")] {
+    for (report, words) in [(forced, "--force-new-cluster"), (old, "only in memory")] {
         assert!(report.findings.is_empty() && report.remarks.is_empty() && !report.undecided);
         assert_eq!(report.not_checked.iter().filter(|line| line.text.contains(words)).count(), 1);
     }
@@ -297,6 +300,13 @@ fn an_entry_needs_permission() {
             it.names_root(3);
         }
     });
+    check("replicas/expiry-refused", [2 * S * 1_000, 0], |it, round_trip_ns| {
+        it.script.history.hardware.round_trip_ns = round_trip_ns;
+        it.leases();
+        it.enables_auth();
+        it.now = 601 * S;
+        it.logs(Command::LeaseExpired { id: 7 });
+    });
 }
 
 #[test]
@@ -313,10 +323,13 @@ fn expiries_and_checkpoints_keep_the_ttl() {
     };
     check("leases/ttl-too-short", [301, 299], saves);
     check("leases/wrong-ttl", [301, 601], saves);
-    check("leases/wrong-ttl", [301, 600], |it, ttl_s| {
-        saves(it, 301);
-        it.tells_ttl(ttl_s, &["l/7"]);
-    });
+    for release in ["3.5.21", "3.7.5"] {
+        check("leases/wrong-ttl", [301, 600], |it, ttl_s| {
+            it.script.history.processes[0].release = Release::parse(release);
+            saves(it, 301);
+            it.tells_ttl(ttl_s, &["l/7"]);
+        });
+    }
 }
 
 #[test]
@@ -409,5 +422,63 @@ fn a_member_knows_the_members_that_it_has_applied() {
         let member = MemberIndex(0);
         it.script.nemesis_event(1, 0, &[FaultEvent::Started(member), FaultEvent::Forced(member)]);
         lists(it, count);
+    });
+}
+
+#[test]
+fn a_later_leader_does_not_explain_a_lease_without_its_keys() {
+    check("log/wrong-leases", [&["l/7"][..], &[]], |it, keys| {
+        it.leases();
+        it.tells_ttl(599, keys);
+        let (member, role) = (MemberIndex(1), RaftRole::Leader);
+        let elected = RaftState { member, identity: 2, term: 3, role, ..follower(S, 2) };
+        it.script.internals.raft.push(elected);
+    });
+}
+
+#[test]
+fn no_response_has_a_revision_before_its_entry() {
+    check("answers/wrong-field", [1, 2], |it, revision| {
+        let write = it.script.invoke(it.now, put("a", "1"));
+        it.script.ok(it.now + 1, it.now + 2, get("b"), revision, found_one(None));
+        it.now += 10;
+        it.script.answer(write, it.now + 5, 2, Body::Put { prev_kv: None });
+        it.logs(Command::Client(put("a", "1")));
+    });
+}
+
+#[test]
+fn a_member_registers_its_own_urls_for_discovery() {
+    check(
+        "linearizability/unowed-write",
+        ["n1=https://n1:2380", "n1=http://n2:2380"],
+        |it, value| {
+            let flags = [
+                ("name", "n1"),
+                ("discovery-token", "t"),
+                ("initial-advertise-peer-urls", "http://n1:2380"),
+            ];
+            it.script.history.processes[0]
+                .flags
+                .extend(flags.map(|(name, to)| (name.into(), to.into())));
+            it.logs(Command::Client(put("/_etcd/registry/t/members/1", value)));
+        },
+    );
+}
+
+#[test]
+fn an_observer_of_etcd_gets_every_value_of_a_leader() {
+    check("answers/wrong-field", [&[1, 2, 3][..], &[1, 3]], |it, versions| {
+        let since = it.now;
+        (0..3).for_each(|_| it.writes(put("l/7", "v"), Body::Put { prev_kv: None }));
+        let seen = |&version: &i64| Observation {
+            at: us(it.now),
+            revision: version + 1,
+            kv: kv("l/7", "v", 2, version + 1, version),
+        };
+        let body = Body::Observed(versions.iter().map(seen).collect());
+        let observe =
+            Call::Concurrency(Box::new(ConcurrencyCall::Observe { name: Blob::text("l") }));
+        it.script.ok(since, it.now, observe, it.revision, body);
     });
 }

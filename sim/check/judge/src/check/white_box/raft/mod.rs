@@ -23,6 +23,7 @@ use detsim_record::{
 };
 
 use crate::check::Checker;
+use crate::check::gaps::Gap;
 use crate::check::report::{Evidence, Report};
 
 /// Checks raft's invariants. Real servers show only their roles and WALs, so fewer rules apply to
@@ -39,27 +40,7 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
     raft.check_monotonic_state(&internals.raft);
     if internals.is_inferred {
         raft.check_wals(internals);
-        let mut report = raft.report;
-        report.count_and_list(
-            &[Rule::ElectionSafety, Rule::TermMonotone],
-            internals.raft.len(),
-            "role changes",
-        );
-        report.list_rule_total(
-            Rule::ElectionQuorum,
-            "elections checked against the WALs of a quorum",
-        );
-        report.list_rule_total(
-            Rule::LeaderCompleteness,
-            "new leaders' WALs checked for completeness",
-        );
-        report.list_rule_total(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
-        report.not_checked(
-            Reason::NotDecoded,
-            "votes, commit indices and raft logs, except what the members have synced: \
-             the messages of real servers are not decoded",
-        );
-        return report.finish();
+        return finish_inferred(history, internals, raft.report);
     }
     raft.check_applied_terms(internals);
     raft.check_applied_in_order(&internals.applied);
@@ -96,6 +77,27 @@ pub(in crate::check) fn check(history: &History, internals: Option<&Internals>) 
         Reason::NotRecorded,
         "the payloads of unapplied entries, and intermediate states within one step of a member",
     );
+    report.finish()
+}
+
+/// Lists what was checked of real servers, and what was not.
+fn finish_inferred(history: &History, internals: &Internals, mut report: Report) -> CheckReport {
+    report.count_and_list(
+        &[Rule::ElectionSafety, Rule::TermMonotone],
+        internals.raft.len(),
+        "role changes",
+    );
+    report.list_rule_total(Rule::ElectionQuorum, "elections checked against the WALs of a quorum");
+    report.list_rule_total(Rule::LeaderCompleteness, "new leaders' WALs checked for completeness");
+    report.list_rule_total(Rule::CommitQuorum, "puts checked against the WALs of a quorum");
+    report.not_checked(
+        Reason::NotDecoded,
+        "votes, commit indices and raft logs, except what the members have synced: \
+             the messages of real servers are not decoded",
+    );
+    if !history.facts().processes.power_losses.is_empty() {
+        report.gap(Gap::UnsyncedVote);
+    }
     report.finish()
 }
 

@@ -4,7 +4,7 @@
 use detsim_record::{Command, Committed, Exemption, History, Internals, Rule, Time};
 use detsim_spec::model::Model;
 
-use crate::check::health::{Health, Window};
+use crate::check::health::Health;
 use crate::check::report::Report;
 use crate::check::support::attribution::uses_authentication;
 use crate::check::support::progress::Progress;
@@ -87,10 +87,7 @@ fn is_in_flight(
     // longer than a request may without any fault.
     let invoked = |entry: &&Committed| Some(history.find_operation(entry.op?)?.invoked);
     let is_overtaken = between.iter().filter_map(invoked).any(|invoked| invoked > enabled_at);
-    // A member's first start has a window from time zero, which never ends if that member is never
-    // started. Such a member delays nothing, so all windows from time zero are ignored.
-    let delays = |window: &Window| window.impairs() && window.from > Time::ZERO;
     let is_late = expiry.at > enabled_at.after(health.bounds.request_timeout())
-        && !health.during(enabled_at, expiry.at).any(delays);
+        && !health.may_delay_proposals(enabled_at, expiry.at);
     !is_overtaken && !is_late
 }

@@ -147,6 +147,11 @@ impl<'a> WatchState<'a> {
         self.next_revision().and_then(|_| self.undelivered_before(revision + 1))
     }
 
+    /// Whether the watch is open, and its last response was a fragment.
+    pub fn awaits_fragment(&self) -> bool {
+        self.is_unfinished && self.next_revision().is_some()
+    }
+
     /// Checks the next message.
     pub fn receive(&mut self, watched: &Watched) {
         self.now = watched.at;

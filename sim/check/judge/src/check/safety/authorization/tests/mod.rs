@@ -1,14 +1,16 @@
 //! Handwritten histories of permitted and forbidden requests.
 
 use detsim_record::{
-    FaultEvent, OpId, Permission, Put, Right, Sequence, Txn, TxnOp, Watch, WatchMessage,
+    Body, FaultEvent, OpId, Permission, Put, Right, Sequence, Txn, TxnOp, Watch, WatchMessage,
 };
 
 use super::*;
 use crate::check::tests::script::{Script, found_one, get, kv, put};
 
+mod requests;
+
 fn check(history: &History) -> CheckReport {
-    super::check(history, None, &Health::of(history, None, &[]))
+    super::check(history, None, None, None, &Health::of(history, None, &[]))
 }
 
 fn auth(call: AuthCall) -> Call {
@@ -298,7 +300,8 @@ fn of_many_changes_of_unknown_outcome_only_those_in_the_log_excuse_anything() {
     script.ok(70, 71, get("x"), 1, found_one(None));
     let served = script.ok(72, 73, get("y"), 1, found_one(None));
     let health = Health::of(&script.history, None, &[]);
-    let findings = super::check(&script.history, Some(&script.internals), &health).findings;
+    let findings =
+        super::check(&script.history, Some(&script.internals), None, None, &health).findings;
     assert_eq!(findings.iter().map(|it| it.operations.last()).collect::<Vec<_>>(), [Some(&served)]);
 }
 

@@ -74,8 +74,8 @@ const SURVIVALS: [(&str, &str); 19] = [
     ),
     ("Status .leader zeroed", "a real follower may forget its leader while it has an excuse"),
     ("WatchCanceled .canceled flipped", "a client's cancellation need not be confirmed"),
-    ("connection lost", "the process had answered no client yet"),
-    ("member not found for MemberAdd", "the new member's ID may have been that of a removed one"),
+    ("connection lost", "the connection may have been to the member's previous process"),
+    ("member not found for MemberAdd", "a member with the same URLs had been added and removed"),
     (".keys without", "the leader is not known to have applied the put"),
     ("plus one", "some member may have had the next value, and the judge does not know which"),
     (
@@ -83,7 +83,7 @@ const SURVIVALS: [(&str, &str); 19] = [
         "the token may have expired, or have been lost in a restart or a snapshot",
     ),
     ("user name is empty", "the member may not have applied `auth enable` yet"),
-    ("permission denied", "the caller is not root, and what it needs is not known exactly"),
+    ("permission denied", "a caller other than root used a lock, or a lease whose keys changed"),
     (
         "space exceeded",
         "the run has a NOSPACE alarm, and the judge does not know the size at each time",

@@ -19,6 +19,9 @@ use self::score::Score;
 /// A scenario with the responses and the fault-free periods that few generated scenarios have.
 const EVERY_ANSWER: &str = "operations/every-answer";
 
+/// How many illegal histories the checkers may miss in the sweeps of detcd and etcd together.
+const MISSED_MAX: usize = 10;
+
 /// The variants of an enum that detsim's own clients use, as the type's deserializer lists them.
 fn variants<T: std::fmt::Debug>(read: fn(Value) -> serde_json::Result<T>) -> Vec<String> {
     let error = read(Value::from("?")).unwrap_err().to_string();
@@ -62,11 +65,13 @@ fn publish(score: &Score, of_what: &str) {
     assert!(score.survivors.iter().all(|survivor| legal::survival(survivor).is_some()));
 }
 
-/// Falsifies a sample of the responses in the first seeds of a sweep.
-fn measure_sweep(context: &Context, seeds: u64) {
+/// Falsifies a sample of the responses in some seeds of a sweep, and returns how many illegal
+/// histories the checkers miss. The seeds begin at `DETSIM_FIRST_SEED`, or at 1.
+fn measure_sweep(context: &Context, seeds: u64) -> usize {
+    let first = std::env::var("DETSIM_FIRST_SEED").map_or(1, |seed| seed.parse().unwrap());
     let choice = Choice::new(context).unwrap();
     let swarm = choice.swarm().unwrap();
-    let generated = (1..=seeds)
+    let generated = (first..first + seeds)
         .map(|seed| (Loaded::generated(swarm.draw(seed).script, context.registry), seed));
     let fixed = (Library::embedded(context.registry).one(EVERY_ANSWER).unwrap(), 1);
     let scenarios = generated.chain([fixed]);
@@ -89,6 +94,7 @@ fn measure_sweep(context: &Context, seeds: u64) {
     for kind in variants::<Body>(from_value).iter().map(String::as_str).chain(others) {
         assert!(score.kinds.contains_key(kind), "no run has a {kind} to falsify");
     }
+    score.survivors.len()
 }
 
 /// Falsifies the response to every form of request.
@@ -119,14 +125,9 @@ fn etcd() -> Context {
 
 #[test]
 #[ignore = "a measurement: .ci/full lies"]
-fn lies_of_detcd_are_caught() {
-    measure_sweep(&Context::default(), 60);
-}
-
-#[test]
-#[ignore = "a measurement: .ci/full lies"]
-fn lies_of_etcd_are_caught() {
-    measure_sweep(&etcd(), 30);
+fn lies_in_sweeps_of_detcd_and_etcd_are_caught() {
+    let missed = measure_sweep(&Context::default(), 60) + measure_sweep(&etcd(), 30);
+    assert!(missed <= MISSED_MAX, "the checkers have missed {missed} illegal histories");
 }
 
 #[test]

@@ -8,26 +8,35 @@
 //!
 //! If the process kept working after a refusal, the refusal excuses nothing, and is only mentioned
 //! in a remark.
+//!
+//! A statement whose response detsim could not decode has failed for a limitation too, and is
+//! excused in the same way.
 
 use detsim_record::{
     App, Claim, Deviation, DeviationKind, Finding, History, Refused, Rule, RunRecord, Time, words,
 };
 
-/// The first failure of a run that a refusal may have caused.
+/// The first failure of a run that a limitation of detsim may have caused.
 pub(crate) struct Excuse {
-    /// When the application failed.
+    /// When the application or the statement failed.
     since: Time,
     /// Why the run is undecided.
     pub reason: String,
 }
 
 impl Excuse {
-    /// `None` if no failure followed a refusal that the application had not coped with.
+    /// `None` if no failure followed a refusal that the application had not coped with, and no
+    /// statement failed for a response that could not be decoded.
     pub fn of(run: &RunRecord) -> Option<Excuse> {
         let excuses = failures(run).filter_map(|failure| {
             Some(Excuse { since: failure.at, reason: reason(&run.history, &failure)? })
         });
-        excuses.min_by_key(|it| it.since)
+        let undecoded = run.execution.deviations.iter().filter_map(|deviation| {
+            let mut all = run.history.undecoded.iter();
+            let (_, why) = all.find(|(op, _)| deviation.operations.contains(op))?;
+            Some(Excuse { since: deviation.at, reason: format!("{}, but {why}", deviation.what) })
+        });
+        excuses.chain(undecoded).min_by_key(|it| it.since)
     }
 
     /// Whether a finding is an application's exit or panic that may follow from the failure.

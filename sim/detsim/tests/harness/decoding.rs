@@ -85,3 +85,12 @@ fn bcrypt_reads_72_bytes_of_a_password() {
          user grant root root\nauth enable\nlogin root password={longest}z"
     ));
 }
+
+#[test]
+fn a_statement_whose_response_cannot_be_decoded_is_not_unmet() {
+    let run = simulate("cluster n1\nstart n1\nget k; expect value=a\ncheck all\n", 1);
+    assert_eq!(run.verdict, Verdict::Unmet);
+    let undecoded = (run.findings[0].operations[0], "it is truncated".to_owned());
+    let runs = judged(&run, |history| history.undecoded.push(undecoded.clone()));
+    assert_eq!(runs.map(|it| it.verdict), [Verdict::Undecided; 2]);
+}

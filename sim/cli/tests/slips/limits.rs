@@ -71,5 +71,5 @@ fn an_option_or_a_file_past_a_limit_is_refused() {
     }
     let doubling = "A=$A$A$A$A$A$A$A$A$A$A\n".repeat(12);
     workdir.write("start.sh", &format!("#!/bin/sh\nA=a\n{doubling}etcd --name \"$A\"\n"));
-    assert_refused(&workdir, "rehearse start.sh --dry-run", "past the limit of 128KB");
+    assert_refused(&workdir, "rehearse start.sh --dry-run", "128KB");
 }

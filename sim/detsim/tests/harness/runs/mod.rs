@@ -338,7 +338,7 @@ fn a_new_member_may_exit_as_removed_only_if_it_adopted_a_removed_id() {
 fn a_removed_member_may_exit_before_the_response_and_the_kill() {
     let mut world = FakeWorld::new(1);
     world.leaves = true;
-    let text = "cluster n1 n2 n3\nstart all\nmember-remove n3\nkill n3\n";
+    let text = "option accept=no-effect\ncluster n1 n2 n3\nstart all\nmember-remove n3\nkill n3\n";
     let record = run_in(text, 1, &mut world);
     assert_eq!(record.verdict, Verdict::Passed, "{:?}", record.findings);
     assert_eq!(record.history.exits.len(), 1);

@@ -8,7 +8,7 @@ fn a_failure_in_a_repeat_names_its_round_and_its_plan_fails_alike() {
     let first = run_text("cluster n1 n2\nstart all\nrepeat 3\nkill n1\nend\n");
     let (_, explanation) = finding(&first);
     assert!(explanation.starts_with("line 4, round 2 of 3: `kill n1`"), "{explanation}");
-    let end = "kill n1\n# The run stopped at the next line.\nkill n1\nkill n1\n";
+    let end = "kill n1\n# The run stopped at the next line.\nkill n1\nkill n1\ncheck process\n";
     assert!(first.plan.ends_with(end), "{}", first.plan);
     assert_eq!(run_text(&first.plan).trace_hash, first.trace_hash);
 }

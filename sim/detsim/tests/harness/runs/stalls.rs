@@ -23,7 +23,7 @@ fn stalled(record: &RunRecord) -> Vec<(u128, u128)> {
 
 #[test]
 fn a_stall_outlasts_its_process_and_ends_when_told_or_healed() {
-    let text = "cluster n1 n2 n3\nstart all\n\
+    let text = "option accept=no-effect\ncluster n1 n2 n3\nstart all\n\
         at 1s stall n1 longest=1ms\nat 2s kill n1\nat 3s start n1\nat 4s stall n1 never\n\
         at 5s stall n2 function=\"a.(*b).C\" longest=1s\nrun 6s\nheal\nwait 1s\nput k v\n";
     assert_eq!(stalled(&with_stalls(text, 1)), [(0, 3_000), (4_000, 5_000)]);

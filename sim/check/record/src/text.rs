@@ -74,7 +74,7 @@ pub fn require_at_most(bytes: u64, bytes_max: u64) -> io::Result<()> {
 ///
 /// # Errors
 ///
-/// If the bytes are in another encoding. The message names the first line that shows it.
+/// If the bytes are in another encoding, or all lines end with CR. The message names the first line that shows it.
 pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     let refuse = |before: &[u8]| {
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
@@ -88,6 +88,10 @@ pub fn decode(bytes: Vec<u8>) -> io::Result<String> {
     // UTF-16 without a mark can be valid UTF-8, with a NUL beside each letter.
     if text.bytes().take(2).any(|byte| byte == 0) {
         return Err(refuse(&[]));
+    }
+    // The whole file would be one line, and perhaps one comment.
+    if text.trim_end().contains('\r') && !text.trim_end().contains('\n') {
+        return Err(io::Error::other("line 1 ends with a lone CR. Save the file with LF or CRLF"));
     }
     if text.starts_with('\u{feff}') {
         text.remove(0);
@@ -106,6 +110,12 @@ mod tests {
             let error = decode(bytes.to_vec()).unwrap_err().to_string();
             assert!(error.starts_with(&format!("line {line} is not UTF-8")), "{error}");
         }
+    }
+
+    #[test]
+    fn lines_that_end_with_cr_alone_are_refused() {
+        assert!(decode("# ours\rfail-on remarks\r".into()).is_err());
+        assert!(decode("10%\r20%\rdone\nSummary\n".into()).is_ok());
     }
 
     #[test]

@@ -11,7 +11,7 @@ use crate::model::users::{Need, key_needs};
 use crate::requests::leases_of;
 
 /// The first release of each minor version that checks the callers of all requests about leases,
-/// alarms and the cluster's status. 3.7 has always done so.
+/// alarms, compaction and the cluster's status. 3.7 has always done so.
 const CHECKS_ALL_CALLERS: [Release; 3] = [
     Release { minor: 4, patch: 42 },
     Release { minor: 5, patch: 28 },
@@ -79,8 +79,7 @@ impl Required {
             Call::Auth(call) => {
                 exact(Vec::from_iter(of_auth(call, process.and_then(|it| it.minor()))), None)
             }
-            Call::Compact { .. }
-            | Call::MemberAdd { .. }
+            Call::MemberAdd { .. }
             | Call::MemberRemove { .. }
             | Call::MemberUpdate { .. }
             | Call::MemberPromote { .. }
@@ -118,9 +117,10 @@ impl Required {
             Call::LeaseGrant { .. } | Call::MemberList { .. } | Call::Status | Call::AlarmList => {
                 exact(login(), None)
             }
-            Call::AlarmRaise(_) | Call::AlarmDisarm(_) | Call::Downgrade { .. } => {
-                exact(vec![Need::Root], None)
-            }
+            Call::AlarmRaise(_)
+            | Call::AlarmDisarm(_)
+            | Call::Downgrade { .. }
+            | Call::Compact { .. } => exact(vec![Need::Root], None),
         }
     }
 }

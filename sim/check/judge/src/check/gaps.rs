@@ -52,8 +52,8 @@ gaps! {
         "whether users other than root were rightly denied locks, elections, or requests whose \
          rules differ between releases";
     UnguardedRelease NotSpecified
-        "the callers of some requests about leases, alarms and the cluster: a member's release \
-         does not check them";
+        "the callers of compactions, and of some requests about leases, alarms and the cluster: a \
+         member's release does not check them";
     ExtendedLease Undecidable
         "whether the remaining TTL of a lease is too short, after its promised TTL has run out";
     ForgottenCheckpoint NotSpecified

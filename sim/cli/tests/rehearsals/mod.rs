@@ -92,6 +92,8 @@ fn a_failed_step_can_be_allowed_and_a_warning_can_be_made_to_fail() {
         "[Service]\nEnvironment=ETCD_NAEM=a\nExecStart=/bin/etcd --data-dir /d\n",
     );
     let line = format!("rehearse e.service --only settings --server {}", detcd());
+    Done::of(&workdir, &line).assert(7, &["failed    settings"]);
+    let line = format!("{line} --accept variable=ETCD_NAEM");
     Done::of(&workdir, &line)
         .assert(0, &["warning   settings", "e.service:2: ETCD_NAEM is ignored"]);
     Done::of(&workdir, &format!("{line} --fail-on caveats")).assert(6, &[]);

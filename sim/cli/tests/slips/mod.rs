@@ -45,6 +45,13 @@ fn a_scenario_that_tests_less_than_it_says_is_undecided() {
         (&format!("{restore}converge\n"), "left-out", "has left out n3"),
         ("partition n3 | n1 n2\nconverge\n", "left-out", "`converge except n3`"),
         ("pause n3\nconverge\n", "left-out", "n3, which is paused"),
+        ("disk n3 hang\nconverge\n", "left-out", "has left out n3"),
+        ("flags n1 max-txn-ops=5\n", "no-effect", "add `restart n1`"),
+        (
+            &format!("{LOAD}run 1s\nkill n1\nexpect outage < 1s\n"),
+            "no-effect",
+            "no time has passed",
+        ),
     ] {
         let text = format!("{THREE}put k v\n{lines}");
         assert_strict(&workdir, RUN, &text, (6, said), word);
@@ -55,6 +62,27 @@ fn a_scenario_that_tests_less_than_it_says_is_undecided() {
     }
     workdir.write("it.scenario", &format!("{THREE}repeat 2\n{LOAD}run 1s\nconverge\nend\n"));
     workdir.check(&format!("{RUN} --fail-on remarks"), 0, &[]);
+}
+
+#[test]
+fn converge_does_not_overlook_a_voter_that_never_ran() {
+    let text = "cluster n1 n2 n3\nstart n1 n2\nconverge\n";
+    assert_strict(&Workdir::new("slips-voter"), RUN, text, (6, "n3, which was never"), "left-out");
+}
+
+#[test]
+fn a_script_that_fails_or_cannot_run_is_not_green() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("slips-scripts");
+    let text = "cluster n1\napp a cmd=./it.sh\nstart all a\nput k v\nexpect a exits\n";
+    workdir.executable("it.sh", "#!/bin/sh\nexit 3\n");
+    assert_strict(&workdir, RUN, text, (6, "exit with code 3: add `code=0`"), "no-effect");
+    workdir.executable("it.sh", "#!/bin/sh\r\nexit 0\r\n");
+    workdir.check(RUN, 5, &["line 1 of ./it.sh ends with CRLF"]);
+    workdir.write("it.scenario", &text.replace("./it.sh", "\"./it.sh $endpoints\""));
+    workdir.check(RUN, 2, &["write `${endpoints}`"]);
 }
 
 #[test]
@@ -90,6 +118,8 @@ fn a_placeholder_that_nothing_replaces_is_an_error() {
     for (lines, name) in [
         ("repeat 2\nget k${rund}; expect none\nend\n", "rund"),
         ("repeat 2\nget k$round; expect none\nend\n", "round"),
+        ("repeat 2\nget k{round}; expect none\nend\n", "round"),
+        ("repeat 2\nget k$(round); expect none\nend\n", "round"),
         ("get ${n1.peer}; expect none\n", "n1.peer"),
         ("expect n1 no-log=\"${n4.peer}\"\n", "n4.peer"),
     ] {
@@ -107,6 +137,7 @@ fn a_variable_that_the_server_ignores_is_not_green() {
     let line = format!("{RUN} --server {}", detcd());
     for (name, ends) in [
         ("ETCD_QUOTA_BACKEND_BYTE", (2, "did you mean `ETCD_QUOTA_BACKEND_BYTES`")),
+        ("ECTD_MAX_WALS", (2, "did you mean `ETCD_MAX_WALS`")),
         ("SNAPSHOT_COUNT", (2, "did you mean `snapshot-count`")),
         // etcd 3.7 has dropped this flag.
         ("ETCD_EXPERIMENTAL_COMPACTION_BATCH_LIMIT", (6, "_LIMIT` is ignored by")),

@@ -74,6 +74,13 @@ pub fn meant_by(variable: &str) -> Option<String> {
     Some(name.to_ascii_lowercase().replace('_', "-"))
 }
 
+/// The variable that a name such as `ECTD_NAME` is a misspelling of, if only its prefix is wrong.
+pub fn with_right_prefix(variable: &str) -> Option<String> {
+    let (prefix, rest) = variable.split_once('_')?;
+    let right = format!("ETCD_{rest}");
+    (crate::error::nearest(prefix, ["ETCD"]).is_some() && set_by(&right).is_some()).then_some(right)
+}
+
 /// The flag that a setting affects: `data-dir` for both `data-dir` and `ETCD_DATA_DIR`.
 pub fn setting(name: &str) -> String {
     set_by(name).unwrap_or_else(|| name.to_owned())

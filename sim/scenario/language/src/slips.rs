@@ -56,6 +56,8 @@ fn unread_variable(name: &str) -> Option<(String, String)> {
     let as_flag = name.to_ascii_lowercase().replace('_', "-");
     let hint = if flags::is_flag(flags::long(&as_flag)) {
         format!("; did you mean `{as_flag}`?")
+    } else if let Some(right) = flags::with_right_prefix(name) {
+        format!("; did you mean `{right}`?")
     } else {
         flags::meant_by(name)?;
         let variable = |flag: &str| format!("ETCD_{}", flag.to_ascii_uppercase().replace('-', "_"));
@@ -91,6 +93,13 @@ fn placeholders(statement: &Statement, hosts: &BTreeSet<&String>) -> Vec<(String
         (Statement::Copy { .. } | Statement::Import { .. }, _) => Texts::Literal,
         (Statement::Configure(_, Configuration::Flags(_)), _) => return Vec::new(),
         (Statement::Configure(..), _) => Texts::OfFile,
+        (Statement::App { settings, .. }, _) => {
+            let command = settings.text("cmd").unwrap_or_default();
+            return ["endpoints", "addresses"]
+                .iter()
+                .filter_map(|it| misquoted(it, command))
+                .collect();
+        }
         // The parser checks those in flags and commands.
         _ => return Vec::new(),
     };
@@ -107,17 +116,23 @@ fn placeholders(statement: &Statement, hosts: &BTreeSet<&String>) -> Vec<(String
         }
     };
     let text = statement.to_string();
-    let names = text.split('$').skip(1).filter_map(|rest| match rest.strip_prefix('{') {
-        Some(inside) => inside.split(['}', ' ', '"', ',']).next(),
-        None => (rest.starts_with("round") && texts != Texts::OfFile).then_some("round"),
-    });
+    let names = text.split("${").skip(1).filter_map(|rest| rest.split(['}', ' ', '"', ',']).next());
     let slip = |name: &str| {
         let hint = did_you_mean(name, ["round"]).replace("round", "${round}");
-        let what = match name {
-            "round" => "`$round` is not replaced: write `${round}`".to_owned(),
-            _ => format!("nothing replaces `${{{name}}}` here{}", hint.trim_end_matches('?')),
-        };
+        let what = format!("nothing replaces `${{{name}}}` here{}", hint.trim_end_matches('?'));
         (format!("{PLACEHOLDER}={name}"), what)
     };
-    names.filter(|name| !is_replaced(name)).map(slip).collect()
+    let of_round = misquoted("round", &text).filter(|_| texts != Texts::OfFile);
+    names.filter(|name| !is_replaced(name)).map(slip).chain(of_round).collect()
+}
+
+/// The slip, if a text has a known placeholder in the syntax of another language.
+fn misquoted(name: &str, text: &str) -> Option<(String, String)> {
+    let text = text.replace(&format!("${{{name}}}"), "");
+    let mut forms = ["$N", "$(N)", "{N}", "%N%"].into_iter().map(|form| form.replace('N', name));
+    let form = forms.find(|form| text.contains(form))?;
+    Some((
+        format!("{PLACEHOLDER}={name}"),
+        format!("`{form}` is not replaced: write `${{{name}}}`"),
+    ))
 }

@@ -124,6 +124,7 @@ impl Server {
             given.iter().filter(is_set).any(|(name, _)| flags::setting(name) == CONFIG_FILE);
         let mut ignored = Vec::new();
         for (name, _) in launch.variables().filter(is_set) {
+            ignored.extend(flags::with_right_prefix(name).map(|_| name.clone()));
             let Some(flag) = flags::meant_by(name) else { continue };
             if (has_file && flag != CONFIG_FILE) || !spelling.accepts(&flag, "")? {
                 ignored.push(name.clone());

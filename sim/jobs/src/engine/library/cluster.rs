@@ -26,8 +26,8 @@ pub(crate) fn is_deployment(name: &str) -> bool {
             return false;
         }
         // If the file cannot be read, the attempt to load it as a scenario reports why.
-        let head = detsim_record::text::head(path);
-        !head.is_empty() && !is_detsim_file(&String::from_utf8_lossy(&head))
+        std::fs::File::open(path).is_ok()
+            && !is_detsim_file(&String::from_utf8_lossy(&detsim_record::text::head(path)))
     })
 }
 

@@ -53,6 +53,8 @@ pub struct Cluster {
     pub faults: ActiveFaults,
     /// Whether any fault has been injected.
     pub was_disturbed: bool,
+    /// When a statement, and not an `at` line or a nemesis, last injected a fault.
+    pub last_scripted_fault: Option<Time>,
     /// The links whose quality without faults differs from the world's default.
     pub usual_links: LiteMap<(End, End), LinkQuality>,
     /// The address of each host name.

@@ -48,6 +48,9 @@ pub fn act(
     finish(&mut control, &members)?;
     control.nemesis_event(members.clone(), action.to_string());
     control.cluster.was_disturbed |= is_fault;
+    if is_fault && is_statement {
+        control.cluster.last_scripted_fault = Some(control.world.now());
+    }
     control.note_healed();
     if is_statement && awaits_exits {
         await_stopped(runner, &members)?;

@@ -345,6 +345,15 @@ fn finish_execution(runner: &mut Runner<'_>, ending: Ending) -> Execution {
     note_idle_apps(runner);
     note_shortfalls(runner);
     let mut omissions = std::mem::take(&mut runner.omissions);
+    for member in runner.cluster.members.iter().filter(|member| member.launch.is_some()) {
+        if let Some((flag, _)) = member.new_flags.first() {
+            let why = format!(
+                "had no effect, because {0} did not start again: add `restart {0}`",
+                member.name
+            );
+            omissions.leave_out(&format!("flags {} {flag}=…", member.name), &why);
+        }
+    }
     for branch in runner.branches.drain(..) {
         omissions.leave_out(&Statement::From(branch), "was never reached: the run ended first");
     }

@@ -43,9 +43,16 @@ pub fn locate(program: &Program) -> Result<PathBuf, WorldError> {
         (std::env::split_paths(&path).collect(), " in PATH".to_owned())
     };
     let mut candidates = directories.iter().map(|directory| here.join(directory).join(name));
-    candidates
-        .find(|path| is_executable(path))
-        .ok_or_else(|| missing(format!("executable {name}{place}")))
+    let found = candidates.find(|path| is_executable(path));
+    let found = found.ok_or_else(|| missing(format!("executable {name}{place}")))?;
+    let head = detsim_record::text::head(&found);
+    let first_line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    if first_line.starts_with(b"#!") && first_line.ends_with(b"\r") {
+        let why =
+            format!("line 1 of {name} ends with CRLF, so Linux cannot run it: save it with LF");
+        return Err(WorldError::Harness(why));
+    }
+    Ok(found)
 }
 
 /// Whether a path names a file that its owner, its group or anybody else may execute.

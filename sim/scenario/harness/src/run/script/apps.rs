@@ -65,7 +65,7 @@ pub fn stop_apps(runner: &mut Runner<'_>) -> Result<(), Stop> {
         let is_unfinished = app.is_up() || app.restart == Restart::ByHeal;
         if app.on.is_some() && app.restart_delay().is_none() && is_unfinished {
             let why = format!(
-                "was stopped before it had finished: add `expect {} exits` to wait for it",
+                "was stopped before it had finished: add `expect {} exits code=0` to wait for it",
                 app.name
             );
             runner.omissions.add(OmissionKind::IdleApp, &app.name, &why);

@@ -1,19 +1,20 @@
 //! Decides which running members `converge` covers. It must cover each one that can reach a quorum.
 //! Any other is an omission, unless the statement has excepted it.
 
-use detsim_record::{MemberIndex, OmissionKind};
+use detsim_record::{FaultKind, MemberIndex, OmissionKind};
 
 use super::converge::{probe_read, probe_timeout};
 use super::survivors::is_partitioned;
 use crate::run::runner::Runner;
 use crate::stop::Stop;
 
-/// The hosts of each cluster that must recover together.
+/// The hosts of each cluster that must recover together. One whose disk hangs cannot.
 pub fn clusters(runner: &Runner<'_>, excepted: &[MemberIndex]) -> Vec<Vec<MemberIndex>> {
     let mut clusters = runner.cluster.clusters();
     for hosts in &mut clusters {
         let all = hosts.clone();
-        hosts.retain(|host| reaches_quorum(runner, *host, &all));
+        let hangs = |host| runner.cluster.faults.has_any(host, |it| it.kind == FaultKind::Hang);
+        hosts.retain(|host| reaches_quorum(runner, *host, &all) && !hangs(*host));
         // If no host reaches a quorum, the wait for a leader fails and explains why.
         if hosts.is_empty() {
             *hosts = all;
@@ -34,12 +35,24 @@ fn reaches_quorum(runner: &Runner<'_>, host: MemberIndex, cluster: &[MemberIndex
 }
 
 /// Covers the running members that the recovery of `clusters` has not probed, such as one with a
-/// slow disk or one that has founded its own cluster: each must serve a linearizable read.
+/// slow disk or one that has founded its own cluster: each must serve a linearizable read. A voter
+/// that never ran is an omission too.
 pub fn cover_others(
     runner: &mut Runner<'_>,
     clusters: &[Vec<MemberIndex>],
     excepted: &[MemberIndex],
 ) -> Result<(), Stop> {
+    for &host in clusters.iter().flatten() {
+        let member = &runner.cluster[host];
+        if member.is_voter() && member.launch.is_none() {
+            let name = &member.name;
+            let why = format!(
+                "has left out the voter {name}, which was never started: start it, or write \
+                 `converge except {name}`"
+            );
+            runner.omissions.add(OmissionKind::LeftOut, &"converge", &why);
+        }
+    }
     for host in runner.cluster.select(|host| !host.is_app() && host.is_up()) {
         let member = &runner.cluster[host];
         let is_in_cluster = member.is_in_configuration() && clusters.concat().contains(&host);

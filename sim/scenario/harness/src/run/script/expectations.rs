@@ -303,6 +303,13 @@ fn expect_exit(
             return Err(runner.unmet(Rule::ExpectExitLog, what));
         }
     }
+    if code.is_none() && exit.code != 0 && runner.cluster[member].is_app() {
+        let why = format!(
+            "has let {name} exit with code {0}: add `code=0`, or `code={0}` if that is right",
+            exit.code
+        );
+        runner.omissions.leave_out(&format!("expect {name} exits"), &why);
+    }
     runner.history.exits[index].expected = true;
     Ok(())
 }

@@ -233,6 +233,9 @@ pub fn expect_performance(
         if is_open {
             let why = "holds only so far: an outage was still going on at that line";
             runner.omissions.leave_out(&format!("expect {expectation}"), why);
+        } else if runner.cluster.last_scripted_fault == Some(now) {
+            let why = "cannot see the fault above it, because no time has passed: add a `run`";
+            runner.omissions.leave_out(&format!("expect {expectation}"), why);
         }
         return Ok(());
     };

@@ -80,7 +80,8 @@ fn a_script_that_fails_or_cannot_run_is_not_green() {
     workdir.executable("it.sh", "#!/bin/sh\nexit 3\n");
     assert_strict(&workdir, RUN, text, (6, "exit with code 3: add `code=0`"), "no-effect");
     workdir.executable("it.sh", "#!/bin/sh\r\nexit 0\r\n");
-    workdir.check(RUN, 5, &["line 1 of ./it.sh ends with CRLF"]);
+    workdir.check(RUN, 2, &["line 1 of ./it.sh ends with CRLF"]);
+    workdir.executable("it.sh", "#!/bin/sh\nexit 0\n");
     workdir.write("it.scenario", &text.replace("./it.sh", "\"./it.sh $endpoints\""));
     workdir.check(RUN, 2, &["write `${endpoints}`"]);
 }

@@ -49,7 +49,8 @@ fn the_paths_of_a_member_are_on_its_own_disk() {
     ] {
         let scenario = format!(
             "{CLUSTER}\nstart n1 {flags}\nexpect n1 ready\nput k v\nkill n1\n\
-             disk n1 tear-tail\nstart n1 wipe {flags}\nexpect n1 ready\nget k; expect none\n"
+             disk n1 tear-tail\nstart n1 wipe {flags}\nexpect n1 ready\nget k; expect none\n\
+             expect finding linearizability/lost-write\n"
         );
         assert_confined("member-paths", &scenario, PASSED);
     }

@@ -150,7 +150,13 @@ pub fn only_run(
     options: &Options,
     trace: Option<&mut Vec<String>>,
 ) -> Result<(RunSummary, Outcome), Usage> {
-    let (selection, policy) = Selection::new(context, options)?;
+    let (mut selection, policy) = Selection::new(context, options)?;
+    // A name such as `partition/shapes` selects a directory, and is also that of one scenario.
+    if let [name] = &options.scenarios[..]
+        && selection.series.iter().any(|series| series.case.name == *name)
+    {
+        selection.series.retain(|series| series.case.name == *name);
+    }
     let Some(case) = selection.only_case() else {
         return Err(Usage("--trace needs one scenario and one seed".to_owned()));
     };

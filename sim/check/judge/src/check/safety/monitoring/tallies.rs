@@ -36,7 +36,7 @@ const TXNS: fn(&Operation) -> usize = calls!(Call::Txn(_));
 const DELETES: fn(&Operation) -> usize = calls!(Call::DeleteRange(_));
 const RANGES: fn(&Operation) -> usize = calls!(Call::Range(range) if !range.streamed);
 
-const TALLIES: [Tally; 24] = [
+const TALLIES: [Tally; 23] = [
     exactly("grpc_server_started_total{grpc_method=Put}", PUTS),
     exactly("grpc_server_started_total{grpc_method=Txn}", TXNS),
     exactly("grpc_server_started_total{grpc_method=DeleteRange}", DELETES),
@@ -71,9 +71,9 @@ const TALLIES: [Tally; 24] = [
     at_least("etcd_network_client_grpc_sent_bytes_total", read_bytes),
     at_least("etcd_debugging_lease_granted_total", calls!(Call::LeaseGrant { .. })),
     at_least("etcd_debugging_lease_revoked_total", calls!(Call::LeaseRevoke { .. })),
-    at_least("etcd_server_proposals_applied_total", PUTS),
 ];
 
+const APPLIED: &str = "etcd_server_proposals_applied_total";
 const EVENTS: &str = "etcd_debugging_mvcc_events_total";
 
 fn has_path(target: &str, path: &str) -> bool {
@@ -131,6 +131,7 @@ impl<'a> Tallies<'a> {
             least: 0,
             most: is_exact.then_some(0),
         });
+        let mut puts = Vec::new();
         for (operation, adds) in &self.added {
             if operation.completed < began || scrape.precedes(operation) {
                 continue;
@@ -138,6 +139,9 @@ impl<'a> Tallies<'a> {
             let is_certain = operation.invoked >= began
                 && operation.precedes(scrape)
                 && operation.has_succeeded();
+            if is_certain && PUTS(operation) > 0 {
+                puts.push(*operation);
+            }
             for (Bounds { least, most, .. }, amount) in bounds.iter_mut().zip(adds) {
                 if is_certain {
                     *least += amount;
@@ -153,7 +157,12 @@ impl<'a> Tallies<'a> {
             .filter(|(watch, response)| watch.invoked >= began && response.at < scrape.invoked);
         let least = seen.map(|(_, response)| response.message.events.len()).sum();
         let events = Bounds { selector: EVENTS, least, most: None };
-        for Bounds { selector, least, most } in bounds.into_iter().chain([events]) {
+        // etcd responds while it applies a batch of entries, and sets this gauge after the batch. A
+        // put is certain to be counted once a put that began after it has completed.
+        let last = puts.iter().max_by_key(|put| put.invoked);
+        let least = last.map_or(0, |last| puts.iter().filter(|put| put.precedes(last)).count());
+        let applied = Bounds { selector: APPLIED, least, most: None };
+        for Bounds { selector, least, most } in bounds.into_iter().chain([events, applied]) {
             let counted = match metrics.sum(selector) {
                 Some(sum) => sum,
                 None if has_all_series || selector.starts_with("grpc_") => 0,

@@ -149,3 +149,16 @@ fn a_cancelled_renewal_is_unavailable_only_without_a_leader() {
         assert_eq!(broken(&script), rules);
     }
 }
+
+#[test]
+fn the_applied_entries_may_lag_by_the_batch_that_is_being_applied() {
+    for (applied, rules) in [(1, &[][..]), (0, &["calls-miscounted"])] {
+        let mut script = Script::new();
+        script.put(1, 2, "earlier", "", 2);
+        script.put(3, 5, "batch", "", 3);
+        script.put(4, 6, "same batch", "", 4);
+        let gauges = [("etcd_server_proposals_applied_total", applied)];
+        scrape(&mut script, 10, &PUTS.map(|series| (series, 3)), &gauges);
+        assert_eq!(broken(&script), rules, "{applied}");
+    }
+}

@@ -34,6 +34,8 @@ pub fn sentence(advice: &Advice) -> String {
         MountCertificates => "Mount the certificates into the container.",
         AllowWriting => "Let etcd write to its data directory.",
         FindData => "Find out where the data is before you restart a member.",
+        UseOwnAddress => "Give each member an address and ports of its own.",
+        CorrectCommand => "Give the container a command that its image can run.",
         UseOwnVolume => "Give each member a volume of its own.",
         UseClaimTemplates => "Give each member a volume of its own, with volumeClaimTemplates.",
         PersistData => "Move the data to a persistent volume. Restart no member before that.",

@@ -210,8 +210,12 @@ fn tagged(name: &str, text: &str) -> Result<Value, String> {
     if fits(&value) { Ok(value) } else { Err(wrong()) }
 }
 
-/// A scalar without quotes or tag.
-fn plain(text: &str) -> Result<Value, String> {
+/// The value of a scalar without quotes or tag.
+///
+/// # Errors
+///
+/// If it is a number that JSON does not have.
+pub fn plain(text: &str) -> Result<Value, String> {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
     if [".inf", ".Inf", ".INF"].contains(&unsigned) || [".nan", ".NaN", ".NAN"].contains(&text) {
         return Err(format!("{text} is not a number that JSON has"));

@@ -14,7 +14,7 @@ pub(crate) enum Weight {
 }
 
 fn weight(policy: &Policy, kind: &OmissionKind) -> Weight {
-    use OmissionKind::{IdleApp, LeftOut, NoEffect, NoLoad, SharedKey, Unstated, Variable};
+    use OmissionKind::{Doubt, IdleApp, LeftOut, NoEffect, NoLoad, SharedKey, Unstated, Variable};
     match kind {
         _ if policy.accepts(&kind.name()) => Weight::Listed,
         Variable(_) if policy.accepts(&Variable(Policy::ALL.to_owned()).name()) => Weight::Listed,
@@ -23,7 +23,7 @@ fn weight(policy: &Policy, kind: &OmissionKind) -> Weight {
         NoEffect | NoLoad | LeftOut | SharedKey if policy.is_lenient => Weight::Listed,
         IdleApp if policy.is_lenient => Weight::Remarked,
         SharedKey | Unstated => Weight::Remarked,
-        NoEffect | NoLoad | LeftOut | IdleApp | Variable(_) => Weight::Decisive,
+        NoEffect | NoLoad | LeftOut | IdleApp | Doubt | Variable(_) => Weight::Decisive,
     }
 }
 

@@ -34,6 +34,8 @@ pub enum Advice {
     AllowWriting,
     FindData,
     UseOwnVolume,
+    UseOwnAddress,
+    CorrectCommand,
     UseClaimTemplates,
     PersistData,
     GuardEmptyDirectory,

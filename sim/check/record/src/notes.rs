@@ -115,6 +115,8 @@ pub enum OmissionKind {
     IdleApp,
     /// A server has ignored the environment variable with this name.
     Variable(String),
+    /// The scenario stands for files that detsim has not fully understood, or cannot simulate.
+    Doubt,
     /// The scenario writes a key that a workload may change too. This leaves the run decided.
     SharedKey,
     /// The file is from a version that stored no kinds. This leaves the run decided.
@@ -123,9 +125,9 @@ pub enum OmissionKind {
 
 impl OmissionKind {
     /// The kinds that have a fixed name.
-    pub const NAMED: [OmissionKind; 5] = {
+    pub const NAMED: [OmissionKind; 6] = {
         use OmissionKind::*;
-        [NoEffect, NoLoad, LeftOut, IdleApp, SharedKey]
+        [NoEffect, NoLoad, LeftOut, IdleApp, Doubt, SharedKey]
     };
     /// `variable=NAME` accepts an ignored variable.
     pub const VARIABLE: &str = "variable";
@@ -137,6 +139,7 @@ impl OmissionKind {
             OmissionKind::NoLoad => "no-load",
             OmissionKind::LeftOut => "left-out",
             OmissionKind::IdleApp => "idle-app",
+            OmissionKind::Doubt => "doubt",
             OmissionKind::SharedKey => "shared-key",
             OmissionKind::Unstated => "unstated",
             OmissionKind::Variable(name) => return format!("{}={name}", OmissionKind::VARIABLE),

@@ -58,11 +58,11 @@ fn a_change_is_not_blamed_for_an_old_mistake() {
 fn the_tag_of_an_image_changes_the_release() {
     let workdir = Workdir::new("change-image");
     for minor in ["3.5", "3.6", "3.7"] {
-        let image = format!("image: etcd:v{minor}");
+        let image = format!("coreos/etcd:v{minor}");
         write(
             &workdir,
             &format!("{minor}.yaml"),
-            sound("statefulset.yaml").replace("image: etcd", &image),
+            sound("statefulset.yaml").replace("coreos/etcd", &image),
         );
     }
     let change = |old, new| {

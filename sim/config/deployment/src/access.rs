@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 
 use crate::Place;
-use crate::container::{Container, Volume};
 
 /// The directories that a unit or a container makes writable or read-only.
 #[derive(Clone, Debug, Default)]
@@ -25,23 +24,6 @@ pub struct ReadOnly {
 }
 
 impl Access {
-    /// The access rules of a container. `root` is the setting that makes its root file system
-    /// read-only, and `mount` returns the setting that does so for the mount at a directory.
-    pub fn of_container(
-        container: &Container,
-        root: Option<ReadOnly>,
-        mount: impl Fn(&str) -> Option<ReadOnly>,
-    ) -> Access {
-        let mounts = container.mounts.iter().map(|(at, _)| (at.into(), mount(at)));
-        // With `volumes_from`, unknown writable volumes may be mounted anywhere, so ignore a
-        // read-only root.
-        let root = ("/".into(), root.filter(|_| container.root != Volume::Other));
-        Access {
-            working_dir: container.working_dir.clone(),
-            directories: mounts.chain([root]).collect(),
-        }
-    }
-
     /// The setting that makes an absolute path read-only, or `None` if the path is writable.
     pub fn denial(&self, path: &Path) -> Option<&ReadOnly> {
         let holding = self.directories.iter().filter(|(directory, _)| path.starts_with(directory));

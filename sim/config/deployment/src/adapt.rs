@@ -36,6 +36,15 @@ pub fn to_sandbox(deployment: &mut Deployment) -> Result<(), Unreadable> {
             }
         }
         use_host_paths(member);
+        for flag in ["data-dir", "wal-dir"] {
+            if let Some(rest) =
+                member.get(flag).as_deref().and_then(|path| path.strip_prefix("/dev/"))
+            {
+                let why = "the sandbox has no files in /dev";
+                changes
+                    .push(set_and_report(member, flag, &format!("/run/{rest}"), why).to_string());
+            }
+        }
         use_published_ports(member, changes);
         make_log_readable(member, changes);
         for what in use_stand_in_keys(member) {
@@ -143,7 +152,7 @@ pub fn use_host_paths(member: &mut Member) {
 /// under another number, this makes the member listen on the advertised port too.
 fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
     let Some(container) = &member.container else { return };
-    for Published { outer, inner } in container.published.clone() {
+    for Published { outer, inner, .. } in container.published.clone() {
         for (advertise_flag, listen_flag) in [
             ("initial-advertise-peer-urls", "listen-peer-urls"),
             ("advertise-client-urls", "listen-client-urls"),
@@ -151,7 +160,7 @@ fn use_published_ports(member: &mut Member, changes: &mut Vec<String>) {
             let with_port = |flag, port: &str| {
                 member.list(flag).into_iter().find(|address| url::port(address) == Some(port))
             };
-            if with_port(advertise_flag, &outer).is_some()
+            if with_port(advertise_flag, &outer).is_some_and(|url| !member.has_own_host(&url))
                 && with_port(listen_flag, &outer).is_none()
                 && let Some(inner_url) = with_port(listen_flag, &inner)
             {

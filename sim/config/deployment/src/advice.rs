@@ -19,6 +19,12 @@ pub enum Topic {
     FirstStart,
     /// What happens whenever a member is started.
     Starts,
+    /// Where a member's data is, and so whether it is still there after a stop.
+    Data,
+    /// Whether a member that has ended is started again.
+    Restarts,
+    /// How the members get new files or a new release.
+    Rollout,
     /// What a member does when it starts without data.
     EmptyDisk,
     /// What a member does when it starts without data, and also whether the cluster comes up.

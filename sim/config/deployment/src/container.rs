@@ -1,23 +1,103 @@
-//! Models the parts of a container that affect a member: its volumes and its networks.
+//! Models the parts of a container that affect a member: its image, its volumes and its networks.
 
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
+
+use crate::Place;
+use crate::access::{Access, ReadOnly};
+use crate::images::{Image, Shell};
 
 /// What a volume is stored on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Volume {
-    /// A directory of the host, or a named volume of Compose.
+    /// A directory of the host. A relative path begins at the directory of the user's file.
     Host(PathBuf),
-    /// Disk space that is deleted when the container is replaced: an `emptyDir` or an anonymous
+    /// A volume that the container engine manages.
+    Named {
+        /// How the user's file refers to it.
+        key: String,
+        /// What tells it from the engine's other volumes.
+        identity: String,
+    },
+    /// A persistent volume claim.
+    Claim {
+        /// Its namespace, which is empty if the manifest names none.
+        namespace: String,
+        /// Its name in the API.
+        name: String,
+    },
+    /// Other persistent storage, such as NFS, with its settings.
+    Remote(String),
+    /// Storage that is deleted when the container is replaced: an `emptyDir` or an anonymous
     /// volume.
     Scratch,
     /// Storage that is lost whenever the member's process ends: a `tmpfs`, or the files of a
     /// container that is replaced at each start.
     Memory,
-    /// A volume claim template that requests this many bytes.
-    Claim(u64),
-    /// Any other persistent storage whose contents detsim cannot see, such as a claim of unknown
-    /// size or a secret.
-    Other,
+    /// Files that the launcher provides, such as those of a secret.
+    Provided,
+}
+
+impl Volume {
+    /// Whether two volumes are one, even if the files refer to it in two ways.
+    pub(crate) fn is_same(&self, other: &Volume) -> bool {
+        match (self, other) {
+            (Volume::Named { identity, .. }, Volume::Named { identity: other, .. }) => {
+                identity == other
+            }
+            _ => self == other,
+        }
+    }
+}
+
+/// A volume in a container.
+#[derive(Clone, Debug)]
+pub struct Mount {
+    /// The absolute path in the container.
+    pub at: PathBuf,
+    pub volume: Volume,
+    /// The directory of the volume that is mounted. It is empty for the whole volume.
+    pub sub_path: PathBuf,
+    pub read_only: Option<ReadOnly>,
+    /// The size that a claim requests.
+    pub bytes: Option<u64>,
+}
+
+impl Mount {
+    /// A writable mount of a whole volume.
+    pub fn new(at: &str, volume: Volume) -> Mount {
+        let at = clean(&Path::new("/").join(at));
+        Mount { at, volume, sub_path: PathBuf::new(), read_only: None, bytes: None }
+    }
+}
+
+/// Where a directory of a member is stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Location {
+    /// The absolute path that etcd sees.
+    pub path: PathBuf,
+    /// The volume that holds the directory, if one does, and the directory's path within it.
+    pub volume: Option<(Volume, PathBuf)>,
+}
+
+impl Location {
+    /// The path on the host, if a host volume holds the directory.
+    pub fn source(&self) -> Option<PathBuf> {
+        let Some((Volume::Host(source), within)) = &self.volume else { return None };
+        Some(clean(&source.join(within)))
+    }
+
+    /// Whether two locations are the same directory of one machine.
+    pub(crate) fn is_same(&self, other: &Location) -> bool {
+        let on_host = |it: &Location| it.source().or(it.volume.is_none().then(|| it.path.clone()));
+        match (on_host(self), on_host(other)) {
+            (None, None) => self
+                .volume
+                .iter()
+                .zip(&other.volume)
+                .all(|((one, at), (other, other_at))| one.is_same(other) && at == other_at),
+            (one, other) => one == other,
+        }
+    }
 }
 
 /// Which network namespace a container has.
@@ -27,31 +107,40 @@ pub enum Network {
     Host,
     /// A pod's namespace, whose address is not known in advance.
     Pod,
-    /// The container's own namespace, attached to these Compose networks.
+    /// The container's own namespace, attached to these networks. Without any, it is on Docker's
+    /// default network, which resolves no names.
     Named(Vec<String>),
 }
 
 /// The container in which a member runs.
 #[derive(Clone, Debug)]
 pub struct Container {
-    /// Each volume with the directory at which it is mounted.
-    pub mounts: Vec<(String, Volume)>,
+    pub image: Image,
+    /// What the container's command needs of the image.
+    pub needs: Shell,
+    pub mounts: Vec<Mount>,
     /// The storage of the files outside all volumes.
     pub root: Volume,
-    /// The directory against which relative paths are resolved.
-    pub working_dir: PathBuf,
+    /// The directory against which relative paths are resolved, if it is known.
+    pub working_dir: Option<PathBuf>,
+    /// Whether the container sets `working_dir` itself, so that it does not depend on the image.
+    pub sets_working_dir: bool,
     pub network: Network,
     /// Whether the container shares its machine with the other containers of its file.
     pub is_colocated: bool,
-    /// Whether the image starts etcd through its own scripts, as Bitnami's image does.
+    /// Whether the image starts etcd through Bitnami's scripts.
     pub has_scripts: bool,
-    /// The ports that the host forwards to a different port of the container.
+    /// The ports that the host forwards to the container.
     pub published: Vec<Published>,
+    /// The volumes to which other containers can write, each with the place of its mount.
+    pub shared: Vec<(Volume, Place)>,
 }
 
-/// A port that a container publishes under another number.
+/// A port that a container publishes.
 #[derive(Clone, Debug)]
 pub struct Published {
+    /// The address of the host. It is empty for all addresses.
+    pub address: String,
     /// The port on the host.
     pub outer: String,
     /// The port in the container.
@@ -72,54 +161,76 @@ pub struct Volatile {
 }
 
 impl Container {
+    /// Where etcd can write. `root` is the setting that makes the root file system read-only.
+    pub fn access(&self, root: Option<ReadOnly>) -> Access {
+        let mounts = self.mounts.iter().map(|mount| (mount.at.clone(), mount.read_only.clone()));
+        Access {
+            working_dir: self.working_dir.clone().unwrap_or_default(),
+            directories: [("/".into(), root)].into_iter().chain(mounts).collect(),
+        }
+    }
+
     /// Records that every start creates a new container, as `docker run` in a unit does. Scratch
     /// volumes then survive no restart.
     pub fn replace_at_each_start(&mut self) {
-        for volume in self.mounts.iter_mut().map(|(_, volume)| volume).chain([&mut self.root]) {
+        for volume in self.mounts.iter_mut().map(|mount| &mut mount.volume).chain([&mut self.root])
+        {
             if *volume == Volume::Scratch {
                 *volume = Volume::Memory;
             }
         }
     }
 
-    /// The innermost volume that holds a path, and the rest of that path.
-    pub fn mount_of(&self, path: &str) -> Option<(&Volume, PathBuf)> {
-        let path = self.working_dir.join(path);
-        let holding = self.mounts.iter().filter(|(at, _)| path.starts_with(at));
-        let (at, volume) = holding.max_by_key(|(at, _)| at.len())?;
-        Some((volume, path.strip_prefix(at).ok()?.to_owned()))
+    /// The innermost mount that holds an absolute path. Of two at one directory, the last counts.
+    pub fn mount_of(&self, path: &Path) -> Option<&Mount> {
+        let holding = self.mounts.iter().filter(|mount| path.starts_with(&mount.at));
+        holding.max_by_key(|mount| mount.at.components().count())
     }
 
-    /// Translates a path in the container to the path on the host, if a host volume holds it.
-    pub fn source_of(&self, path: &str) -> Option<PathBuf> {
-        let (Volume::Host(source), rest) = self.mount_of(path)? else { return None };
-        Some(source.components().chain(rest.components()).collect())
+    /// Finds where a path in the container is stored. An unknown working directory counts as `/`.
+    pub fn locate(&self, path: &str) -> Location {
+        let path = absolute(self.working_dir.as_deref().unwrap_or("/".as_ref()), path);
+        let volume = self.mount_of(&path).map(|mount| {
+            let rest = path.strip_prefix(&mount.at).expect("the mount holds the path");
+            (mount.volume.clone(), clean(&mount.sub_path.join(rest)))
+        });
+        Location { path, volume }
     }
 
-    /// Translates a path on the host to the path in the container, if it is mounted there.
-    pub fn inside(&self, path: &str) -> Option<String> {
-        self.mounts.iter().find_map(|(at, volume)| {
-            let Volume::Host(source) = volume else { return None };
-            let rest = Path::new(path).strip_prefix(source).ok()?;
-            Some(Path::new(at).join(rest).to_str()?.trim_end_matches('/').to_owned())
-        })
-    }
-
-    /// Says when the files at a path in the container are lost. Returns `None` if they are
+    /// Says when the files at a location in the container are lost. Returns `None` if they are
     /// persistent.
-    pub fn volatile(&self, path: &str) -> Option<Volatile> {
-        let (why, volume) = match self.mount_of(path) {
+    pub fn volatile(&self, location: &Location) -> Option<Volatile> {
+        let (why, volume) = match &location.volume {
             Some((volume, _)) => ("is on a volume that does not outlive its container", volume),
             None => ("is on no volume", &self.root),
         };
         match volume {
-            Volume::Host(_) => on_host(&self.source_of(path)?),
+            Volume::Host(_) => on_host(&location.source()?),
             Volume::Scratch | Volume::Memory => {
                 Some(Volatile { why, at_restart: true, at_power_loss: *volume == Volume::Memory })
             }
-            Volume::Claim(_) | Volume::Other => None,
+            _ => None,
         }
     }
+}
+
+/// Resolves `.`, `..` and repeated slashes in a path, without looking at any file.
+pub fn clean(path: &Path) -> PathBuf {
+    let mut cleaned = PathBuf::new();
+    for part in path.components().filter(|part| *part != Component::CurDir) {
+        match part {
+            Component::ParentDir if cleaned.file_name().is_some() || cleaned.has_root() => {
+                cleaned.pop();
+            }
+            _ => cleaned.push(part),
+        }
+    }
+    cleaned
+}
+
+/// The absolute path that a process in `working_dir` means. An empty directory is `/`.
+pub fn absolute(working_dir: &Path, path: &str) -> PathBuf {
+    clean(&Path::new("/").join(working_dir).join(path))
 }
 
 /// Says when the files at a path on a host are lost, or returns `None` if they are persistent.

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
+use std::sync::Arc;
 
 use crate::{Place, Unreadable};
 
@@ -16,20 +17,46 @@ pub const KEY_BEGINS: &str = "PRIVATE KEY-----";
 
 /// The directories, relative to a host's root, that contain configuration. A path that includes one
 /// of them reveals which local directory stands for that root.
-const SYSTEM_DIRECTORIES: [&str; 6] =
-    ["etc", "usr/lib/systemd", "usr/local/lib/systemd", "lib/systemd", "run/systemd", "var/lib"];
+const SYSTEM_DIRECTORIES: [&str; 8] = [
+    "etc",
+    "usr/lib/systemd",
+    "usr/local/lib/systemd",
+    "lib/systemd",
+    "run/systemd",
+    "var/lib",
+    "usr/bin",
+    "usr/local/bin",
+];
 
 /// A file's text.
 #[derive(Clone, Debug, Default)]
 pub struct Text {
     pub path: PathBuf,
-    pub text: String,
+    pub text: Arc<str>,
+    /// The offset at which each line begins.
+    starts: Arc<[usize]>,
 }
 
 impl Text {
+    pub fn new(path: &Path, text: &str) -> Text {
+        let starts = [0].into_iter().chain(text.match_indices('\n').map(|(at, _)| at + 1));
+        Text { path: path.to_owned(), text: text.into(), starts: starts.collect() }
+    }
+
+    /// The lines from the line `from` on, which counts from 1.
+    fn lines_from(&self, from: usize) -> impl Iterator<Item = (usize, &str)> {
+        let start = self.starts.get(from.saturating_sub(1)).map_or(self.text.len(), |start| *start);
+        (from.max(1)..).zip(self.text[start..].lines())
+    }
+
+    /// A line by its number. It is empty if there is none.
+    pub fn line(&self, number: usize) -> &str {
+        self.lines_from(number).next().map_or("", |(_, line)| line)
+    }
+
     /// Returns each line with its number, which starts at 1.
     pub fn numbered_lines(&self) -> impl Iterator<Item = (usize, &str)> {
-        (1..).zip(self.text.lines())
+        self.lines_from(1)
     }
 
     /// The place of a line in this file. Line 0 means the whole file.
@@ -50,16 +77,8 @@ impl Text {
         })
     }
 
-    /// Returns the lines `from..to`. Earlier lines are left blank, so that line numbers stay the
-    /// same.
-    pub fn part(&self, from: usize, to: usize) -> Text {
-        let lines = (1..to).zip(self.text.split_inclusive('\n'));
-        let text = lines.map(|(number, line)| if number < from { "\n" } else { line }).collect();
-        Text { path: self.path.clone(), text }
-    }
-
     fn first(&self, from: usize, has: impl Fn(&str) -> bool) -> Place {
-        let mut lines = self.numbered_lines().skip(from.saturating_sub(1));
+        let mut lines = self.lines_from(from);
         self.at(lines.find(|(_, line)| has(line)).map_or(from, |(number, _)| number))
     }
 }
@@ -78,15 +97,23 @@ pub struct Files {
     /// The text of each file that was given or has been read, by its path.
     texts: BTreeMap<String, String>,
     /// Whether only the files in `texts` exist, so that the real file system is never used.
-    is_simulated: bool,
+    pub is_simulated: bool,
     /// The paths that `read` or `read_public` was called with.
     requested: BTreeSet<PathBuf>,
+    /// The files that begin with a byte order mark, which their texts lack.
+    pub marked: BTreeSet<PathBuf>,
 }
 
 impl Files {
     /// Reads the real file system. `texts` overrides the contents of some paths.
     pub fn new(root: Option<PathBuf>, texts: BTreeMap<String, String>) -> Files {
-        Files { root, texts, is_simulated: false, requested: BTreeSet::new() }
+        Files {
+            root,
+            texts,
+            is_simulated: false,
+            requested: BTreeSet::new(),
+            marked: BTreeSet::new(),
+        }
     }
 
     /// Reads a simulated host, which has only the files in `texts`.
@@ -97,6 +124,17 @@ impl Files {
     /// The text of each file that was read or given, by its path.
     pub fn into_texts(self) -> BTreeMap<String, String> {
         self.texts
+    }
+
+    /// Whether any file that was read has a path as it stands, and not as part of a longer one.
+    pub fn has_path(&self, path: &str) -> bool {
+        let continues = |letter: char| letter.is_alphanumeric() || "._-$%}".contains(letter);
+        self.texts.values().any(|text| {
+            text.match_indices(path).any(|(at, _)| {
+                let after = text[at + path.len()..].trim_start_matches('/');
+                !text[..at].ends_with(continues) && !after.starts_with(continues)
+            })
+        })
     }
 
     /// Whether a file was asked for under exactly this path, even if reading it failed.
@@ -136,18 +174,21 @@ impl Files {
     /// Reads a regular file. If it has a private key, reading stops at the key's header, and the
     /// text ends with `KEY_BEGINS`. Fails if the file is unreadable or larger than `SIZE_MAX_MB`.
     pub fn read_public(&mut self, path: &Path) -> Result<Text, Unreadable> {
-        let mut text = Text { path: path.to_owned(), text: String::new() };
+        let place = Text::new(path, "").at(0);
         self.requested.insert(path.to_owned());
-        if let Some(known) = self.texts.get(&text.at(0).file) {
-            return Ok(Text { text: known.clone(), ..text });
+        if let Some(known) = self.texts.get(&place.file) {
+            return Ok(Text::new(path, known));
         }
         if self.is_simulated {
-            return text.at(0).refuse("this file does not exist on the host");
+            return place.refuse("this file does not exist on the host");
         }
-        let read = before_private_key(path).and_then(detsim_record::text::decode);
-        text.text = read.or_else(|error| text.at(0).refuse(error.to_string()))?;
-        self.texts.insert(text.at(0).file, text.text.clone());
-        Ok(text)
+        let bytes = before_private_key(path);
+        if bytes.as_ref().is_ok_and(|bytes| bytes.starts_with("\u{feff}".as_bytes())) {
+            self.marked.insert(path.to_owned());
+        }
+        let read = bytes.and_then(detsim_record::text::decode);
+        let content = read.or_else(|error| place.refuse(error.to_string()))?;
+        Ok(Text::new(path, self.texts.entry(place.file).or_insert(content)))
     }
 
     /// The local directory that stands for `/` on the host that the file `owner` configures, if it
@@ -186,8 +227,8 @@ impl Files {
     }
 }
 
-/// Reads a file up to the header line of its first private key. It reads one byte at a time, so
-/// that no byte of the key enters this process.
+/// Reads a file up to the header line of its first private key. No read goes past a place at which
+/// that line could end, so no byte of the key enters this process.
 fn before_private_key(path: &Path) -> io::Result<Vec<u8>> {
     let metadata = path.metadata()?;
     if !metadata.is_file() {
@@ -202,9 +243,13 @@ fn before_private_key(path: &Path) -> io::Result<Vec<u8>> {
     }
     let mut file = File::open(path)?;
     let mut bytes = Vec::new();
-    let mut next = [0];
-    while !bytes.ends_with(KEY_BEGINS.as_bytes()) && file.read(&mut next)? == 1 {
-        bytes.push(next[0]);
+    let header = KEY_BEGINS.as_bytes();
+    loop {
+        let begun = (1..=header.len()).rfind(|length| bytes.ends_with(&header[..*length]));
+        let mut next = [0; KEY_BEGINS.len()];
+        match file.read(&mut next[begun.unwrap_or(0)..])? {
+            0 => return Ok(bytes),
+            length => bytes.extend(&next[begun.unwrap_or(0)..][..length]),
+        }
     }
-    Ok(bytes)
 }

@@ -1,17 +1,16 @@
 //! Writes the files that an operator's script finds on a member's host.
 //!
-//! The files are generated from the settings that were read, not copied from the user's files. They
-//! therefore contain no comments or secrets, match the sandbox, and also exist for derived members.
+//! They are the user's own files if `originals` can provide those. Otherwise they are generated from
+//! the settings that were read.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use detsim_language::value::{quoted, quoted_if_needed};
 
-use crate::container::Volume;
-use crate::launcher::EnvironmentFile;
-use crate::{Launcher, LauncherKind, Member, Setting, Source};
+use crate::container::{Mount, Volume};
+use crate::launcher::{HostFile, MANIFESTS};
+use crate::{Launcher, LauncherKind, Member, Setting, Source, distinct};
 
-const MANIFESTS: &str = "/etc/kubernetes/manifests";
 /// The other static pods of a control plane. Restore scripts move their manifests too, so stubs
 /// must exist.
 const CONTROL_PLANE: [&str; 3] = ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
@@ -27,16 +26,27 @@ fn assignment(setting: &Setting) -> String {
 
 impl Member {
     /// The scenario statements that put the member's files on `host`, and make its supervisor start
-    /// it from them.
-    pub fn installation(&self, host: &str) -> Vec<String> {
+    /// it from them. `originals` are the user's own files as (path, text), with any configuration
+    /// file last.
+    pub(crate) fn installation(
+        &self,
+        host: &str,
+        originals: Option<Vec<(String, String)>>,
+    ) -> Vec<String> {
         let is_static_pod = self.launcher.kind == LauncherKind::StaticPod;
-        let mut files = if is_static_pod {
-            vec![(format!("{MANIFESTS}/etcd.yaml"), self.manifest())]
-        } else {
-            self.unit_files()
+        let mut files = match originals {
+            Some(files) => files,
+            None if is_static_pod => vec![(format!("{MANIFESTS}/etcd.yaml"), self.manifest())],
+            None => self.unit_files(),
         };
-        // The supervisor starts etcd from these files only, and not from the stubs.
-        let own_paths = Vec::from_iter(files.iter().map(|(path, _)| path.clone()));
+        let config = files.pop_if(|(path, _)| Some(&*path) == self.file_path().as_ref());
+        // The supervisor starts etcd from these files only, and not from the stubs. It watches the
+        // whole directory of a drop-in.
+        let watched = |path: &String| match path.rsplit_once('/') {
+            Some((directory, _)) if directory.ends_with("service.d") => directory.to_owned(),
+            _ => path.clone(),
+        };
+        let own_paths = distinct(files.iter().map(|(path, _)| watched(path)));
         if is_static_pod {
             for name in CONTROL_PLANE {
                 let stub = format!("apiVersion: v1\nkind: Pod\nmetadata:\n  name: {name}\n");
@@ -52,7 +62,10 @@ impl Member {
         } else {
             &self.launcher
         };
-        writes.chain(launcher.statements(host, &own_paths)).collect()
+        let config = config.map(|(path, text)| {
+            format!("file {host} {} text={}", quoted_if_needed(&path), quoted(&text))
+        });
+        writes.chain(config).chain(launcher.statements(host, &own_paths)).collect()
     }
 
     /// The member's flags, or its variables. The result is empty for `Source::Key`.
@@ -61,12 +74,12 @@ impl Member {
     }
 
     /// Generates the unit, followed by its environment files, as (path, text).
-    fn unit_files(&self) -> Vec<(String, String)> {
+    pub(crate) fn unit_files(&self) -> Vec<(String, String)> {
         let mut unit = "[Service]\n".to_owned();
         let mut files = Vec::new();
         let mut variables =
             Vec::from_iter(self.given_as(Source::Variable).chain(&self.launcher.tool_variables));
-        for EnvironmentFile { local, on_host } in &self.launcher.environment_files {
+        for HostFile { local, on_host } in &self.launcher.environment_files {
             let own = variables.extract_if(.., |variable| variable.place.file == *local);
             files
                 .push((on_host.clone(), own.map(|variable| assignment(variable) + "\n").collect()));
@@ -95,10 +108,15 @@ impl Member {
         for flag in self.given_as(Source::Flag) {
             let mut value = flag.value.clone();
             // The settings hold the directories on the host, but etcd sees them in its container.
-            if let Some(container) = &self.container
-                && flag.name.ends_with("-dir")
+            let location = match &*flag.name {
+                "data-dir" => Some(&self.data),
+                "wal-dir" => self.wal.as_ref(),
+                _ => None,
+            };
+            if let Some(location) =
+                location.filter(|it| it.source().is_some_and(|it| it == Path::new(&value)))
             {
-                value = container.inside(&value).unwrap_or(value);
+                value = location.path.to_string_lossy().into_owned();
             }
             text += &format!("    - --{}={value}\n", flag.name);
         }
@@ -118,12 +136,14 @@ impl Member {
     fn mounts_and_volumes(&self) -> String {
         let mut mounts = String::new();
         let mut volumes = "  hostNetwork: true\n  volumes:\n".to_owned();
-        for (index, (at, volume)) in
+        for (index, Mount { at, volume, sub_path, .. }) in
             self.container.iter().flat_map(|container| &container.mounts).enumerate()
         {
             let Volume::Host(path) = volume else { continue };
+            let (at, path) =
+                (at.display(), path.components().chain(sub_path.components()).collect::<PathBuf>());
             let has_data =
-                self.get("data-dir").is_some_and(|data| Path::new(&data).starts_with(path));
+                self.get("data-dir").is_some_and(|data| Path::new(&data).starts_with(&path));
             let name = if has_data { "etcd-data".to_owned() } else { format!("volume-{index}") };
             mounts += &format!("    - mountPath: {at}\n      name: {name}\n");
             volumes += &format!(

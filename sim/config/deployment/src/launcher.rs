@@ -11,6 +11,9 @@ use crate::{Edit, Place, Setting};
 /// Lifecycle" in the documentation of Kubernetes.
 const KUBELET_BACK_OFF: Duration = Duration::from_secs(10);
 
+/// The directory of a host's static pods.
+pub const MANIFESTS: &str = "/etc/kubernetes/manifests";
+
 /// The kinds of launcher.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LauncherKind {
@@ -32,19 +35,92 @@ pub enum LauncherKind {
 /// After which exits a launcher starts a member again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
-    /// Only after an exit that reports an error, or a fatal signal.
+    /// Only after a fatal signal.
+    OnAbort,
+    /// Also after a timeout.
+    OnAbnormal,
+    /// Also after an exit that reports an error.
     OnFailure,
+    /// Only after an exit that reports no error.
+    OnSuccess,
     /// After every exit.
     Always,
 }
 
-/// An environment file of a unit.
+impl Restart {
+    const NAMES: [(Restart, &str); 5] = [
+        (Restart::OnAbort, "on-abort"),
+        (Restart::OnAbnormal, "on-abnormal"),
+        (Restart::OnFailure, "on-failure"),
+        (Restart::OnSuccess, "on-success"),
+        (Restart::Always, "always"),
+    ];
+
+    /// The policy's name in systemd and in a scenario.
+    pub fn name(self) -> &'static str {
+        Restart::NAMES[self as usize].1
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Restart> {
+        Restart::NAMES.iter().find(|(_, known)| *known == name).map(|(policy, _)| *policy)
+    }
+}
+
+/// How etcd relates to the process that its launcher watches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Process {
+    /// It is that process.
+    #[default]
+    Main,
+    /// That process waits for etcd, and then exits with its code.
+    Child,
+    /// That process may end before etcd, or with a code of its own.
+    Detached,
+}
+
+/// One of the user's files that is on a member's host.
 #[derive(Clone, Debug)]
-pub(crate) struct EnvironmentFile {
+pub(crate) struct HostFile {
     /// The path of the copy that was read.
     pub local: String,
-    /// The path by which the unit refers to the file.
+    /// The path on the host.
     pub on_host: String,
+}
+
+/// What a unit tests about a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Test {
+    Exists,
+    IsDirectory,
+    IsFile,
+}
+
+/// What a launcher does with a path.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Touch {
+    /// It does not start the member unless the test holds.
+    Requires(Test),
+    Removes,
+    Creates,
+}
+
+/// A path that a hook or a condition names.
+#[derive(Clone, Debug)]
+pub struct Touched {
+    pub place: Place,
+    pub how: Touch,
+    pub path: String,
+}
+
+/// How a test for the data can be written into a unit.
+#[derive(Clone, Debug)]
+pub struct Guard {
+    /// The unit's `ExecStart`.
+    pub before: Place,
+    /// The prefixes that the test needs, such as `+`.
+    pub prefixes: String,
+    /// The data directory as the unit writes it.
+    pub expression: Option<String>,
 }
 
 /// How a member is launched.
@@ -71,7 +147,24 @@ pub struct Launcher {
     /// Whether the unit lacks `Type=notify`, so that systemd does not wait for etcd to become
     /// ready.
     pub is_simple: bool,
-    pub(crate) environment_files: Vec<EnvironmentFile>,
+    /// How many starts systemd allows within `start_limit_interval`, if the unit says so.
+    pub(crate) start_limit: Option<u32>,
+    pub(crate) start_limit_interval: Option<Duration>,
+    pub(crate) environment_files: Vec<HostFile>,
+    /// The unit or the static pod's manifest, followed by its drop-ins and environment files.
+    pub(crate) originals: Vec<HostFile>,
+    /// Whether `originals` have parts in which detsim cannot tell secrets from other text.
+    pub(crate) may_hide_secrets: bool,
+    /// The word by which the command names etcd.
+    pub(crate) program: String,
+    pub(crate) process: Process,
+    /// Whether a script changes the working directory.
+    pub(crate) changes_dir: bool,
+    /// Whether a container keeps its name after it exits, so that it cannot be created again.
+    pub(crate) keeps_name: bool,
+    /// The place that makes a unit run etcd as a user other than root.
+    pub(crate) user: Option<Place>,
+    pub(crate) guard: Option<Guard>,
     /// The `ETCDCTL_` variables in the environment, except for credentials.
     pub(crate) tool_variables: Vec<Setting>,
 }
@@ -160,19 +253,17 @@ impl Launcher {
             LauncherKind::Container => "docker",
             _ => "systemd",
         };
-        let restart = match self.restart {
-            Some(Restart::OnFailure) => "on-failure",
-            Some(Restart::Always) => "always",
-            None => "no",
-        };
+        let restart = self.restart.map_or("no", Restart::name);
         let mut line = format!("supervise {host} by={by} restart={restart}");
         for (name, time) in [
             ("delay", self.restart_delay),
             ("start-timeout", self.start_timeout),
             ("stop-timeout", self.stop_timeout),
+            ("start-limit-interval", self.start_limit_interval),
         ] {
             line.extend(time.map(|time| format!(" {name}={}", show_duration(time))));
         }
+        line.extend(self.start_limit.map(|count| format!(" start-limit={count}")));
         if self.is_simple {
             line += " simple";
         }

@@ -7,6 +7,9 @@
 //! the result. Every such change and every [`Guess`] is reported to the user. `patch` applies
 //! [`Edit`]s to copies of the files.
 //!
+//! The readers are closed. Each parses its file into parts that remember whether they were read. A
+//! part that was neither interpreted nor declared harmless becomes a [`Guess`].
+//!
 //! This crate only reads files. It executes no command, resolves no name, and stops reading a
 //! file where a private key begins.
 
@@ -16,11 +19,15 @@ mod advice;
 mod bridge;
 mod certificates;
 mod container;
+mod data;
 mod files;
 mod formats;
 mod host_files;
+mod images;
 mod launcher;
+mod machine;
 mod member;
+mod originals;
 mod patch;
 mod pattern;
 mod problems;
@@ -30,19 +37,19 @@ mod stand_ins;
 mod statements;
 #[cfg(test)]
 mod tests;
-pub mod url;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use detsim_settings::url;
 use serde_json::Value;
 use thiserror::Error;
 
 pub use self::advice::{Edit, Guess, Problem, Remedy, Topic};
 use self::certificates::Authority;
-pub use self::container::Volatile;
+pub use self::container::{Location, Volatile, Volume};
 use self::files::Files;
 pub use self::formats::RUNNING;
 pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
@@ -53,9 +60,6 @@ pub use self::statements::OneStart;
 
 /// The size of the cluster if the user gives neither a file nor a size.
 const DEFAULT_MEMBERS: usize = 3;
-
-/// etcd's default for `election-timeout`.
-const DEFAULT_ELECTION_MS: u64 = 1_000;
 
 /// etcd refuses to start with a longer `election-timeout`.
 const ELECTION_MAX_MS: u64 = 50_000;
@@ -117,7 +121,7 @@ pub struct Deployment {
     pub understood: Vec<Member>,
     /// The assumptions that were needed because the files lack information.
     pub guesses: Vec<Guess>,
-    /// The edits of [`Deployment::patched`] that could not be made in the files.
+    /// The edits of [`Deployment::patched`] that are not in its patch.
     pub by_hand: Vec<Edit>,
     /// The release that an image's tag or a log names, such as `3.6.5`. It is `None` if no member
     /// names one, or if two members name different ones.
@@ -126,6 +130,12 @@ pub struct Deployment {
     pub changes: Vec<String>,
     /// The mistakes that were found by reading the files.
     pub problems: Vec<Problem>,
+    /// Whether a tool has printed the files from others, so that they get no patch.
+    is_flattened: bool,
+    /// The drop-ins that apply to other units too.
+    shared_files: BTreeSet<String>,
+    /// The edits that are not in `texts`, and so are applied to the members directly.
+    unmade: Vec<Edit>,
     authorities: Vec<Authority>,
     request: Request,
     /// The text of each file that was read, by its path.
@@ -150,7 +160,10 @@ impl Deployment {
     ///
     /// Fails for the same reasons as [`Deployment::read`].
     pub fn read_next(&self, files: &[PathBuf]) -> Result<Deployment, Unreadable> {
-        self.read_with(&Request { files: files.to_vec(), ..self.request.clone() }, BTreeMap::new())
+        let request = Request { files: files.to_vec(), ..self.request.clone() };
+        let mut next = self.read_with(&request, BTreeMap::new())?;
+        next.note_move_from(&self.understood[0]);
+        Ok(next)
     }
 
     /// Reads a later configuration of this cluster. `texts` overrides the contents of some files.
@@ -180,6 +193,11 @@ impl Deployment {
         )?;
         deployment.texts = files.into_texts();
         deployment.problems = problems::find(&deployment);
+        let has_peers = deployment.members.len() > 1;
+        let with_files = deployment.members.iter().filter(|member| !member.is_derived);
+        deployment
+            .guesses
+            .extend(with_files.filter_map(|it| machine::foreign_address(it, has_peers)));
         deployment.understood = deployment.members.clone();
         adapt::to_sandbox(&mut deployment)?;
         certificates::assume_missing(&mut deployment);
@@ -203,10 +221,7 @@ impl Deployment {
     ///
     /// Panics if there is no member. A deployment that was read has one.
     pub fn election(&self) -> Duration {
-        // A member with a malformed value never starts, so the default serves as well as any other.
-        let timeouts = self.members.iter().map(|member| {
-            member.number("election-timeout", DEFAULT_ELECTION_MS).unwrap_or(DEFAULT_ELECTION_MS)
-        });
+        let timeouts = self.members.iter().map(|member| member.config().timing.election_ms);
         Duration::from_millis(timeouts.max().expect("there is a member").min(ELECTION_MAX_MS))
     }
 
@@ -222,7 +237,7 @@ impl Deployment {
         // until the request times out.
         let request_timeout = Duration::from_secs(5) + election * 2;
         let peers = self.members.len() as u32 - 1;
-        if self.members.iter().any(Member::checks_at_start) {
+        if self.members.iter().any(|member| member.config().initial_corrupt_check) {
             allowance + request_timeout * peers
         } else {
             allowance
@@ -279,14 +294,32 @@ pub fn initial_cluster(members: &[Member]) -> String {
 /// # Errors
 ///
 /// Returns the message of an [`Unreadable`] if a file is missing or malformed, or if a setting
-/// depends on a command that would have to be run. The error is a text because the runner, which
+/// depends on something that is not understood. The error is a text because the runner, which
 /// is given this function, does not depend on this crate.
 pub fn read_launcher(
     path: &str,
     texts: &BTreeMap<String, String>,
 ) -> Result<Vec<(String, String)>, String> {
-    let read = formats::read_one(path.as_ref(), &mut Files::simulated(texts.clone()));
-    let mut member = read.map_err(|error| error.to_string())?;
+    let mut member = read_on_host(path, texts).map_err(|error| error.to_string())?;
+    // The sandbox has no containers, so etcd would find the host's directory of the same path.
+    if member.container.is_some()
+        && member.file_path().is_none()
+        && member.mounted_from("data-dir").is_none()
+    {
+        return Err("no volume of the host holds the data directory".to_owned());
+    }
     adapt::use_host_paths(&mut member);
     Ok(member.flags_and_variables())
+}
+
+/// Reads the member that the unit or the manifest at `path` starts on a simulated host.
+fn read_on_host(path: &str, texts: &BTreeMap<String, String>) -> Result<Member, Unreadable> {
+    let mut member = formats::read_one(path.as_ref(), &mut Files::simulated(texts.clone()))?;
+    if let Some(name) = texts.get(originals::HOSTNAME) {
+        member.replace(
+            &[(formats::THIS_HOST.to_owned(), name.trim().to_owned())],
+            member::Scope::All,
+        );
+    }
+    Ok(member)
 }

@@ -2,24 +2,21 @@
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
-use std::path::{Path, PathBuf};
 
-use detcd_config::CompatVersion;
-use detcd_config::flags::{Shape, file_keys};
-use detcd_config::value::parse_bool;
 use detsim_language::flags;
-use detsim_settings::{Flags, keys_of, value_of};
+use detsim_settings::{Config, Flags, effective, go_bool, key_value, keys_of, value_of};
 use serde_json::{Map, Value};
 
 use crate::access::Access;
-use crate::container::{Container, Volatile, Volume};
+use crate::container::{Container, Location, Volatile};
 use crate::files::Text;
+use crate::launcher::Touched;
 use crate::stand_ins::{Certificate, Side, Trusted};
-use crate::{Edit, Launcher, Origin, Place, Setting, Source, distinct, for_each_string, url};
+use crate::{Launcher, Origin, Place, Setting, Source, distinct, for_each_string, url};
 
 /// The settings that are equal for all members. They stay unchanged when one member is derived from
 /// another.
-const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
+pub(crate) const SHARED: [&str; 2] = ["initial-cluster", "initial-cluster-token"];
 
 /// The flags that hold a member's own URLs, beginning with those for its peers.
 pub(crate) const OWN_URL_FLAGS: [&str; 6] = [
@@ -55,6 +52,8 @@ pub struct Member {
     pub place: Place,
     /// The flags and variables that a later one of the same name overrides.
     pub overridden: Vec<Setting>,
+    /// Where the files put the data directory.
+    pub data: Location,
     /// When the member loses its data, or `None` if the data is persistent.
     pub volatile: Option<Volatile>,
     /// The flag of the directory that `volatile` describes: `data-dir` or `wal-dir`.
@@ -79,10 +78,15 @@ pub struct Member {
     pub(crate) release: Option<String>,
     pub(crate) container: Option<Container>,
     pub(crate) access: Access,
-    /// The paths that the unit's hooks delete.
-    pub(crate) removed: Vec<String>,
-    /// The paths that must exist for the unit to start the member.
-    pub(crate) required: Vec<String>,
+    /// The paths that the launcher tests, creates or removes.
+    pub(crate) touched: Vec<Touched>,
+    pub(crate) is_guarded: bool,
+    /// Where the files put the directory `wal-dir`, if they set it.
+    pub(crate) wal: Option<Location>,
+    /// The settings and other variables whose values may be secret, with those values.
+    pub(crate) withheld: Vec<Setting>,
+    /// Each replacement of names and addresses that was made in the settings, in order.
+    pub(crate) replacements: Vec<Vec<(String, String)>>,
     /// The name of the member's host, if the files determine it.
     pub(crate) hostname: Option<String>,
     pub(crate) addresses: Vec<Ipv4Addr>,
@@ -96,7 +100,7 @@ impl Member {
     /// All of the member's flags, variables and configuration file keys.
     pub fn written(&self) -> Vec<Setting> {
         let keys = self.file.iter().flat_map(|(text, keys)| {
-            keys_of(&Value::Object(keys.clone())).into_iter().map(|(name, value)| {
+            keys_of(keys).into_iter().map(|(name, value)| {
                 let find = |place: Place, part| text.find_key(part, place.line);
                 let place = name.split('.').fold(text.at(1), find);
                 Setting { place, source: Source::Key, name, value }
@@ -132,59 +136,6 @@ impl Member {
     pub(crate) fn infer(&mut self, flag: &'static str, value: &str, origin: Origin) {
         self.set(flag, value);
         self.origins.insert(flag, origin);
-    }
-
-    /// The size in bytes of the volume that holds the data directory, if it is known.
-    pub fn capacity(&self) -> Option<u64> {
-        let data = self.get("data-dir")?;
-        match self.container.as_ref()?.mount_of(&data)? {
-            (Volume::Claim(bytes), _) => Some(*bytes),
-            _ => None,
-        }
-    }
-
-    /// The path on the host of the directory that a flag names, if a container mounts it from
-    /// there.
-    pub(crate) fn mounted_from(&self, flag: &str) -> Option<PathBuf> {
-        self.container.as_ref()?.source_of(&self.get(flag)?)
-    }
-
-    /// The directory that a flag names, translated to its path on the host if a volume maps it.
-    fn on_host(&self, flag: &str) -> Option<PathBuf> {
-        self.mounted_from(flag).or(self.get(flag).map(PathBuf::from))
-    }
-
-    /// Whether the member still finds its data after a restart with the settings of `next`.
-    pub fn passes_data_to(&self, next: &Member) -> bool {
-        let paths = |member: &Member, flag| (member.get(flag), member.on_host(flag));
-        self.volatile == next.volatile
-            && self.volatile.as_ref().is_none_or(|volatile| !volatile.at_restart)
-            && ["data-dir", "wal-dir"]
-                .into_iter()
-                .all(|flag| paths(self, flag) == paths(next, flag))
-    }
-
-    /// The host path of the subdirectory `member`, which etcd creates in an empty data directory.
-    fn member_dir(&self) -> Option<PathBuf> {
-        Some(self.on_host("data-dir")?.join("member"))
-    }
-
-    /// Whether the unit refuses to start the member with an empty data directory.
-    pub fn is_guarded(&self) -> bool {
-        self.member_dir()
-            .is_some_and(|own| self.required.iter().any(|path| Path::new(path).starts_with(&own)))
-    }
-
-    /// The edit that makes [`Member::is_guarded`] true. Returns `None` unless a unit starts the
-    /// member and its data is persistent.
-    pub fn guard(&self) -> Option<Edit> {
-        let directory = self.member_dir()?;
-        if directory.is_relative() || self.volatile.is_some() {
-            return None;
-        }
-        let directory = shlex::try_quote(directory.to_str()?).ok()?;
-        let line = format!("ExecStartPre=/usr/bin/test -d {directory}");
-        Some(self.launcher.exec_start.as_ref()?.insert("ExecStart", &line))
     }
 
     /// Whether the member cannot start without data, because it must join a cluster but lists no
@@ -266,11 +217,22 @@ impl Member {
     /// The effective value of a flag, from the command line, the environment or the configuration
     /// file. Defaults are known only for the name, the data directory and the URLs.
     pub fn get(&self, flag: &str) -> Option<String> {
-        let files = BTreeMap::from_iter(self.file_path().map(|path| (path, self.file_text())));
+        value_of(&self.effective(), flag).filter(|value| !value.is_empty()).map(str::to_owned)
+    }
+
+    fn effective(&self) -> Flags {
         let has_exact_flags = true;
-        let settings =
-            detsim_settings::effective(&self.flags_and_variables(), &files, has_exact_flags)?;
-        value_of(&settings, flag).filter(|value| !value.is_empty()).map(str::to_owned)
+        let file = self.file.as_ref().map(|(_, keys)| keys);
+        // A release that accepts both a flag and its variable prefers the flag.
+        let mut given = self.flags_and_variables();
+        given.sort_by_key(|(name, _)| flags::is_variable(name));
+        effective(&given, file, has_exact_flags).expect("the flags are exact")
+    }
+
+    /// The member's settings with their types. etcd's default stands for a malformed value, with
+    /// which the member never starts.
+    pub fn config(&self) -> Config {
+        Config::of_readable(&self.effective())
     }
 
     /// The effective value of a flag, split at commas.
@@ -282,24 +244,9 @@ impl Member {
             .collect()
     }
 
-    /// The value of a numeric flag, or `default` if it is not set. Returns `None` if the value is
-    /// not a whole number.
-    pub fn number(&self, flag: &str, default: u64) -> Option<u64> {
-        match self.get(flag) {
-            Some(value) => value.parse().ok(),
-            None => Some(default),
-        }
-    }
-
     /// Whether a Boolean flag is on.
     pub fn is_on(&self, flag: &str) -> bool {
-        self.get(flag).as_deref().and_then(parse_bool) == Some(true)
-    }
-
-    /// Whether a Boolean flag is explicitly turned off. A flag that is not set is neither on nor
-    /// off, because its default depends on the flag and the release.
-    pub fn is_off(&self, flag: &str) -> bool {
-        self.get(flag).as_deref().and_then(parse_bool) == Some(false)
+        self.get(flag).as_deref().and_then(go_bool) == Some(true)
     }
 
     /// The member's name in the cluster.
@@ -310,16 +257,6 @@ impl Member {
     /// Whether the member joins an existing cluster when it starts without data.
     pub fn joins(&self) -> bool {
         self.get("initial-cluster-state").as_deref() == Some("existing")
-    }
-
-    /// Whether the member compares its data's hash with its peers when it starts (the initial
-    /// corruption check).
-    pub fn checks_at_start(&self) -> bool {
-        let is_gate = |gate: &String| {
-            gate.strip_prefix("InitialCorruptCheck=").and_then(parse_bool) == Some(true)
-        };
-        self.is_on("experimental-initial-corrupt-check")
-            || self.list("feature-gates").iter().any(is_gate)
     }
 
     /// Whether the member serves only clients on its own host.
@@ -347,6 +284,14 @@ impl Member {
         listed
     }
 
+    /// Whether a URL has a name or an address of the member's own container, so that it does not lead
+    /// through a published port.
+    pub(crate) fn has_own_host(&self, url: &str) -> bool {
+        let host = url::host(url);
+        self.addresses.iter().any(|address| address.to_string() == host)
+            || self.aliases.iter().flatten().any(|alias| alias == host)
+    }
+
     /// The distinct hosts in the URLs that the member listens on or advertises, with the peer URLs
     /// first.
     pub(crate) fn hosts(&self) -> Vec<String> {
@@ -358,7 +303,7 @@ impl Member {
     /// a top-level key, so it does not suit the flags of the TLS sections.
     pub fn set(&mut self, flag: &str, value: &str) {
         if let Some((_, keys)) = &mut self.file {
-            keys.insert(flag.to_owned(), typed(flag, value));
+            keys.insert(flag.to_owned(), key_value(flag, value));
         } else if let Some(known) =
             self.given.iter_mut().find(|setting| flags::setting(&setting.name) == flag)
         {
@@ -380,6 +325,7 @@ impl Member {
     /// Replaces host names and addresses, given as (old, new), in the member's settings and
     /// certificates.
     pub(crate) fn replace(&mut self, pairs: &[(String, String)], scope: Scope) {
+        self.replacements.push(pairs.to_vec());
         let is_changed =
             |name: &str| scope == Scope::All || !SHARED.contains(&&*flags::setting(name));
         let mut replace = |text: &mut String| *text = url::replace(text, pairs);
@@ -395,21 +341,8 @@ impl Member {
             names.iter_mut().chain([path, key_path, common_name]).for_each(replace);
         }
         let trusted = self.trusted.iter_mut().map(|trusted| &mut trusted.path);
-        trusted.chain(&mut self.required).chain(&mut self.hostname).for_each(replace);
+        trusted.chain(&mut self.hostname).for_each(replace);
     }
-}
-
-/// Converts a flag's value to the type of its key in the configuration file. etcd rejects a value
-/// of another type there. A value stays a string if it does not parse, or if 3.6 lacks its key.
-pub(crate) fn typed(flag: &str, value: &str) -> Value {
-    let keys = file_keys(CompatVersion::V3_6);
-    let parsed = match keys.iter().find(|key| key.path == flag).map(|key| key.shape) {
-        Some(Shape::Texts) => Some(value.split(',').collect()),
-        Some(Shape::Text) | None => None,
-        // A duration in the file is a plain number of nanoseconds.
-        Some(_) => value.trim_end_matches("ns").parse().ok(),
-    };
-    parsed.unwrap_or_else(|| value.into())
 }
 
 /// Renders a mapping as YAML, with `indent` before each line.

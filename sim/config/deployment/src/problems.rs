@@ -3,26 +3,22 @@
 //! some settings.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::path::Path;
 
-use detcd_config::DEFAULT_CLUSTER_TOKEN;
 use detsim_language::flags::is_flag;
 use detsim_outcomes::advice::Advice;
+use detsim_settings::{Config, DEFAULT_TOKEN, Timing, go_bool};
 
 use crate::access::ReadOnly;
 use crate::container::{Network, Published, bytes};
-use crate::formats::is_referenced;
+use crate::formats::references;
 use crate::{
-    DEFAULT_ELECTION_MS, Deployment, Edit, Listed, Member, Problem, Remedy, Source, Topic,
-    distinct, initial_cluster, is_tuning, url,
+    Deployment, Edit, Listed, Member, Problem, Remedy, Source, Topic, distinct, initial_cluster,
+    is_tuning, machine, url,
 };
 
 /// The log settings that `adapt` replaces or disables, so that a run would not reveal an invalid
 /// value of them.
 const LOG_FLAGS: [&str; 3] = ["log-outputs", "enable-log-rotation", "log-rotation-config-json"];
-
-/// etcd's default for `heartbeat-interval`.
-const DEFAULT_HEARTBEAT_MS: u64 = 100;
 
 /// Finds all problems of a deployment that has the texts of its files, and has not been adapted to
 /// the sandbox yet. Problems with the same place and remedy are merged.
@@ -76,7 +72,10 @@ fn set_as_flag_and_variable(member: &Member, deployment: &Deployment) -> Vec<Pro
             continue;
         };
         // If the flag takes its value from the variable, remove the flag instead of the variable.
-        let is_used = deployment.texts.values().any(|text| is_referenced(&variable.name, text));
+        let is_used = deployment
+            .texts
+            .values()
+            .any(|text| references(text).any(|name| name == variable.name));
         let removed = if is_used && variable.value == flag.value { flag } else { variable };
         let remedy = Remedy::new(Advice::SetOnce, [Edit::Remove(removed.clone())]);
         let what = format!("etcd exits if both {} and --{} are given.", variable.name, flag.name);
@@ -114,11 +113,10 @@ fn malformed(member: &Member) -> Vec<Problem> {
 }
 
 /// Reports an election timeout that etcd refuses. The remedy restores the ratio of etcd's defaults.
-/// A value that is not a number needs no report, because etcd's own error names it.
 fn short_election_timeout(member: &Member) -> Option<Problem> {
-    let heartbeat = member.number("heartbeat-interval", DEFAULT_HEARTBEAT_MS)?;
-    let election = member.number("election-timeout", DEFAULT_ELECTION_MS)?;
-    let longer = heartbeat.saturating_mul(DEFAULT_ELECTION_MS / DEFAULT_HEARTBEAT_MS).to_string();
+    let Timing { heartbeat_ms: heartbeat, election_ms: election } = member.config().timing;
+    let usual = Config::default().timing;
+    let longer = heartbeat.saturating_mul(usual.election_ms / usual.heartbeat_ms).to_string();
     let remedy = Remedy::new(
         Advice::set("election-timeout", &longer),
         [member.edit("election-timeout", &longer)],
@@ -209,12 +207,14 @@ fn named_listeners(member: &Member) -> Vec<Problem> {
 /// the files do not say which addresses the host has.
 fn serves(member: &Member, flag: &str, dialed: &str) -> bool {
     let mut published = member.container.iter().flat_map(|container| &container.published);
-    let dialed = match published.find(|port| Some(&*port.outer) == url::port(dialed)) {
-        Some(Published { outer, inner }) => {
-            dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
-        }
-        None => dialed.to_owned(),
-    };
+    let is_forwarded = !member.has_own_host(dialed);
+    let dialed =
+        match published.find(|port| is_forwarded && Some(&*port.outer) == url::port(dialed)) {
+            Some(Published { outer, inner, .. }) => {
+                dialed.replace(&format!(":{outer}"), &format!(":{inner}"))
+            }
+            None => dialed.to_owned(),
+        };
     member.list(flag).iter().any(|own| url::is_alike(own, &dialed) && !url::has_loopback_host(own))
 }
 
@@ -242,8 +242,23 @@ fn peers_cannot_connect(member: &Member) -> Option<Problem> {
 
 /// Reports log settings that etcd refuses, and that a run would replace.
 fn invalid_log_settings(member: &Member) -> Option<Problem> {
-    let given = LOG_FLAGS.iter().filter_map(|flag| Some((flag.to_string(), member.get(flag)?)));
-    let error = detcd_config::flags::parse(&Vec::from_iter(given)).err()?;
+    let [outputs, rotates, rotation] = LOG_FLAGS;
+    let outputs = member.list(outputs);
+    let files = outputs.iter().filter(|it| !["default", "stdout", "stderr"].contains(&&***it));
+    let is_object = |json: String| {
+        serde_json::from_str::<serde_json::Value>(&json).is_ok_and(|it| it.is_object())
+    };
+    let error = if outputs.len() > 1 && outputs.iter().any(|output| output == "default") {
+        "`default` cannot be one of several outputs"
+    } else if member.get(rotates).is_some_and(|value| go_bool(&value).is_none()) {
+        "enable-log-rotation is not a Boolean"
+    } else if member.is_on(rotates) && files.count() != 1 {
+        "rotation needs exactly one file among the outputs"
+    } else if member.is_on(rotates) && !member.get(rotation).is_none_or(is_object) {
+        "log-rotation-config-json is not a JSON object"
+    } else {
+        return None;
+    };
     let place = LOG_FLAGS.iter().find_map(|flag| member.setting(flag))?.place;
     Some(place.reject(
         format!("etcd exits, because it refuses its log settings: {error}."),
@@ -312,8 +327,7 @@ fn clients_cannot_connect(member: &Member, members: &[Member]) -> Option<Problem
 /// Reports a member that cannot write to its data directory or its WAL directory.
 fn unwritable(member: &Member) -> Option<Problem> {
     ["data-dir", "wal-dir"].into_iter().find_map(|flag| {
-        let path = member.get(flag)?;
-        let full = Path::new("/").join(&member.access.working_dir).join(&path);
+        let full = member.locate(flag)?.path;
         let ReadOnly { setting, place } = member.access.denial(&full)?;
         let how = match member.container {
             Some(_) => "Mount a writable volume there.",
@@ -353,7 +367,7 @@ fn container_problems(member: &Member) -> Vec<Problem> {
     };
     for setting in member.written() {
         let path = &setting.value;
-        if is_file(&setting.flag()) && !path.is_empty() && container.mount_of(path).is_none() {
+        if is_file(&setting.flag()) && !path.is_empty() && container.locate(path).volume.is_none() {
             all.push(setting.place.warn(
                 format!("No volume holds {path}, so it must be in the image."),
                 Remedy::new(Advice::MountCertificates, []),
@@ -368,7 +382,7 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
     let name = other.name();
     let token = "initial-cluster-token";
     let are_founders = !member.joins() && !other.joins();
-    let token_of = |member: &Member| member.get(token).unwrap_or(DEFAULT_CLUSTER_TOKEN.into());
+    let token_of = |member: &Member| member.get(token).unwrap_or(DEFAULT_TOKEN.into());
     if are_founders && token_of(member) != token_of(other) {
         let edit = member.edit(token, &other.get(token).unwrap_or_default());
         let remedy = Remedy::new(Advice::Equalize { name: token.to_string() }, [edit]);
@@ -395,33 +409,5 @@ fn conflict_between(member: &Member, other: &Member) -> Option<Problem> {
             member.place_of("name").reject(format!("Two members are called {name}."), remedy),
         );
     }
-    conflict_on_one_machine(member, other)
-}
-
-/// Reports two containers that share a data directory, or that have no network in common. Only the
-/// services of one Compose file are known to share a machine.
-fn conflict_on_one_machine(member: &Member, other: &Member) -> Option<Problem> {
-    let name = other.name();
-    let aliases = other.aliases.as_ref()?;
-    let (own, theirs) = member.container.as_ref().zip(other.container.as_ref())?;
-    if member.aliases.is_none() || member.place.file != other.place.file || !own.is_colocated {
-        return None;
-    }
-    let data = member.mounted_from("data-dir");
-    if data.is_some() && data == other.mounted_from("data-dir") {
-        let remedy = Remedy::new(Advice::UseOwnVolume, []);
-        return Some(member.place.reject(format!("{name} has the same data directory."), remedy));
-    }
-    let (Network::Named(own), Network::Named(theirs)) = (&own.network, &theirs.network) else {
-        return None;
-    };
-    let peer_urls = other.peer_urls();
-    let is_by_name =
-        peer_urls.iter().any(|address| aliases.iter().any(|name| name == url::host(address)));
-    (is_by_name && !own.iter().any(|network| theirs.contains(network))).then(|| {
-        member.place.reject(
-            format!("This member has no network in common with {name}."),
-            Remedy::new(Advice::ShareNetwork, []),
-        )
-    })
+    machine::conflict(member, other)
 }

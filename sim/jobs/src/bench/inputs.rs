@@ -8,11 +8,13 @@ use detsim::capability::Capability;
 use detsim::fault::{DiskModel, Throttling};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Named, Origin, Statement, Target};
-use detsim::language::value::{Value, ValueType, show_size};
+use detsim::language::flags::setting;
+use detsim::language::value::{Value, show_size};
 use detsim::measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject};
 use detsim::measure::resources::Resource;
 use detsim::workload::KV;
 use detsim_record::words::{and, counted};
+use detsim_settings::Config;
 
 use crate::disks::USUAL_BANDWIDTH;
 
@@ -269,25 +271,15 @@ fn is_large(subject: &Subject, change_ns: f64) -> bool {
 /// Returns a warning if the run was too short to include a member's periodic work (backend commits
 /// and Raft snapshots), which causes much of the tail latency.
 fn short_run_warning(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
-    // The first choice of the last statement that sets a flag. A value that is not understood here
-    // counts as the default.
-    let flag = |name: &str| {
-        let flags = script.statements().flat_map(Statement::flags);
-        flags.filter(|flag| flag.name == name).last()?.choices.first()
-    };
-    // etcd 3.6 lowered the default of `--snapshot-count`.
-    let is_before_3_6 = choice
-        .servers()
-        .iter()
-        .any(|server| server.release.is_some_and(|release| release.minor < 6));
-    let default_entries = if is_before_3_6 { 100_000.0 } else { 10_000.0 };
-    let snapshot_entries =
-        flag("snapshot-count").and_then(|count| count.parse().ok()).unwrap_or(default_entries);
-    let interval = flag("backend-batch-interval").and_then(|text| ValueType::Duration.read(text));
-    let commit_s = match interval {
-        Some(Value::Duration(interval)) => interval.as_secs_f64(),
-        _ => COMMIT_INTERVAL_S,
-    };
+    // The last statement that sets a flag counts, with its first choice.
+    let flags = script.statements().flat_map(Statement::flags);
+    let mut flags = Vec::from_iter(flags.map(|it| (setting(&it.name), it.choices[0].clone())));
+    flags.reverse();
+    // A measured run has started its members, so they have accepted these flags.
+    let config = Config::of_readable(&flags);
+    let minors = choice.servers().iter().filter_map(|server| Some(server.release?.minor));
+    let snapshot_entries = config.snapshot_count_in(minors.min().or(Some(u32::MAX))) as f64;
+    let commit_s = config.backend_batch_interval.as_secs_f64();
     let writes = subject.median("write.count")?;
     let seconds = writes / subject.median("write.offered_per_s")?;
     let mut missing = Vec::new();

@@ -5,18 +5,19 @@ use std::time::Duration;
 
 use detsim::defects;
 use detsim::language::value::{show_duration, show_size};
-use detsim_deployment::{Edit, LauncherKind, Member, Probe, Remedy, Topic, initial_cluster, url};
+use detsim_deployment::{Edit, LauncherKind, Member, Probe, Remedy, Topic, initial_cluster};
 use detsim_outcomes::advice::Advice;
 use detsim_record::words::{and, counted};
 use detsim_servers::Release;
+use detsim_settings::{Config, Quota, url};
 
 use super::change::JOIN;
 use super::concern::Concern;
-use super::growth::{DEFAULT_QUOTA, DEFAULT_REQUEST_BYTES, Growth};
+use super::growth::Growth;
 use super::observed::{Marker, Observed};
 use super::settings;
 use super::steps::Step;
-use super::subject::{Subject, number};
+use super::subject::Subject;
 
 /// A certificate that expires within this many days gets a warning.
 const SOON_DAYS: i64 = 30;
@@ -35,23 +36,25 @@ const STAGGER: &str = "With the initial corruption check, members that start tog
     each other until their requests time out. Keep the check, and give each host another delay, \
     for example with `ExecStartPre=/bin/sleep 2`.";
 
-/// The flags that must be equal on all members, with their defaults. If they differ, the smallest
-/// value decides for the whole cluster, or members disagree on whether an entry is valid.
-const EQUAL: [(&str, u64); 7] = [
-    ("election-timeout", 1_000),
-    ("heartbeat-interval", 100),
-    ("quota-backend-bytes", DEFAULT_QUOTA),
-    ("max-request-bytes", DEFAULT_REQUEST_BYTES),
-    ("max-txn-ops", 128),
-    ("max-learners", 1),
-    ("experimental-max-learners", 1),
+/// A numeric flag, and how to get its value.
+type Number = (&'static str, fn(&Config) -> u64);
+
+/// The flags that must be equal on all members. If they differ, the smallest value decides for the
+/// whole cluster, or members disagree on whether an entry is valid.
+const EQUAL: [Number; 6] = [
+    ("election-timeout", |config| config.timing.election_ms),
+    ("heartbeat-interval", |config| config.timing.heartbeat_ms),
+    ("quota-backend-bytes", |config| config.quota.bytes_or_default()),
+    ("max-request-bytes", |config| config.max_request_bytes),
+    ("max-txn-ops", |config| config.max_txn_ops),
+    ("max-learners", |config| config.max_learners),
 ];
 
 /// A dangerous setting.
 struct Hazard {
     flag: &'static str,
     /// Whether a member has a dangerous value of the flag.
-    is_set: fn(&Member, &str) -> bool,
+    is_set: fn(&Config) -> bool,
     /// The step that the setting harms.
     step: Step,
     /// Whether the setting fails that step. Otherwise it is a warning.
@@ -62,7 +65,7 @@ struct Hazard {
 impl Hazard {
     const fn warning(
         flag: &'static str,
-        is_set: fn(&Member, &str) -> bool,
+        is_set: fn(&Config) -> bool,
         step: Step,
         why: &'static str,
     ) -> Hazard {
@@ -73,13 +76,13 @@ impl Hazard {
 const HAZARDS: [Hazard; 8] = [
     Hazard::warning(
         "max-request-bytes",
-        |member, flag| number(member, flag, 0) > 10 << 20,
+        |config| config.max_request_bytes > 10 << 20,
         Step::SlowDisk,
         "A request of more than 10 MB holds up heartbeats and all other requests.",
     ),
     Hazard {
         flag: "force-new-cluster",
-        is_set: Member::is_on,
+        is_set: |config| config.force_new_cluster,
         step: Step::FirstStart,
         is_fatal: true,
         why: "With force-new-cluster, each start of this member removes all other members from \
@@ -87,43 +90,42 @@ const HAZARDS: [Hazard; 8] = [
     },
     Hazard {
         flag: "unsafe-no-fsync",
-        is_set: Member::is_on,
+        is_set: |config| config.unsafe_no_fsync,
         step: Step::PowerLoss,
         is_fatal: true,
         why: "etcd acknowledges writes that are not on disk.",
     },
     Hazard::warning(
         "strict-reconfig-check",
-        Member::is_off,
+        |config| !config.strict_reconfig_check,
         Step::Replacement,
         "etcd then accepts a membership change that makes the cluster lose its quorum.",
     ),
     Hazard::warning(
         "max-wals",
-        is_zero,
+        |config| config.max_wals == 0,
         Step::Quota,
         "etcd deletes no WAL file, so the disk fills.",
     ),
-    Hazard::warning("max-snapshots", is_zero, Step::Quota, "etcd deletes no snapshot file."),
+    Hazard::warning(
+        "max-snapshots",
+        |config| config.max_snapshots == 0,
+        Step::Quota,
+        "etcd deletes no snapshot file.",
+    ),
     Hazard::warning(
         "quota-backend-bytes",
-        |member, flag| member.get(flag).is_some_and(|value| value.starts_with('-')),
+        |config| config.quota == Quota::Off,
         Step::Quota,
         "There is no quota, so nothing stops writes before the disk is full.",
     ),
     Hazard::warning(
         "snapshot-count",
-        |member, flag| number(member, flag, 0) > 1_000_000,
+        |config| config.snapshot_count > Some(1_000_000),
         Step::FullRestart,
         "etcd keeps up to that many Raft entries in memory, and reads them all at each start.",
     ),
 ];
-
-/// Whether a member explicitly sets a numeric flag to zero. The default is 1 only so that a flag
-/// that is not set does not match.
-fn is_zero(member: &Member, flag: &str) -> bool {
-    member.number(flag, 1) == Some(0)
-}
 
 impl Subject<'_> {
     fn understood(&self) -> &[Member] {
@@ -152,7 +154,8 @@ impl Subject<'_> {
         for Hazard { flag, is_set, is_fatal, why, .. } in
             HAZARDS.into_iter().filter(|hazard| hazard.step == step)
         {
-            let Some(member) = self.understood().iter().find(|member| is_set(member, flag)) else {
+            let Some(member) = self.understood().iter().find(|member| is_set(&member.config()))
+            else {
                 continue;
             };
             let remedy = self.removal(flag);
@@ -212,7 +215,7 @@ impl Subject<'_> {
                     self.next_server(),
                     &may_ignore,
                 ));
-                all.extend(EQUAL.iter().filter_map(|(flag, default)| self.unequal(flag, *default)));
+                all.extend(EQUAL.into_iter().filter_map(|number| self.unequal(number)));
             }
             _ => {}
         }
@@ -294,7 +297,7 @@ impl Subject<'_> {
         // blamed for a failure.
         let is_election_too_short = election_ms < 3 * heartbeat_ms && self.conditions.rtt.is_some();
         Some(match step {
-            _ if members.iter().any(|member| member.is_on("force-new-cluster")) => {
+            _ if members.iter().any(|member| member.config().force_new_cluster) => {
                 self.removal("force-new-cluster")
             }
             Step::Crash if members.iter().any(|member| member.launcher.restart.is_none()) => {
@@ -321,7 +324,9 @@ impl Subject<'_> {
             }
             Step::SlowDisk | Step::Partition if election_ms < advised_ms => self.timeouts(),
             Step::FullRestart | Step::PowerLoss
-                if is_slow && self.size() > 1 && members.iter().any(Member::checks_at_start) =>
+                if is_slow
+                    && self.size() > 1
+                    && members.iter().any(|member| member.config().initial_corrupt_check) =>
             {
                 Remedy::new(Advice::StaggerStarts, []).then(STAGGER)
             }
@@ -330,9 +335,8 @@ impl Subject<'_> {
         })
     }
 
-    /// Whether a member runs without pre-vote, which is on by default only from etcd 3.5 on.
     fn lacks_pre_vote(&self, member: &Member) -> bool {
-        member.is_off("pre-vote") || (self.is_older_than(5, 0) && !member.is_on("pre-vote"))
+        !member.config().has_pre_vote_in(self.server().release.map(|release| release.minor))
     }
 
     /// Returns sentences on what an operator can learn from a step that has passed.
@@ -462,14 +466,18 @@ impl Subject<'_> {
     }
 
     /// Warns if members differ in a numeric flag, and advises the largest of their values.
-    fn unequal(&self, flag: &str, default: u64) -> Option<Concern> {
-        let largest = self.understood().iter().map(|member| number(member, flag, default)).max()?;
-        let other =
-            self.understood().iter().find(|member| number(member, flag, default) < largest)?;
+    fn unequal(&self, (flag, value_in): Number) -> Option<Concern> {
+        let number = |member: &Member| value_in(&member.config());
+        let largest = self.understood().iter().map(number).max()?;
+        let other = self.understood().iter().find(|member| number(member) < largest)?;
+        // Older releases have some flags only as experimental ones.
+        let experimental = format!("experimental-{flag}");
+        let is_experimental = self.understood().iter().any(|it| it.get(&experimental).is_some());
+        let flag = if is_experimental { &experimental } else { flag };
         let why = other.place_of(flag).locate(format!(
             "{} has {}, but another member has {largest}.",
             other.name(),
-            number(other, flag, default)
+            number(other)
         ));
         Some(Concern::warning(
             why,

@@ -3,21 +3,19 @@
 use detsim::language::value::show_size;
 use detsim_deployment::{LauncherKind, Member, Remedy};
 use detsim_outcomes::advice::Advice;
+use detsim_record::Retention;
 use detsim_record::words::counted;
 use detsim_reports::rehearsal::Unseen;
+use detsim_settings::Quota;
 
 use super::concern::Concern;
-use super::subject::{Subject, number};
+use super::subject::Subject;
 
 const QUOTA: &str = "quota-backend-bytes";
 const MODE: &str = "auto-compaction-mode";
 const RETENTION: &str = "auto-compaction-retention";
-/// etcd's default for `quota-backend-bytes`.
-pub const DEFAULT_QUOTA: u64 = 2 << 30;
 /// The largest quota that etcd recommends.
 const QUOTA_MAX: u64 = 8 << 30;
-/// etcd's default for `max-request-bytes`, which is 1.5 MiB.
-pub const DEFAULT_REQUEST_BYTES: u64 = 1_536 << 10;
 /// The disk space of the WAL: the five segments that etcd keeps, and the one that it preallocates.
 const WAL_BYTES: u64 = 6 * 64_000_000;
 /// The size of a page of bbolt, and of the header with which it begins.
@@ -34,7 +32,7 @@ const INTERVAL_S: f64 = 300.0;
 
 /// A member's `quota-backend-bytes`, or etcd's default.
 pub fn quota(member: &Member) -> u64 {
-    number(member, QUOTA, DEFAULT_QUOTA)
+    member.config().quota.bytes_or_default()
 }
 
 /// Whether a member's auto-compaction is on.
@@ -44,7 +42,7 @@ fn compacts(member: &Member) -> bool {
 
 /// Applies [`retained`] to a member's settings.
 fn retained_by(member: &Member, rate: f64) -> Option<f64> {
-    retained(member.get(MODE).as_deref(), &member.get(RETENTION)?, rate)
+    retained(member.config().retention, rate)
 }
 
 /// The bytes of the database that one revision needs, for a value of this size. It includes the
@@ -59,21 +57,17 @@ fn revision_bytes(value: u64) -> f64 {
 
 /// The most revisions that a member's auto-compaction keeps, at `rate` writes per second. `None` if
 /// auto-compaction is off.
-///
-/// As in etcd, a `retention` without a unit means hours in the mode `periodic`, and revisions in
-/// the mode `revision`. In the mode `revision`, a duration counts as its number of nanoseconds.
-fn retained(mode: Option<&str>, retention: &str, rate: f64) -> Option<f64> {
-    let count = retention.parse::<i64>().ok();
-    let nanos = detcd::config::value::parse_duration(retention).ok();
-    let amount = count.or(nanos).filter(|amount| *amount > 0)? as f64;
-    let seconds = if count.is_some() { amount * HOUR_S } else { amount / 1e9 };
+fn retained(retention: Retention, rate: f64) -> Option<f64> {
     // The history also grows until the next compaction. In the mode `periodic`, that comes after
     // the retention, or after an hour at most.
-    Some(if mode == Some("revision") {
-        amount + rate * INTERVAL_S
-    } else {
-        rate * (seconds + seconds.min(HOUR_S))
-    })
+    match retention {
+        Retention::All => None,
+        Retention::Revisions(count) => Some(count as f64 + rate * INTERVAL_S),
+        Retention::Period(millis) => {
+            let seconds = millis as f64 / 1e3;
+            Some(rate * (seconds + seconds.min(HOUR_S)))
+        }
+    }
 }
 
 /// Shows a time, rounded down to whole seconds, minutes, hours or days.
@@ -198,7 +192,7 @@ impl<'a> Growth<'a> {
         let is_fatal = self.subject.conditions.write_rate.is_some()
             || (compacts(member) && self.peak(1.0) >= quota);
         // A quota below the default is raised before the history is shortened.
-        let room = quota.max(DEFAULT_QUOTA as f64);
+        let room = quota.max(Quota::DEFAULT_BYTES as f64);
         // The history grows to twice its retention before a compaction shortens it.
         let [after_5m, after_1h] =
             [INTERVAL_S, HOUR_S].map(|kept_s| self.size(self.rate * 2.0 * kept_s));
@@ -231,7 +225,7 @@ impl<'a> Growth<'a> {
 
     /// The remedy for a database that needs this many bytes.
     fn larger_quota(&self, needed: f64) -> Remedy {
-        match [DEFAULT_QUOTA, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
+        match [Quota::DEFAULT_BYTES, QUOTA_MAX].into_iter().find(|quota| needed < *quota as f64) {
             Some(raised) => Remedy::new(
                 Advice::Raise { name: QUOTA.to_string(), value: show_size(raised).to_string() },
                 self.subject.deployment.set(QUOTA, &raised.to_string()),
@@ -260,7 +254,7 @@ impl<'a> Growth<'a> {
     /// larger than etcd recommends.
     fn exceeded_limit(&self) -> Option<Concern> {
         let value = self.subject.conditions.value_bytes;
-        let request = number(self.member, "max-request-bytes", DEFAULT_REQUEST_BYTES);
+        let request = self.member.config().max_request_bytes;
         if value >= request {
             let why = format!("etcd refuses a request of more than {}.", show_size(request));
             return Some(Concern::manual(why, Advice::WriteSmallerValues).fatal());
@@ -295,13 +289,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_retention_means_what_etcd_takes_it_for() {
-        let kept = |mode, retention| retained(Some(mode), retention, 1.0);
-        assert_eq!(kept("revision", "1h"), Some(3.6e12 + 300.0));
-        assert_eq!(kept("revision", "1000"), Some(1_300.0));
-        assert_eq!(kept("periodic", "10"), Some(11.0 * HOUR_S));
-        assert_eq!(kept("periodic", "5m"), Some(600.0));
-        assert_eq!([kept("periodic", "0s"), kept("periodic", "0")], [None, None]);
+    fn the_history_grows_until_the_next_compaction() {
+        let kept = |retention| retained(retention, 1.0);
+        assert_eq!(kept(Retention::Revisions(1_000)), Some(1_300.0));
+        assert_eq!(kept(Retention::Period(36_000_000)), Some(11.0 * HOUR_S));
+        assert_eq!(kept(Retention::Period(300_000)), Some(600.0));
     }
 
     #[test]

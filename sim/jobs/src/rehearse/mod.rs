@@ -526,6 +526,10 @@ fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Us
         old = Some(std::mem::replace(&mut deployment, new));
     }
     deployment.guesses.extend(options.runbook.guess(&deployment));
+    if let Some(release) = options.upgrade_to.as_ref().filter(|_| options.to.is_empty()) {
+        let doubts = deployment.doubts_about(release.trim_start_matches("etcd="));
+        deployment.guesses.extend(doubts);
+    }
     Ok((old, deployment))
 }
 

@@ -25,6 +25,8 @@ use super::steps::Step;
 use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
+const CANNOT_START: &str =
+    "The step passed in the sandbox, but the real cluster would not start: see `first-start`.";
 const UNRELIABLE: &str =
     "The result is not reliable, because detsim had to guess a setting that this step depends on.";
 
@@ -33,6 +35,7 @@ const UNRELIABLE: &str =
 fn makes_run_unreliable(guess: &Guess, step: Step) -> bool {
     match guess.topic {
         Topic::Everything | Topic::Starts | Topic::EmptyDisk | Topic::Scripts => true,
+        Topic::Data | Topic::Restarts => true,
         Topic::Bootstrap => step != Step::FirstStart,
         _ => false,
     }
@@ -299,6 +302,14 @@ impl<'a> Round<'a> {
         // If any setting may have been misread, the files prove nothing.
         if guesses.iter().all(|guess| guess.topic != Topic::Everything) {
             self.judge_files(&mut judged);
+        }
+        // The sandbox can start a cluster that the real launcher cannot.
+        let mut problems = self.subject.deployment.problems.iter();
+        if judged.row.outcome == Outcome::Passed
+            && ![Step::FirstStart, Step::Settings].contains(&step)
+            && problems.any(|problem| problem.is_fatal && problem.topic == Topic::FirstStart)
+        {
+            judged.worsen_because(Outcome::Undecided, CANNOT_START);
         }
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))

@@ -58,7 +58,8 @@ impl Runbook {
     pub const BACKUP_NAME: &str = "snapshot.db";
 
     /// Returns a guess if the members run in containers. The sandbox cannot simulate those hosts,
-    /// so the scripts run beside a systemd unit instead.
+    /// so the scripts run beside a systemd unit instead. Also returns one if the restore script would
+    /// not find the user's own files.
     pub(super) fn guess(&self, deployment: &Deployment) -> Option<Guess> {
         let launcher = &deployment.members[0].launcher;
         let is_foreign = matches!(
@@ -69,8 +70,10 @@ impl Runbook {
             "In the rehearsal, your scripts find a systemd unit in place of {}.",
             launcher.description()
         );
-        (is_foreign && self.restore_script.is_some())
-            .then(|| Guess::new(Topic::Scripts, what, "Try your scripts on a test cluster."))
+        if is_foreign && self.restore_script.is_some() {
+            return Some(Guess::new(Topic::Scripts, what, "Try your scripts on a test cluster."));
+        }
+        self.restore_script.as_ref().and_then(|_| deployment.doubt_about_originals())
     }
 
     /// The path of the snapshot on the hosts.

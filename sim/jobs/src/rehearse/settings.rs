@@ -12,6 +12,7 @@ use detsim::world::Launch;
 use detsim_deployment::{CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, is_tuning};
 use detsim_outcomes::advice::Advice;
 use detsim_servers::Server;
+use detsim_settings::go_bool;
 
 use super::concern::Concern;
 
@@ -166,7 +167,8 @@ fn unused(member: &Member, flag: &str) -> Option<&'static str> {
     let serves_https = ["client", "client-http", "metrics"]
         .iter()
         .any(|kind| has_https(&format!("listen-{kind}-urls")));
-    let is_unset_or_off = |flag: &str| member.get(flag).is_none() || member.is_off(flag);
+    let is_unset_or_off =
+        |flag: &str| member.get(flag).is_none_or(|it| go_bool(&it) == Some(false));
     if is_unset_or_off(flag) {
         return None;
     }

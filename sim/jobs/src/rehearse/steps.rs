@@ -92,12 +92,17 @@ impl Step {
                 self,
                 AdvertisedUrls | SlowDisk | Partition | Quota | Defragmentation | Settings
             ),
+            Topic::Data => self.depends_on(Topic::Starts),
+            Topic::Restarts => matches!(self, Crash | FullRestart | DiskLoss | SecondCluster),
+            Topic::Rollout => self.is_change(),
             Topic::EmptyDisk => matches!(self, DiskLoss | Replacement | SecondCluster | LostQuorum),
             Topic::Bootstrap => self == FirstStart || self.depends_on(Topic::EmptyDisk),
             Topic::Certificates => matches!(self, FirstStart | AdvertisedUrls | Expiry | Change),
             Topic::Scripts => self == Runbook,
             Topic::Clients => self == AdvertisedUrls,
-            Topic::Probes => matches!(self, FullRestart | Partition | Quota | Defragmentation),
+            Topic::Probes => {
+                matches!(self, FirstStart | FullRestart | Partition | Quota | Defragmentation)
+            }
             Topic::Settings => matches!(self, PowerLoss | Upgrade | Settings),
             Topic::Storage | Topic::Host => false,
         }

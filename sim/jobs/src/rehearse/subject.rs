@@ -277,7 +277,7 @@ impl<'a> Subject<'a> {
     /// Whether the clients can use a cluster that is restored from the backup.
     pub fn can_log_in(&self) -> bool {
         let by_certificate =
-            |member: &Member| member.has_tls(Side::Client) && member.is_on("client-cert-auth");
+            |member: &Member| member.has_tls(Side::Client) && member.config().client_cert_auth;
         self.backup.is_none_or(|backup| !backup.held.is_guarded)
             || self.deployment.members.iter().all(by_certificate)
     }
@@ -333,10 +333,4 @@ impl<'a> Subject<'a> {
             _ => return None,
         })
     }
-}
-
-/// The value of a numeric flag. If the flag is missing, zero or not a number, this returns
-/// `default`.
-pub fn number(member: &Member, flag: &str, default: u64) -> u64 {
-    member.number(flag, default).filter(|value| *value > 0).unwrap_or(default)
 }

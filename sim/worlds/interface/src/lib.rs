@@ -31,7 +31,7 @@ use detsim_record::{
     Call, Claim, Evidence, History, HostUsage, Imported, Internals, MemberIndex, MemberName,
     NemesisEvent, OpId, Outcome, Release, Time,
 };
-use detsim_settings::{Flags, value_of};
+use detsim_settings::{Config, Flags, value_of};
 use detsim_spec::defects::{self, Defect};
 use thiserror::Error;
 
@@ -116,6 +116,11 @@ impl Launch {
     /// The server's settings as flags, wherever they come from.
     pub fn settings(&self) -> &[(String, String)] {
         self.effective.as_ref().unwrap_or(&self.flags)
+    }
+
+    /// The server's typed settings. A malformed one has its default, since the server then exits.
+    pub fn config(&self) -> Config {
+        Config::of_readable(self.settings())
     }
 
     /// The value of a setting.

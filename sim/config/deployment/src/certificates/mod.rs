@@ -13,7 +13,7 @@ use x509_parser::oid_registry::OID_PKCS1_RSAENCRYPTION;
 use x509_parser::pem::Pem;
 use x509_parser::x509::X509Name;
 
-use crate::files::{Files, KEY_BEGINS};
+use crate::files::{Files, KEY_BEGINS, Text};
 use crate::formats::locate;
 use crate::stand_ins::{Certificate, Expiry, Side, Trusted};
 use crate::{Deployment, Guess, Member, Topic, Unreadable, scenario_name, url};
@@ -149,7 +149,7 @@ fn parse(
     let mut text = files.read_public(&path)?;
     let has_key = text.text.ends_with(KEY_BEGINS);
     if has_key {
-        text.text.truncate(text.text.rfind('\n').map_or(0, |at| at + 1));
+        text = Text::new(&text.path, &text.text[..text.text.rfind('\n').map_or(0, |at| at + 1)]);
     }
     let mut all = Vec::new();
     for pem in Pem::iter_from_buffer(text.text.as_bytes()) {

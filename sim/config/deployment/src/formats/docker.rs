@@ -1,13 +1,16 @@
-//! Translates a command line of `docker run`, `podman run` or `nerdctl run` into the form of a
-//! Compose service, so that one reader serves both. `create` is read like `run`.
+//! Translates a command line of `docker run`, `podman run` or `nerdctl run` into a Compose service,
+//! so that one reader serves both. `create` is read like `run`.
 
-use serde_json::{Value, json};
+use serde_json::{Map, Value, json};
 
 use super::Reader;
 use super::command::program;
-use super::images::{is_etcd, plain};
+use super::compose::may_run_etcd;
+use super::tree::Node;
+use super::variables::Variables;
 use crate::files::Text;
-use crate::{Member, Setting, Unreadable};
+use crate::launcher::Process;
+use crate::{Member, Unreadable};
 
 /// The common long options that take no value. Any other option is assumed to take one.
 const SWITCHES: [&str; 13] = [
@@ -29,117 +32,160 @@ const SWITCHES: [&str; 13] = [
 /// The short options that take no value. They can be combined, as in `-it`.
 const SHORT_SWITCHES: [char; 5] = ['d', 'i', 'q', 't', 'P'];
 
-/// Describes a command line as a Compose service, or returns `None` if it creates no container.
-///
-/// The result also has keys that a service in a Compose file lacks. `subcommand` is `run` or
-/// `create`, and `aliases` lists the values of `--network-alias`. Any other option without a
-/// counterpart, such as `--name`, `--ip` or `--rm`, becomes a key of its own name, with
-/// underscores for dashes.
-pub fn service_of(words: &[String]) -> Option<Value> {
-    let (engine, rest) = words.split_first()?;
-    let mut words =
-        rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
-    let subcommand = words.next()?;
-    if !matches!(program(engine), "docker" | "podman" | "nerdctl")
-        || !matches!(subcommand, "run" | "create")
-    {
-        return None;
-    }
-    let mut service = json!({
-        "environment": [], "env_file": [], "volumes": [], "ports": [], "tmpfs": [],
-        "aliases": [], "subcommand": subcommand
-    });
-    while let Some(word) = words.next_if(|word| word.starts_with('-')) {
-        let long = word.strip_prefix("--");
-        // Short switches do not affect a member. An option may follow them, as in `-dp 2379:2379`.
-        let option = long.unwrap_or(word[1..].trim_start_matches(SHORT_SWITCHES));
-        if option.is_empty() {
-            continue;
-        }
-        if SWITCHES.contains(&option) {
-            service[option.replace('-', "_")] = true.into();
-            continue;
-        }
-        let (name, value) = match option.split_once('=') {
-            // A short option's value may follow its letter directly, as in `-p2379:2379`.
-            _ if long.is_none() && option.len() > 1 => {
-                (option.get(..1)?, option[1..].trim_start_matches('='))
+/// The options that cannot matter to etcd, and that have no key of the same name in Compose.
+const HARMLESS: &str = "cidfile interactive l label log-driver log-opt no-healthcheck \
+    oom-kill-disable publish-all pull quiet";
+
+/// A command that creates a container.
+pub struct Run {
+    /// `run` or `create`.
+    subcommand: String,
+    /// The container as a Compose service. An option without a counterpart is a key of its own
+    /// name, and so is left over when the service is read.
+    service: Map<String, Value>,
+    is_detached: bool,
+    /// Whether the container is removed when it exits, or before it is created again.
+    is_removed: bool,
+}
+
+/// Whether a word names a container engine.
+pub fn is_engine(word: &str) -> bool {
+    matches!(program(word), "docker" | "podman" | "nerdctl")
+}
+
+impl Run {
+    /// Returns `None` if the command creates no container.
+    pub fn of(words: &[String]) -> Option<Run> {
+        let (engine, rest) = words.split_first()?;
+        let mut words =
+            rest.iter().map(String::as_str).skip_while(|word| *word == "container").peekable();
+        let subcommand =
+            words.next().filter(|it| is_engine(engine) && matches!(*it, "run" | "create"))?;
+        let mut run = Run {
+            subcommand: subcommand.to_owned(),
+            service: Map::new(),
+            is_detached: subcommand == "create",
+            is_removed: false,
+        };
+        let mut attachment = Map::new();
+        while let Some(word) = words.next_if(|word| word.starts_with('-')) {
+            let long = word.strip_prefix("--");
+            // An option may follow short switches, as in `-dp 2379:2379`.
+            let option = long.unwrap_or(word[1..].trim_start_matches(SHORT_SWITCHES));
+            run.is_detached |= long.is_none() && word[..word.len() - option.len()].contains('d');
+            let (name, value) = match option.split_once('=') {
+                _ if option.is_empty() => continue,
+                _ if SWITCHES.contains(&option) => (option, "true"),
+                // A short option's value may follow its letter directly, as in `-p2379:2379`.
+                _ if long.is_none() && option.len() > 1 => {
+                    (option.get(..1)?, option[1..].trim_start_matches('='))
+                }
+                Some(pair) => pair,
+                None => (option, words.next()?),
+            };
+            match name {
+                "network-alias" | "net-alias" => append(&mut attachment, "aliases", value.into()),
+                "ip" => _ = attachment.insert("ipv4_address".into(), value.into()),
+                _ => run.add(name, value),
             }
-            Some(pair) => pair,
-            None => (option, words.next()?),
-        };
-        let key = match name {
-            "e" | "env" => "environment",
-            "v" | "volume" | "mount" => "volumes",
-            "p" | "publish" => "ports",
-            "net" | "network" if ["bridge", "host", "none"].contains(&value) => "network_mode",
-            "net" | "network" => "networks",
-            "network-alias" => "aliases",
-            "h" => "hostname",
-            "m" => "memory",
-            "u" => "user",
-            "ulimit" => "ulimits",
-            "w" | "workdir" => "working_dir",
-            same => same,
-        };
-        // The keys that were created as lists collect values. Any other key keeps its last value.
-        match &mut service[key.replace('-', "_")] {
-            Value::Array(items) if name == "mount" => items.push(mount(value)),
-            Value::Array(items) => items.push(value.into()),
-            single => *single = value.into(),
         }
+        match run.service.remove("network") {
+            Some(Value::String(name)) if !["bridge", "host", "none"].contains(&&*name) => {
+                run.service.insert("networks".into(), json!({ name: attachment }));
+            }
+            mode => {
+                run.service.insert("network_mode".into(), mode.unwrap_or("bridge".into()));
+                run.service.extend(attachment);
+            }
+        }
+        run.service.insert("image".into(), words.next()?.into());
+        run.service.insert("command".into(), words.collect());
+        Some(run)
     }
-    service["image"] = words.next()?.into();
-    service["command"] = words.collect();
-    Some(service)
+
+    fn add(&mut self, name: &str, value: &str) {
+        let service = &mut self.service;
+        let (key, value) = match name {
+            "detach" => return self.is_detached |= value == "true",
+            "rm" | "replace" => return self.is_removed |= value == "true",
+            _ if name.starts_with("health-") || HARMLESS.split(' ').any(|it| it == name) => return,
+            "e" | "env" => return append(service, "environment", value.into()),
+            "env-file" => {
+                return append(service, "env_file", json!({"path": value, "format": "raw"}));
+            }
+            "v" | "volume" => return append(service, "volumes", value.into()),
+            "mount" => return append(service, "volumes", mount(value)),
+            "p" | "publish" => return append(service, "ports", value.into()),
+            "tmpfs" => return append(service, "tmpfs", value.into()),
+            "ulimit" => return append(service, "ulimits", value.into()),
+            "entrypoint" => {
+                ("entrypoint", Value::from_iter([value].into_iter().filter(|it| !it.is_empty())))
+            }
+            "read-only" => ("read_only", (value == "true").into()),
+            "stop-timeout" => ("stop_grace_period", format!("{value}s").into()),
+            "net" => ("network", value.into()),
+            "name" => ("container_name", value.into()),
+            "h" => ("hostname", value.into()),
+            "m" | "memory" => ("mem_limit", value.into()),
+            "u" => ("user", value.into()),
+            "w" | "workdir" => ("working_dir", value.into()),
+            same => (same, value.into()),
+        };
+        service.insert(key.replace('-', "_"), value);
+    }
+
+    fn node(&self, line: usize) -> Node {
+        Node::of_json(&Value::Object(self.service.clone()), line)
+    }
+
+    pub fn may_run_etcd(&self) -> bool {
+        may_run_etcd(&self.node(0))
+    }
+}
+
+fn append(map: &mut Map<String, Value>, key: &str, item: Value) {
+    if let Value::Array(items) = map.entry(key).or_insert(json!([])) {
+        items.push(item);
+    }
 }
 
 /// Translates the value of `--mount` into Compose's long syntax for a volume.
 fn mount(fields: &str) -> Value {
     let fields = fields.split(',').map(|field| field.split_once('=').unwrap_or((field, "true")));
-    fields
-        .map(|(key, value)| match key {
-            "src" => ("source", value),
-            "ro" | "readonly" => ("read_only", value),
-            "dst" | "destination" => ("target", value),
-            _ => (key, value),
-        })
-        .collect()
+    let translated = fields.map(|(key, value)| match key {
+        "src" => ("source", value.into()),
+        "ro" | "readonly" => ("read_only", Value::from(["true", "1"].contains(&value))),
+        "dst" | "destination" => ("target", value.into()),
+        _ => (key, value.into()),
+    });
+    [("type", "volume".into())].into_iter().chain(translated).collect()
 }
 
 impl Reader<'_> {
-    /// Reads the member in a service that [`service_of`] returned, if the service runs etcd.
+    /// Reads the member in the container that a command at `line` creates, if it runs etcd.
     pub(super) fn container(
         &mut self,
         text: &Text,
         line: usize,
-        service: &Value,
-        known: &[Setting],
+        run: &Run,
+        known: &Variables,
     ) -> Result<Option<Member>, Unreadable> {
-        if !is_etcd(service) {
+        if !run.may_run_etcd() {
             return Ok(None);
         }
-        let name = service["name"].as_str().unwrap_or("etcd");
-        let Some(mut member) = self.service(text, line, name, service, known)? else {
-            return Ok(None);
-        };
-        // One script may hold the commands for several hosts, so its containers need not share a
-        // machine.
-        if let Some(container) = &mut member.container {
-            container.is_colocated = false;
+        let mut member = self.single_container(text, &run.node(line), known)?;
+        if run.is_removed && member.launcher.restart.is_some() {
+            return text.at(line).refuse("Docker refuses `--restart` together with `--rm`");
         }
-        member
-            .addresses
-            .extend(service["ip"].as_str().and_then(|ip| ip.parse::<std::net::Ipv4Addr>().ok()));
-        // Docker's default network does not resolve the names of containers.
-        if service["networks"].is_null() {
-            member.aliases = None;
-        }
-        // Docker refuses `--restart` together with `--rm`.
-        let may_restart = service["restart"].is_null() && service["rm"].is_null();
-        let old = format!(" {} ", plain(&service["subcommand"]));
+        let may_restart = !run.service.contains_key("restart") && !run.is_removed;
+        let old = format!(" {} ", run.subcommand);
         let new = format!("{old}--restart unless-stopped ");
         member.launcher.enable_restart = may_restart.then(|| text.at(line).replace(&old, &new));
+        member.launcher.process = if run.is_detached { Process::Detached } else { Process::Child };
+        member.launcher.keeps_name = run.service.contains_key("container_name") && !run.is_removed;
+        if run.is_removed {
+            member.container.iter_mut().for_each(|container| container.replace_at_each_start());
+        }
         Ok(Some(member))
     }
 }
@@ -150,7 +196,8 @@ mod tests {
 
     fn service(options: &str) -> Value {
         let command = format!("docker run {options} etcd");
-        service_of(&Vec::from_iter(command.split(' ').map(str::to_owned))).expect("it runs etcd")
+        let run = Run::of(&Vec::from_iter(command.split(' ').map(str::to_owned)));
+        run.expect("it creates a container").service.into()
     }
 
     #[test]
@@ -170,12 +217,12 @@ mod tests {
 
     #[test]
     fn the_default_network_may_be_named() {
-        assert!(service("--network bridge")["networks"].is_null());
+        assert_eq!(service("--network bridge"), service("-q"));
     }
 
     #[test]
     fn a_container_may_have_several_aliases() {
-        let service = service("--network-alias a --network-alias b");
-        assert_eq!(service["aliases"], json!(["a", "b"]));
+        let service = service("--network-alias a --network n --network-alias b");
+        assert_eq!(service["networks"]["n"]["aliases"], json!(["a", "b"]));
     }
 }

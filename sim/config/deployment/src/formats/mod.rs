@@ -2,13 +2,16 @@
 
 mod command;
 mod compose;
+mod containers;
 mod docker;
-mod images;
+mod env_files;
 mod kubernetes;
 mod running;
 mod script;
 mod shell;
 mod systemd;
+mod tree;
+mod unread;
 mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -16,17 +19,25 @@ use std::path::{Path, PathBuf};
 
 use detsim_language::flags::{self, CONFIG_FILE};
 use detsim_outcomes::advice::Advice;
-use detsim_settings::yaml;
+use detsim_settings::{keys_of, yaml};
 use serde_json::{Map, Value};
 
-pub(crate) use self::variables::is_referenced;
-use crate::container::{self, Volatile};
+use self::kubernetes::objects::Objects;
+pub(crate) use self::unread::WITHOUT_IT;
+use self::variables::Variables;
+pub(crate) use self::variables::references;
 use crate::files::{Files, Text};
-use crate::launcher::EnvironmentFile;
+use crate::launcher::HostFile;
 use crate::{
-    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, distinct,
-    secrets,
+    Deployment, LauncherKind, Member, Origin, Place, Remedy, Setting, Topic, Unreadable, secrets,
 };
+
+/// The most members that the files may describe or list. No real cluster comes near it.
+const MEMBERS_MAX: usize = 30;
+
+/// The most arguments and variables of one member, and the most keys in its configuration file.
+/// etcd has fewer than 200 flags.
+const SETTINGS_MAX: usize = 1_000;
 
 /// The placeholder for the host's name, where a file uses a specifier such as systemd's `%H`.
 pub const THIS_HOST: &str = "this-host";
@@ -50,13 +61,28 @@ pub struct Reader<'a> {
     /// The files that ConfigMaps provide to the pod that is being read, by their paths in the
     /// container.
     mounted: BTreeMap<String, Text>,
+    /// Whether the script that is being read is known to get no arguments.
+    has_no_arguments: bool,
+    /// How often a script or a command has named another file to run.
+    sourced: usize,
 }
 
-/// Reads the first member of one unit or manifest. The result may lack the settings of etcd's
-/// configuration file, and has none of the assumptions that [`read_all`] adds.
+/// Reads the first member of one unit or manifest, with etcd's configuration file if that is found.
+/// The result has none of the assumptions that [`read_all`] adds. Fails if a part that is not
+/// understood could change etcd's settings.
 pub fn read_one(path: &Path, files: &mut Files) -> Result<Member, Unreadable> {
-    let mut reader = Reader { files, found: &mut Deployment::default(), mounted: BTreeMap::new() };
-    Ok(reader.launchers(&[path.to_owned()])?.swap_remove(0))
+    let mut found = Deployment::default();
+    let mut reader = Reader::new(files, &mut found);
+    let mut member = reader.launchers(&[path.to_owned()])?.swap_remove(0);
+    if member.file_path().is_some_and(|named| locate(reader.files, &member, &named).is_some()) {
+        reader.read_config_file(&mut member)?;
+    }
+    match found.guesses.iter().find(|guess| guess.topic == Topic::Everything) {
+        Some(guess) => {
+            Place { file: guess.what.file.clone(), line: guess.what.line }.refuse(&guess.what.text)
+        }
+        None => Ok(member),
+    }
 }
 
 /// Reads the members in all files into `found`. A file that another file refers to, such as an
@@ -66,49 +92,52 @@ pub fn read_all(
     files: &mut Files,
     found: &mut Deployment,
 ) -> Result<(), Unreadable> {
-    let mut reader = Reader { files, found, mounted: BTreeMap::new() };
-    if paths.is_empty() {
-        let text = Text { path: "the default configuration".into(), text: String::new() };
-        let words = shell::words(DEFAULT, &[]);
-        found.members = vec![reader.member(&text, 0, &words, Vec::new())?];
-        return Ok(());
-    }
-    let mut members = reader.launchers(paths)?;
-    members.iter_mut().try_for_each(|member| reader.read_config_file(member))?;
-    // These files have just been read, so their paths resolve.
-    let is_same_file = |one: &str, other: &str| {
-        std::fs::canonicalize(one).ok() == std::fs::canonicalize(other).ok()
-    };
-    let includes = |owner: &Member, file: &str| {
-        !is_same_file(&owner.place.file, file)
-            && owner.written().iter().any(|setting| is_same_file(&setting.place.file, file))
-    };
-    let is_standalone =
-        |member: &&Member| !members.iter().any(|owner| includes(owner, &member.place.file));
-    let mut members = Vec::from_iter(members.iter().filter(is_standalone).cloned());
-    members.iter_mut().try_for_each(|member| reader.finish(member))?;
-    found.members = members;
+    let read = Reader::new(files, found).members(paths);
+    found.members = read.map_err(|mut error| {
+        // What was not understood before may be the cause.
+        for guess in found.guesses.iter().filter(|guess| guess.topic == Topic::Everything).take(3) {
+            error.reason += &format!("\n{} {}", guess.what, guess.settled_by);
+        }
+        error
+    })?;
     Ok(())
 }
 
-/// Says when a member loses the directory of `flag`, because of its location or because its unit
-/// deletes it. Returns `None` if the directory is persistent.
-fn volatile(member: &Member, flag: &str) -> Option<Volatile> {
-    let data = member.get(flag)?;
-    // A unit removes the data if it deletes the subdirectory `member`, or a directory above it. A
-    // trailing `*` is dropped, so that `/var/lib/etcd/*` counts as that directory.
-    let is_removed_by =
-        |path: &String| Path::new(&data).join("member").starts_with(path.trim_end_matches('*'));
-    match &member.container {
-        _ if member.removed.iter().any(is_removed_by) => {
-            Some(Volatile { why: "is removed by its unit", at_restart: true, at_power_loss: true })
-        }
-        Some(container) => container.volatile(&data),
-        None => container::on_host(Path::new(&data)),
+impl<'a> Reader<'a> {
+    fn new(files: &'a mut Files, found: &'a mut Deployment) -> Reader<'a> {
+        Reader { files, found, mounted: BTreeMap::new(), has_no_arguments: false, sourced: 0 }
     }
-}
 
-impl Reader<'_> {
+    fn members(&mut self, paths: &[PathBuf]) -> Result<Vec<Member>, Unreadable> {
+        if paths.is_empty() {
+            let text = Text::new("the default configuration".as_ref(), "");
+            let words = shell::words(DEFAULT, &Variables::default());
+            let mut member = self.member(&text, 0, &words, Variables::default())?;
+            self.found.locate_data(&mut member, |_| false);
+            return Ok(vec![member]);
+        }
+        let mut members = self.launchers(paths)?;
+        members.iter_mut().try_for_each(|member| self.read_config_file(member))?;
+        // These files have just been read, so their paths resolve.
+        let resolve = |file: &str| std::fs::canonicalize(file).ok();
+        let mut included = BTreeSet::new();
+        for member in &members {
+            let files = BTreeSet::from_iter(member.written().into_iter().map(|it| it.place.file));
+            included.extend(
+                files.iter().map(|it| resolve(it)).filter(|it| *it != resolve(&member.place.file)),
+            );
+        }
+        members.retain(|member| !included.contains(&resolve(&member.place.file)));
+        if let Some(member) = members
+            .get(MEMBERS_MAX)
+            .or(members.iter().find(|it| it.list("initial-cluster").len() > 2 * MEMBERS_MAX))
+        {
+            return member.place.refuse(format!("expected at most {MEMBERS_MAX} members"));
+        }
+        members.iter_mut().try_for_each(|member| self.finish(member))?;
+        Ok(members)
+    }
+
     /// Reads the members that these files start. On success, there is at least one.
     fn launchers(&mut self, paths: &[PathBuf]) -> Result<Vec<Member>, Unreadable> {
         let mut members = Vec::new();
@@ -129,7 +158,7 @@ impl Reader<'_> {
             }
             objects.extend(own);
         }
-        Ok([members, self.kubernetes(&objects)?].concat())
+        Ok([members, self.kubernetes(&Objects::new(objects))?].concat())
     }
 
     /// Detects the format of a file that is not a Kubernetes manifest, and reads its members. The
@@ -148,22 +177,28 @@ impl Reader<'_> {
                 .find(line, 1)
                 .refuse("this is a template: pass the file that it renders to");
         }
-        if lines.contains(&"[Service]") {
+        if lines.contains(&"[Service]") && !text.text.starts_with("#!") {
             return Ok(vec![self.unit(text)?]);
         }
         if lines.iter().all(|line| line.starts_with("--")) {
-            let arguments = lines.iter().flat_map(|line| shell::words(line, &[]));
-            let words = images::with_program(arguments.collect());
-            return Ok(vec![self.member(text, 0, &words, Vec::new())?]);
+            let arguments = lines.iter().flat_map(|line| shell::words(line, &Variables::default()));
+            let words = Vec::from_iter(["etcd".to_owned()].into_iter().chain(arguments));
+            return Ok(vec![self.member(text, 0, &words, Variables::default())?]);
         }
         // A Compose file is also recognized by its text, so that a syntax error is reported as one.
-        if lines.contains(&"services:")
-            || map_of(text)
-                .is_ok_and(|keys| keys.keys().any(|key| key == "services" || flags::is_flag(key)))
+        if text
+            .text
+            .lines()
+            .any(|line| line.starts_with("services:") || line.starts_with("include:"))
+        {
+            return self.compose(text);
+        }
+        if map_of(text)
+            .is_ok_and(|keys| keys.keys().any(|key| key == "services" || flags::is_flag(key)))
         {
             return self.compose_or_config(text);
         }
-        let started = self.script(text, 1, &text.text, Vec::new())?;
+        let started = self.script(text, 1, &text.text, Variables::default())?;
         if !started.is_empty() {
             Ok(started)
         } else if text.text.starts_with("#!") {
@@ -177,11 +212,29 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads an environment file that was given without its unit. It may use a shell's `export`.
+    /// Reads an environment file that was given without its launcher. Its format is then not known,
+    /// so only the lines on which systemd and Compose agree are understood. It may use `export`.
     fn environment_file(&mut self, text: &Text) -> Result<Member, Unreadable> {
-        let plain =
-            Text { text: text.text.replace("export ETCD", "ETCD"), path: text.path.clone() };
-        let mut member = self.member(text, 0, &["etcd".to_owned()], variables::of_file(&plain)?)?;
+        let plain = Text::new(&text.path, &text.text.replace("export ETCD", "ETCD"));
+        let variables = env_files::of_systemd(&plain)?.variables;
+        for variable in variables.iter().filter(|it| it.name.starts_with("ETCD_")) {
+            let line = Text::new(&text.path, text.line(variable.place.line));
+            let other = env_files::of_compose(&line, &Variables::default()).ok();
+            if other.and_then(|it| it.get(&variable.name)).as_ref() != Some(&variable.value) {
+                let what = format!(
+                    "The value of {} depends on the program that reads this file.",
+                    variable.name
+                );
+                self.guess(
+                    &variable.place,
+                    Topic::Everything,
+                    &what,
+                    "Pass the unit or the Compose file that names it.",
+                );
+            }
+        }
+        let mut member =
+            self.member(text, 0, &["etcd".to_owned()], variables.into_iter().collect())?;
         let below_root =
             self.files.root_of(&text.path).and_then(|root| text.path.strip_prefix(root).ok());
         // Without a root, the file gets the path that is customary for its name.
@@ -192,7 +245,7 @@ impl Reader<'_> {
                 (_, name) if name.ends_with(".env") => format!("/etc/{name}"),
                 (_, name) => format!("/etc/etcd/{name}"),
             };
-        member.launcher.environment_files.push(EnvironmentFile { local: text.at(0).file, on_host });
+        member.launcher.environment_files.push(HostFile { local: text.at(0).file, on_host });
         Ok(member)
     }
 
@@ -200,7 +253,7 @@ impl Reader<'_> {
     fn compose_or_config(&mut self, text: &Text) -> Result<Vec<Member>, Unreadable> {
         let keys = map_of(text)?;
         if keys.contains_key("services") {
-            return self.compose(text, &keys);
+            return self.compose(text);
         }
         if !keys.keys().any(|key| flags::is_flag(key)) {
             return text.at(0).refuse(UNKNOWN_FORMAT);
@@ -239,21 +292,23 @@ impl Reader<'_> {
     }
 
     /// Completes a member after all of its files have been read: removes secrets, applies the
-    /// defaults of known images, and determines whether its data is persistent. Fails if the member
-    /// has no setting of etcd at all.
+    /// defaults of known images, and determines whether its data is persistent. Fails if a member
+    /// outside a container has no setting of etcd at all.
     fn finish(&mut self, member: &mut Member) -> Result<(), Unreadable> {
         let is_setting = |setting: &Setting| {
             flags::is_flag(&setting.flag()) && ![CONFIG_FILE, "version"].contains(&&*setting.flag())
         };
-        if !member.written().iter().any(is_setting) {
+        if member.container.is_none() && !member.written().iter().any(is_setting) {
             let mut reason = "no setting of etcd was read".to_owned();
-            reason.extend(self.found.guesses.iter().map(|guess| format!("\n{}", guess.what)));
             reason.extend(self.found.problems.first().map(|problem| format!("\n{}", problem.what)));
             return member.place.refuse(reason);
         }
+        let written = member.written();
         member.file.iter_mut().for_each(|(_, keys)| secrets::remove_from(keys));
+        let changed = written.into_iter().zip(member.written()).filter(|(old, new)| old != new);
+        member.withheld.extend(changed.map(|(old, _)| old));
         if member.container.as_ref().is_some_and(|container| container.has_scripts) {
-            self.assume_bitnami(member);
+            Reader::assume_bitnami(member);
         }
         // k3s and RKE2 keep the data at this path below their own directory.
         if member.file.is_some()
@@ -261,10 +316,7 @@ impl Reader<'_> {
         {
             self.assume_rancher(member);
         }
-        // The loss of either directory is fatal, and that of the data is reported first.
-        member.volatile_flag =
-            if volatile(member, "data-dir").is_some() { "data-dir" } else { "wal-dir" };
-        member.volatile = volatile(member, member.volatile_flag);
+        self.found.locate_data(member, |path| self.files.has_path(path));
         if member.launcher.kind == LauncherKind::Unknown {
             self.note_unknown_launcher(member);
         }
@@ -272,16 +324,9 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Applies what is known about the scripts of Bitnami's image.
-    fn assume_bitnami(&mut self, member: &mut Member) {
-        let what = "The scripts of this image set flags and change the membership, but detsim \
-                does not run them.";
-        self.guess(
-            &Place { line: 0, ..member.place.clone() },
-            Topic::Starts,
-            what,
-            script::WITHOUT_SCRIPT,
-        );
+    /// Applies what is known about the scripts of Bitnami's image, so that the steps can run. Their
+    /// results stay undecided.
+    fn assume_bitnami(member: &mut Member) {
         // Variables that are not etcd's flags configure the image's scripts.
         member.given.retain(|setting| flags::is_flag(&setting.flag()));
         for (flag, value) in BITNAMI_DEFAULTS {
@@ -326,26 +371,13 @@ impl Reader<'_> {
         }
     }
 
-    /// Records a guess for the launcher's settings that the sandbox does not simulate.
-    fn note_unsimulated<'a>(
-        &mut self,
-        place: &Place,
-        settings: impl Iterator<Item = (&'a str, String)>,
-    ) {
-        let settings = BTreeSet::from_iter(settings);
-        let keys = distinct(settings.iter().map(|(key, _)| *key));
-        let has_user = keys.iter().any(|key| ["User", "user", "securityContext"].contains(key));
-        let check = if has_user {
-            "Try them on one member, and check with `ls -l` that its user owns its files."
-        } else {
-            "Try them on one member."
-        };
-        if !keys.is_empty() {
-            let what = format!("These settings are not simulated: {}.", keys.join(", "));
-            let values = format!("{settings:?}");
-            self.found
-                .guesses
-                .push(crate::Guess { values, ..place.guess(Topic::Host, &what, check) });
+    /// Records that an optional environment file may exist on the real host.
+    fn note_missing_optional(&mut self, place: &Place, named: &str) {
+        if !self.files.is_simulated {
+            let what = format!("The optional file {named} was not found.");
+            let how =
+                format!("Put {named} beside this file, or an empty file if the host has none.");
+            self.guess(place, Topic::Everything, &what, &how);
         }
     }
 
@@ -381,7 +413,7 @@ fn not_found(named: &str) -> String {
 /// Finds the local copy of the file that a member sees at the path `named`.
 pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
     let owner = Path::new(&member.place.file);
-    match member.container.as_ref().and_then(|container| container.source_of(named)) {
+    match member.container.as_ref().and_then(|container| container.locate(named).source()) {
         Some(path) if path.is_relative() => {
             Some(owner.parent()?.join(path)).filter(|file| files.exists(file))
         }
@@ -393,10 +425,11 @@ pub fn locate(files: &Files, member: &Member, named: &str) -> Option<PathBuf> {
 /// Parses a YAML file whose top level is a mapping.
 fn map_of(text: &Text) -> Result<Map<String, Value>, Unreadable> {
     match yaml::read(text.text.as_bytes()) {
-        // etcd ignores later documents, but Compose merges them.
-        Ok(yaml::Document { value, is_followed: true }) if value.get("services").is_some() => text
-            .at(0)
-            .refuse("this file has several documents: pass what `docker compose config` prints"),
+        Ok(yaml::Document { value: Value::Object(keys), .. })
+            if !keys.contains_key("services") && keys_of(&keys).len() > SETTINGS_MAX =>
+        {
+            text.at(0).refuse(format!("expected at most {SETTINGS_MAX} keys"))
+        }
         Ok(yaml::Document { value: Value::Object(keys), .. }) => Ok(keys),
         Ok(_) => text.at(0).refuse(UNKNOWN_FORMAT),
         Err(error) => text.at(error.line).refuse(format!("this is not YAML: {}", error.reason)),

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use detcd_config::value::parse_duration;
+use detsim_settings::go_duration;
 use regex_lite::Regex;
 use serde_json::Value;
 
 use super::command::is_server;
-use super::images::{plain, strings};
-use super::variables::assignment;
+use super::tree::plain;
+use super::variables::{Variables, assignment};
 use super::{RUNNING, Reader};
 use crate::files::Text;
 use crate::{Member, Origin, Setting, Topic, Unreadable, initial_cluster};
@@ -54,7 +54,7 @@ impl Reader<'_> {
                 RUNNING,
             );
             let words = Vec::from_iter(found[1].split_whitespace().map(str::to_owned));
-            self.member(text, 0, &words, Vec::new())?
+            self.member(text, 0, &words, Variables::default())?
         } else if is_process {
             self.process(text)?
         } else {
@@ -76,7 +76,7 @@ impl Reader<'_> {
             });
             match assignment(word) {
                 Some((name, value)) if !is_value => {
-                    variables.push(Setting::variable(text.find(name, 0), name, value))
+                    variables.push(Setting::variable(text.at(0), name, value))
                 }
                 _ => words.push(word.to_owned()),
             }
@@ -92,7 +92,7 @@ impl Reader<'_> {
                 RUNNING,
             );
         }
-        self.member(text, 0, &words, variables)
+        self.member(text, 0, &words, variables.into_iter().collect())
     }
 
     /// Reads the settings of the last start in a log. Lines may have a prefix, as in systemd's
@@ -124,7 +124,7 @@ impl Reader<'_> {
                     "etcd logs only some of its settings.",
                     RUNNING,
                 );
-                self.member(text, *line, &logged_flags(settings, entries), Vec::new())?
+                self.member(text, *line, &logged_flags(settings, entries), Variables::default())?
             }
         };
         if settings["initial-cluster"] == "" && member.setting("initial-cluster").is_none() {
@@ -159,7 +159,7 @@ impl Reader<'_> {
         // The binary may have any name, and `member` recognizes only the usual ones.
         let Some(program) = words.first_mut() else { return Ok(None) };
         *program = "etcd".to_owned();
-        self.member(text, start_line, &words, variables).map(Some)
+        self.member(text, start_line, &words, variables.into_iter().collect()).map(Some)
     }
 
     /// Reconstructs `initial-cluster` from the peers in the log. A member that already has data
@@ -202,6 +202,12 @@ impl Reader<'_> {
     }
 }
 
+/// The items of a list as strings. A single value counts as a list of one item.
+fn strings(value: &Value) -> impl Iterator<Item = String> {
+    let items = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+    items.iter().filter(|item| !item.is_null()).map(plain)
+}
+
 /// The JSON object in a line of a log, if the line has one.
 fn fields(line: &str) -> Option<Value> {
     serde_json::from_str(line.get(line.find('{')?..=line.rfind('}')?)?).ok()
@@ -210,7 +216,8 @@ fn fields(line: &str) -> Option<Value> {
 /// Builds a command line from the settings in a log. It lacks the flags that etcd does not log.
 fn logged_flags(settings: &Value, entries: &[Entry<'_>]) -> Vec<String> {
     let value = |name: &str| Vec::from_iter(strings(&settings[name])).join(",");
-    let nanos = |name: &str| parse_duration(&value(name)).ok().filter(|nanos| *nanos > 0);
+    let nanos =
+        |name: &str| go_duration(&value(name)).map(|it| it.as_nanos()).filter(|nanos| *nanos > 0);
     let mut words = vec!["etcd".to_owned()];
     let mut add = |name: &str, value: &str| {
         if !value.is_empty() {

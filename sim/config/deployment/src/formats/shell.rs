@@ -1,8 +1,7 @@
 //! Splits a shell script into commands and words without running it. A value that only running the
 //! script could reveal is marked as unknown, and the mark survives all further expansions.
 
-use super::variables::{assignment, lookup, split_name};
-use crate::Setting;
+use super::variables::{Variables, assignment, split_name};
 
 /// This character encloses the source text of an expansion whose value is not known.
 const UNKNOWN: char = '\u{1}';
@@ -29,6 +28,8 @@ pub struct Command {
     pub text: String,
     /// Whether the command is inside a branch, a loop or a function, and so may not run.
     pub is_conditional: bool,
+    /// Whether the command runs in the background or in a pipeline.
+    pub is_concurrent: bool,
 }
 
 /// The length in bytes of the first lexical unit of a text: a quoted string, an expansion, an
@@ -104,8 +105,10 @@ fn split_command(text: &str) -> Split<'_> {
     let is_end = |at: usize| {
         let is_comment =
             text[at..].starts_with('#') && (at == 0 || text[..at].ends_with(char::is_whitespace));
-        // The `&` in `2>&1` belongs to the redirection.
-        is_comment || (text[at..].starts_with(['\n', ';', '&', '|']) && !text[..at].ends_with('>'))
+        // The `&` in `2>&1` and in `&>` belongs to the redirection.
+        let redirects = text[..at].ends_with(">") && text[at..].starts_with('&')
+            || text[at..].starts_with("&>");
+        is_comment || (text[at..].starts_with(['\n', ';', '&', '|']) && !redirects)
     };
     while at < text.len() && !is_end(at) {
         at += unit_length(&text[at..]);
@@ -149,18 +152,20 @@ fn strip_keywords<'a>(mut text: &'a str, depth: &mut usize) -> &'a str {
     }
 }
 
-/// Splits a script into simple commands without their keywords.
+/// Splits a script into simple commands without their keywords. One that `is_too_deep` has none.
 pub fn commands(script: &str) -> Vec<Command> {
     let mut all = Vec::new();
-    let mut unread = script;
+    let mut unread = if is_too_deep(script) { "" } else { script };
     let mut depth = 0;
     let mut is_guarded = false;
+    let mut offset = 0;
     while !unread.is_empty() {
-        let offset = script[..script.len() - unread.len()].matches('\n').count();
         let Split { command, operator, rest } = split_command(unread);
         let text = strip_keywords(command, &mut depth);
         let is_conditional = depth > 0 || is_guarded;
-        all.push(Command { offset, text: text.to_owned(), is_conditional });
+        let is_concurrent = ["&", "|", "|&"].contains(&operator);
+        all.push(Command { offset, text: text.to_owned(), is_conditional, is_concurrent });
+        offset += unread[..unread.len() - rest.len()].matches('\n').count();
         // Any command but a test is assumed to succeed, so `cd /data && etcd` always starts etcd.
         let is_test = text.starts_with('[') || text.starts_with("test ");
         is_guarded = operator == "||" || (operator == "&&" && (is_test || is_guarded));
@@ -169,49 +174,68 @@ pub fn commands(script: &str) -> Vec<Command> {
     all
 }
 
-/// Expands a simple command and splits it into words. The first redirection is dropped, and so is
-/// everything after it.
-pub fn words(command: &str, variables: &[Setting]) -> Vec<String> {
-    let mut words = Vec::new();
+/// Expands a simple command and splits it into words, without its redirections.
+pub fn words(command: &str, variables: &Variables) -> Vec<String> {
+    words_and_files(command, variables).0
+}
+
+/// Like [`words`]. It also returns the files that the command's redirections name.
+pub fn words_and_files(command: &str, variables: &Variables) -> (Vec<String>, Vec<String>) {
+    let (mut words, mut files) = (Vec::new(), Vec::new());
     // `None` is a word that has not begun. It differs from the empty word that `""` yields.
     let mut current: Option<String> = None;
-    // The descriptor of a redirection must not become a word. This also affects quoted text.
-    let command = command.replace(" 2>", " >").replace(" 1>", " >");
-    for unit in units(&command, unit_length).take_while(|unit| !["<", ">"].contains(unit)) {
-        // A shell does not split the value of an assignment into words.
-        let is_assigned = current.is_some()
-            && words
-                .iter()
-                .chain(&current)
-                .all(|word| assignment(word).is_some() || word == "export");
+    let mut is_file = false;
+    // Whether all finished words are assignments. A shell does not split their values into words.
+    let mut only_assigns = true;
+    let is_assignment = |word: &String| assignment(word).is_some() || word == "export";
+    for unit in units(command, unit_length).chain([" "]) {
+        if ["<", ">"].contains(&unit) {
+            // A number or `&` just before the operator is the descriptor.
+            let is_descriptor = |word: &String| word == "&" || word.parse::<u8>().is_ok();
+            words.extend(current.take().filter(|word| !is_descriptor(word)));
+            is_file = true;
+            continue;
+        }
+        let is_assigned = only_assigns && current.as_ref().is_some_and(is_assignment);
         let is_quoted = unit.starts_with(['"', '\'']);
         // Quoted and escaped text is not split at spaces, and neither is an expansion within an
         // assignment. A unit of one byte is no expansion, and may be the space after the value.
         let is_whole = is_quoted || unit.starts_with('\\') || (is_assigned && unit.len() > 1);
-        let value = expand(unit, variables);
+        let is_home =
+            unit == "~" && current.as_ref().is_none_or(|word| is_assigned && word.ends_with('='));
+        let value = if is_home { unknown(unit) } else { expand(unit, variables) };
         let parts = value.split(|letter: char| !is_whole && letter.is_ascii_whitespace());
         for (index, part) in parts.enumerate() {
-            if index > 0 {
-                words.extend(current.take());
+            if let Some(word) = current.take_if(|_| index > 0) {
+                only_assigns &= is_file || is_assignment(&word);
+                if std::mem::take(&mut is_file) { &mut files } else { &mut words }.push(word);
             }
             if is_quoted || !part.is_empty() {
                 current.get_or_insert_default().push_str(part);
             }
         }
     }
-    words.extend(current);
-    words
+    // `>&2` names a descriptor.
+    files.retain(|file: &String| !file.starts_with('&'));
+    (words, files)
 }
 
-/// A variable's value, or an unknown one if it is longer than Linux passes to a program. Variables
-/// that refer to each other can otherwise grow exponentially.
-pub fn bounded(value: String) -> String {
-    const BYTES_MAX: usize = 128 << 10;
-    if value.len() > BYTES_MAX { unknown("a value that is past the limit of 128KB") } else { value }
+/// Whether a script nests its brackets so deeply that splitting it could overflow the stack.
+fn is_too_deep(script: &str) -> bool {
+    const DEPTH_MAX: usize = 200;
+    let mut depth = 0usize;
+    script.chars().any(|letter| {
+        match letter {
+            '(' | '{' => depth += 1,
+            ')' | '}' => depth = depth.saturating_sub(1),
+            _ => {}
+        }
+        depth > DEPTH_MAX
+    })
 }
 
 /// Expands one lexical unit, and removes its quotes.
-fn expand(unit: &str, variables: &[Setting]) -> String {
+fn expand(unit: &str, variables: &Variables) -> String {
     let inside = |open: usize| unit.get(open..unit.len() - 1).unwrap_or_default();
     let value = match unit.as_bytes() {
         [b'\'' | b'('] => Some(unit.to_owned()),
@@ -232,15 +256,20 @@ fn expand(unit: &str, variables: &[Setting]) -> String {
     })
 }
 
-fn expand_all(text: &str, lexer: Lexer, variables: &[Setting]) -> String {
-    units(text, lexer).map(|unit| expand(unit, variables)).collect()
+fn expand_all(text: &str, lexer: Lexer, variables: &Variables) -> String {
+    // Within double quotes, a backslash escapes only a few characters.
+    let is_literal =
+        |unit: &str| unit.strip_prefix('\\').is_some_and(|it| !"$`\"\\\n".contains(it));
+    units(text, lexer)
+        .map(|unit| if is_literal(unit) { unit.to_owned() } else { expand(unit, variables) })
+        .collect()
 }
 
 /// The output of a command substitution, for the few commands whose output is known.
-fn known_output(command: &str, variables: &[Setting]) -> Option<String> {
+fn known_output(command: &str, variables: &Variables) -> Option<String> {
     match command.trim() {
-        "hostname" | "hostname -s" => lookup(variables, "HOSTNAME"),
-        known @ (ADDRESS | FULL_NAME) => lookup(variables, known),
+        "hostname" | "hostname -s" => variables.get("HOSTNAME"),
+        known @ (ADDRESS | FULL_NAME) => variables.get(known),
         "pwd" => Some(".".to_owned()),
         _ => None,
     }
@@ -251,9 +280,9 @@ fn known_output(command: &str, variables: &[Setting]) -> Option<String> {
 ///
 /// The supported operators are `-`, `=`, `?` and `+`, each with or without a colon, and `##*` with
 /// one separator. `=` does not assign. For these operators, a variable that no file sets is unset.
-fn parameter(text: &str, variables: &[Setting]) -> Option<String> {
+fn parameter(text: &str, variables: &Variables) -> Option<String> {
     let (name, rest) = split_name(text);
-    let value = lookup(variables, name).or_else(|| (name == "PWD").then(|| ".".to_owned()));
+    let value = variables.get(name).or_else(|| (name == "PWD").then(|| ".".to_owned()));
     // With a colon, an empty value counts as unset.
     let value = value.filter(|value| !value.is_empty() || !rest.starts_with(':'));
     let rest = rest.trim_start_matches(':');

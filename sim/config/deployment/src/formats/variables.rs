@@ -1,16 +1,83 @@
-//! Reads files of variables, and expands variables as systemd, Compose and Kubernetes do.
+//! Holds environment variables, and expands them as systemd, Compose and Kubernetes do.
 
-use crate::files::Text;
-use crate::{Setting, Unreadable};
+use std::cell::Cell;
+use std::collections::BTreeMap;
 
-/// The value of the last variable with this name.
-pub fn lookup(variables: &[Setting], name: &str) -> Option<String> {
-    variables.iter().rfind(|variable| variable.name == name).map(|variable| variable.value.clone())
+use super::shell::unknown;
+use crate::Setting;
+
+/// Variables that refer to each other can grow exponentially, so their expansions are limited.
+const EXPANDED_BYTES_MAX: usize = 16 << 20;
+/// Linux passes no longer value to a program.
+const VALUE_BYTES_MAX: usize = 128 << 10;
+/// How deeply the references of Compose may be nested.
+const DEPTH_MAX: usize = 20;
+
+/// Variables in the order of their assignments.
+#[derive(Clone, Default)]
+pub struct Variables {
+    /// Every assignment, also one that a later one overrides.
+    all: Vec<Setting>,
+    /// The positions in `all` of each name's assignments that were not removed.
+    positions: BTreeMap<String, Vec<usize>>,
+    expanded_bytes: Cell<usize>,
 }
 
-/// Whether `text` refers to the variable as `$NAME`, `${NAME}` or `$(NAME)`.
-pub fn is_referenced(name: &str, text: &str) -> bool {
-    text.split('$').skip(1).any(|after| split_name(after.trim_start_matches(['{', '('])).0 == name)
+impl Variables {
+    /// Assigns a variable. Its earlier assignments stay listed.
+    pub fn push(&mut self, variable: Setting) {
+        self.positions.entry(variable.name.clone()).or_default().push(self.all.len());
+        self.all.push(variable);
+    }
+
+    /// Assigns a variable, and forgets its earlier assignments.
+    pub fn set(&mut self, variable: Setting) {
+        self.remove(&variable.name);
+        self.push(variable);
+    }
+
+    pub fn remove(&mut self, name: &str) {
+        self.positions.remove(name);
+    }
+
+    /// The last value of a variable.
+    pub fn get(&self, name: &str) -> Option<String> {
+        let value = &self.all[*self.positions.get(name)?.last()?].value;
+        if value.len() > VALUE_BYTES_MAX {
+            return Some(unknown("a value that is past the limit of 128KB"));
+        }
+        self.expanded_bytes.update(|bytes| bytes + value.len());
+        Some(match self.expanded_bytes.get() {
+            ..=EXPANDED_BYTES_MAX => value.clone(),
+            _ => unknown("variables that expand to more than the limit of 16MB"),
+        })
+    }
+
+    pub fn iter(&self) -> impl DoubleEndedIterator<Item = &Setting> {
+        let is_kept = |(at, variable): &(usize, &Setting)| {
+            self.positions.get(&variable.name).is_some_and(|kept| *at >= kept[0])
+        };
+        self.all.iter().enumerate().filter(is_kept).map(|(_, variable)| variable)
+    }
+}
+
+impl Extend<Setting> for Variables {
+    fn extend<I: IntoIterator<Item = Setting>>(&mut self, variables: I) {
+        variables.into_iter().for_each(|variable| self.push(variable));
+    }
+}
+
+impl FromIterator<Setting> for Variables {
+    fn from_iter<I: IntoIterator<Item = Setting>>(variables: I) -> Variables {
+        let mut all = Variables::default();
+        all.extend(variables);
+        all
+    }
+}
+
+/// The names to which a text refers as `$NAME`, `${NAME}` or `$(NAME)`.
+pub fn references(text: &str) -> impl Iterator<Item = &str> {
+    text.split('$').skip(1).map(|after| split_name(after.trim_start_matches(['{', '('])).0)
 }
 
 /// Splits `NAME=value`, if it begins with a valid name.
@@ -32,152 +99,129 @@ pub fn split_name(text: &str) -> (&str, &str) {
     text.split_at(text.find(|letter| !is_name_char(letter)).unwrap_or(text.len()))
 }
 
-/// The variables in a file, by the rules of `EnvironmentFile=` in systemd.exec(5). Unlike in a
-/// shell, a value may have spaces and `#` without quotes, and `$` has no meaning. Fails if a
-/// value is still open at the end of the file.
-///
-/// In a value without quotes, `\\` is the only escape. systemd would drop any other backslash, but
-/// this function also reads the files of Compose, which keeps it.
-pub fn of_file(text: &Text) -> Result<Vec<Setting>, Unreadable> {
-    let mut variables = Vec::new();
-    let mut lines = text.numbered_lines();
-    while let Some((number, line)) = lines.next() {
-        let Some((name, value)) = line.split_once('=') else { continue };
-        let name = name.trim();
-        let mut value = value.trim().to_owned();
-        // This skips comments, and also `export NAME`, which systemd ignores.
-        if !is_name(name) {
-            continue;
-        }
-        let is_quoted = value.starts_with(['"', '\'']);
-        while is_continued(&value) || (is_quoted && shlex::split(&value).is_none()) {
-            let Some((_, next)) = lines.next() else {
-                return text.at(number).refuse(format!(
-                    "the value of {name} does not end: close its quote, or remove the final `\\`"
-                ));
-            };
-            // A backslash joins two lines, and an open quote keeps the line break.
-            if is_continued(&value) {
-                value.pop();
-            } else {
-                value.push('\n');
-            }
-            value += next;
-        }
-        if is_quoted && let Some(words) = shlex::split(&value) {
-            value = words.concat();
-        } else {
-            value = value.replace(r"\\", r"\");
-        }
-        variables.push(Setting::variable(text.at(number), name, &value));
-    }
-    Ok(variables)
-}
-
-/// Whether a line ends with a backslash that is not escaped by another one.
-fn is_continued(line: &str) -> bool {
-    line.trim_end_matches(r"\\").ends_with('\\')
-}
-
-/// The syntax of references to variables.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Syntax {
-    /// `${NAME}`. Operators are read as for `Shell`, although systemd has none.
-    Systemd,
-    /// The syntax of Compose: `$NAME`, `${NAME}`, `${NAME:-default}`, `${NAME:+alternative}` and
-    /// `${NAME:?error}`, where the colon is optional. References may be nested. The operator `?`
-    /// does not fail: a name without a value is reported like any other.
-    Shell,
-    /// `$(NAME)`.
-    Kubernetes,
-}
-
-/// Expands references to variables, and replaces `$$` with `$`. Appends the names that have no
-/// value to `unset`. Such a reference becomes empty, except that Kubernetes keeps it as written.
-pub fn expand(
-    text: &str,
-    syntax: Syntax,
-    variables: &[Setting],
-    unset: &mut Vec<String>,
-) -> String {
-    let mut expanded = String::new();
+/// Replaces `$$` with `$`, and each other `$` with what `reference` makes of the text after it.
+/// That function returns the replacement and the rest of the text.
+fn replace<'a, E>(
+    text: &'a str,
+    mut reference: impl FnMut(&'a str) -> Result<(String, &'a str), E>,
+) -> Result<String, E> {
+    let mut replaced = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('$') {
-        expanded += before;
-        let Some((reference, after)) = split_reference(after, syntax) else {
-            expanded.push('$');
-            rest = after.strip_prefix('$').unwrap_or(after);
-            continue;
+        let value;
+        (value, rest) = match after.strip_prefix('$') {
+            Some(rest) => ("$".to_owned(), rest),
+            None => reference(after)?,
         };
-        let (name, operator) =
-            if syntax == Syntax::Kubernetes { (reference, "") } else { split_name(reference) };
-        // `${NAME:-default}` treats an empty value as unset, and `${NAME-default}` does not.
-        let value =
-            lookup(variables, name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
-        let value = match (value, operator.trim_start_matches(':').split_at_checked(1)) {
-            (None, Some(("-", word))) | (Some(_), Some(("+", word))) => {
-                Some(expand(word, syntax, variables, unset))
-            }
-            (None, Some(("+", _))) => Some(String::new()),
-            (value, _) => value,
-        };
-        if let Some(value) = value {
-            expanded += &value;
-        } else {
-            unset.push(name.to_owned());
-            if syntax == Syntax::Kubernetes {
-                expanded += &format!("$({reference})");
-            }
-        }
-        rest = after;
+        replaced.extend([before, &value]);
     }
-    expanded + rest
+    Ok(replaced + rest)
 }
 
-/// Splits the text after a `$` into the reference, without its brackets, and the rest. Returns
-/// `None` if no complete reference begins there.
-fn split_reference(text: &str, syntax: Syntax) -> Option<(&str, &str)> {
-    match syntax {
-        Syntax::Kubernetes => text.strip_prefix('(')?.split_once(')'),
-        Syntax::Shell if text.starts_with(is_name_char) => Some(split_name(text)),
-        _ => {
-            let text = text.strip_prefix('{')?;
-            // The reference ends at the first `}` before which all nested references are closed.
-            text.match_indices('}')
-                .map(|(at, _)| (&text[..at], &text[at + 1..]))
-                .find(|(inside, _)| inside.matches("${").count() == inside.matches('}').count())
+/// Expands `${NAME}` within a word of a unit. A name without a value is appended to `unset`. Returns
+/// `None` for anything else in braces, on which the releases of systemd differ.
+pub fn for_systemd(word: &str, variables: &Variables, unset: &mut Vec<String>) -> Option<String> {
+    let expanded = replace(word, |after| {
+        let Some(inside) = after.strip_prefix('{') else { return Ok(("$".to_owned(), after)) };
+        let (name, rest) = inside.split_once('}').filter(|(name, _)| is_name(name)).ok_or(())?;
+        let value = variables.get(name);
+        unset.extend(value.is_none().then(|| name.to_owned()));
+        Ok::<_, ()>((value.unwrap_or_default(), rest))
+    });
+    expanded.ok()
+}
+
+/// Expands `$(NAME)`. A reference to a name without a value stays as it is.
+pub fn for_kubernetes(text: &str, variables: &Variables) -> String {
+    let last_closing = text.rfind(')').map_or(text.len(), |at| text.len() - at);
+    let Ok(expanded) = replace(text, |after| {
+        let inside = after.strip_prefix('(').filter(|_| after.len() >= last_closing);
+        Ok::<_, std::convert::Infallible>(match inside.and_then(|it| it.split_once(')')) {
+            Some((name, rest)) => (variables.get(name).unwrap_or(format!("$({name})")), rest),
+            None => ("$".to_owned(), after),
+        })
+    });
+    expanded
+}
+
+/// Expands `$NAME`, `${NAME}`, and the operators `-`, `+` and `?` with or without a colon, as Compose
+/// does. A name without a value is appended to `unset`. Fails where Compose does.
+pub fn for_compose(
+    text: &str,
+    lookup: &impl Fn(&str) -> Option<String>,
+    unset: &mut Vec<String>,
+) -> Result<String, String> {
+    replace(text, |after| {
+        let (reference, rest) = match after.strip_prefix('{') {
+            Some(inside) => {
+                split_braces(inside).ok_or("a `${` is not closed, or nested too deeply")?
+            }
+            None if is_name(split_name(after).0) => split_name(after),
+            None => return Ok(("$".to_owned(), after)),
+        };
+        let (name, operator) = split_name(reference);
+        // `${NAME:-default}` treats an empty value as unset, and `${NAME-default}` does not.
+        let value = lookup(name).filter(|value| !value.is_empty() || !operator.starts_with(':'));
+        let word = operator.strip_prefix(':').unwrap_or(operator).split_at_checked(1);
+        let value = match (value, word) {
+            _ if !is_name(name) => None,
+            (None, Some(("-", word))) | (Some(_), Some(("+", word))) => {
+                Some(for_compose(word, lookup, unset)?)
+            }
+            (None, Some(("+", _))) => Some(String::new()),
+            (None, Some(("?", _))) => return Err(format!("{name} is required: set it in `.env`")),
+            (Some(value), Some(("-" | "?", _))) => Some(value),
+            (value, _) if operator.is_empty() => {
+                unset.extend(value.is_none().then(|| name.to_owned()));
+                Some(value.unwrap_or_default())
+            }
+            _ => None,
+        };
+        Ok((value.ok_or("Compose refuses this `${...}`: write `$$` for a plain `$`")?, rest))
+    })
+}
+
+/// Splits the text after `${` at the matching `}`.
+fn split_braces(text: &str) -> Option<(&str, &str)> {
+    let mut depth = 0;
+    for (at, brace) in text.match_indices(['{', '}']) {
+        match (brace, depth) {
+            ("}", 0) => return Some((&text[..at], &text[at + 1..])),
+            ("}", _) => depth -= 1,
+            (_, DEPTH_MAX) => return None,
+            _ => depth += 1,
         }
     }
+    None
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Place;
 
     /// Expands a text as Compose does, with `A=x` and an empty `EMPTY`. Also returns the names that
     /// have no value.
-    fn expanded(text: &str) -> (String, Vec<String>) {
-        let variables = [("A", "x"), ("EMPTY", "")]
-            .map(|(name, value)| Setting::variable(Place::default(), name, value));
+    fn expanded(text: &str) -> Result<(String, Vec<String>), String> {
+        let lookup = |name: &str| match name {
+            "A" => Some("x".to_owned()),
+            _ => (name == "EMPTY").then(String::new),
+        };
         let mut unset = Vec::new();
-        (expand(text, Syntax::Shell, &variables, &mut unset), unset)
+        Ok((for_compose(text, &lookup, &mut unset)?, unset))
     }
 
     #[test]
-    fn a_reference_to_a_longer_name_does_not_count() {
-        for text in ["$NAME", "a=${NAME:-b}", "$(NAME).c"] {
-            assert!(is_referenced("NAME", text), "{text}");
-        }
-        assert!(!is_referenced("NAME", "NAME=$NAME_OF_HOST"));
+    fn a_reference_ends_with_its_name() {
+        let names = references("$A a=${B:-b} $(C).c D=$D_OF_HOST");
+        assert_eq!(Vec::from_iter(names), ["A", "B", "C", "D_OF_HOST"]);
     }
 
     #[test]
     fn a_default_may_contain_references() {
         for text in ["${A:-${B}}.", "${B:-${A}}.", "${B-${EMPTY:-$A}}.", "${A}${EMPTY}."] {
-            assert_eq!(expanded(text), ("x.".to_owned(), Vec::new()), "{text}");
+            assert_eq!(expanded(text), Ok(("x.".to_owned(), Vec::new())), "{text}");
         }
-        assert_eq!(expanded("${B:-${C}}").1, ["C"]);
+        assert_eq!(expanded("${B:-${C}}").unwrap().1, ["C"]);
     }
 
     #[test]
@@ -185,18 +229,14 @@ mod tests {
         for (text, expected) in
             [("${A:+-$A}", "-x"), ("${B+y}", ""), ("${EMPTY+y}", "y"), ("${EMPTY:+y}", "")]
         {
-            assert_eq!(expanded(text), (expected.to_owned(), Vec::new()), "{text}");
+            assert_eq!(expanded(text), Ok((expected.to_owned(), Vec::new())), "{text}");
         }
     }
 
     #[test]
-    fn an_escaped_backslash_does_not_continue_a_line() {
-        for (first_line, expected) in
-            [(r"A=a\\", &[r"a\", "b"][..]), (r"A=a\", &["aB=b"][..]), (r"A=a\\\", &[r"a\B=b"][..])]
-        {
-            let text = Text { text: format!("{first_line}\nB=b\n"), ..Text::default() };
-            let values = of_file(&text).unwrap().into_iter().map(|variable| variable.value);
-            assert_eq!(Vec::from_iter(values), expected, "{first_line}");
+    fn what_compose_refuses_is_refused() {
+        for text in ["${B:?why}", "${EMPTY:?}", "${A", "${A/x/y}", "${}", "${A:}"] {
+            assert!(expanded(text).is_err(), "{text}");
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Applies edits to in-memory copies of the user's files, and reads the result again. The files
 //! themselves are never written.
 
+mod safety;
 mod spans;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,54 +21,43 @@ impl Deployment {
         self.understood.iter().filter(differs).map(|member| member.edit(flag, value)).collect()
     }
 
-    /// Returns the deployment that the files describe after these edits. An edit that cannot be
-    /// made in the files is added to `by_hand`. If it changes a setting, the members still get that
-    /// change.
+    /// Returns the deployment that the files describe after these edits. An edit that the patch does
+    /// not make is added to `by_hand`. If it changes a setting, the members still get that change.
     #[must_use]
     pub fn patched(&self, edits: &[Edit]) -> Deployment {
-        let mut made = edits.to_vec();
-        let mut by_hand = self.by_hand.clone();
-        // Each round moves the edits that failed to `by_hand`, and tries the others again.
-        loop {
+        let (mut made, unsafe_edits): (Vec<Edit>, Vec<Edit>) =
+            edits.iter().cloned().partition(|edit| self.may_patch(edit));
+        let mut unmade = [self.unmade.clone(), unsafe_edits].concat();
+        // Each round moves the edits that failed to `unmade`, and tries the others again.
+        let read = loop {
             let (texts, missed) = self.splice(&made);
-            let read = self.read_with(&self.request, texts);
+            let read = self
+                .read_with(&self.request, texts)
+                .ok()
+                .filter(|read| self.has_only_intended(read, &made));
             let has_failed = |edit: &mut Edit| {
-                missed.contains(edit) || !read.as_ref().is_ok_and(|read| read.reflects(edit))
+                missed.contains(edit) || !read.as_ref().is_some_and(|read| read.reflects(edit))
             };
             let failed = Vec::from_iter(made.extract_if(.., has_failed));
             if failed.is_empty() {
-                // If the files became unreadable, all edits have failed, and nothing was patched.
-                let mut read = read.unwrap_or_else(|_| self.clone());
-                for member in read.members.iter_mut().chain(&mut read.understood) {
-                    by_hand.iter().for_each(|edit| member.apply(edit));
-                }
-                // Keep the original guesses, because a patch adds no new uncertainty.
-                return Deployment { by_hand, guesses: self.guesses.clone(), ..read };
+                break read;
             }
-            by_hand.extend(failed);
+            unmade.extend(failed);
+        };
+        let mut read = read.unwrap_or_else(|| self.clone());
+        for member in read.members.iter_mut().chain(&mut read.understood) {
+            unmade.iter().for_each(|edit| member.apply(edit));
         }
-    }
-
-    /// Whether an edit of a setting has taken effect. Other edits cannot be verified, and count as
-    /// done. So does the removal of a key of the configuration file.
-    fn reflects(&self, edit: &Edit) -> bool {
-        if let Edit::Remove(removed) = edit {
-            let is_same = |given: &Setting| {
-                given.name == removed.name
-                    && given.value == removed.value
-                    && given.place.file == removed.place.file
-            };
-            return !self.understood.iter().flat_map(|member| &member.given).any(is_same);
-        }
-        let Edit::Set { member, flag, value } = edit else { return true };
-        // An edit of the name renames its member, so any member may be its target.
-        let is_target = |candidate: &&Member| candidate.name() == *member || flag == "name";
-        self.understood.iter().filter(is_target).any(|candidate| candidate.has_value(flag, value))
+        // A flattened copy is edited so that the advice is rehearsed, but it is not the user's file.
+        let by_hand =
+            if self.is_flattened { [&self.by_hand, edits].concat() } else { unmade.clone() };
+        // Keep the original guesses, because a patch adds no new uncertainty.
+        Deployment { by_hand, unmade, guesses: self.guesses.clone(), ..read }
     }
 
     /// Applies edits to the texts of the files. Returns the new texts, and the edits whose places
     /// were not found.
-    fn splice(&self, edits: &[Edit]) -> (BTreeMap<String, String>, Vec<Edit>) {
+    pub(crate) fn splice(&self, edits: &[Edit]) -> (BTreeMap<String, String>, Vec<Edit>) {
         let mut splices = Vec::new();
         let mut missed = Vec::new();
         let mut edited = BTreeSet::new();
@@ -87,7 +77,8 @@ impl Deployment {
                 Edit::Remove(setting) => self.span(setting).map(|span| span.remove()),
                 other => self.splice_text(other),
             };
-            match found {
+            // Other units would get an edit of a drop-in that they share.
+            match found.filter(|splice| !self.shared_files.contains(&splice.file)) {
                 Some(splice) => splices.push(splice),
                 None => missed.push(edit.clone()),
             }
@@ -104,10 +95,9 @@ impl Deployment {
         let mut texts = self.texts.clone();
         // Going backwards keeps the offsets of the remaining splices valid.
         for Splice { file, range, new } in splices.into_iter().rev() {
-            texts
-                .get_mut(&file)
-                .expect("a splice is in a file that was read")
-                .replace_range(range, &new);
+            let text = texts.get_mut(&file).expect("a splice is in a file that was read");
+            let line_end = if self.texts[&file].contains("\r\n") { "\r\n" } else { "\n" };
+            text.replace_range(range, &new.replace('\r', "").replace('\n', line_end));
         }
         (texts, missed)
     }
@@ -192,12 +182,13 @@ impl Deployment {
     }
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
-    /// deployment's files to those of `after`. Returns `None` if no file differs. A file that no
+    /// deployment's files to those of `after`. Returns `None` if no file differs, or if
+    /// they are flattened. A file that no
     /// longer exists is left out. The diff has no context lines, because they might contain
     /// secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
-            let new = after.texts.get(file).filter(|new| *new != old)?;
+            let new = after.texts.get(file).filter(|new| *new != old && !self.is_flattened)?;
             Some((std::fs::canonicalize(file).ok()?, old, new))
         }));
         let holds_all =
@@ -262,6 +253,11 @@ impl Edit {
                         return Some(
                             format!("Start k3s or RKE2 with `--etcd-arg {flag}={value}`.").into(),
                         );
+                    }
+                    _ if deployment.has_assumed_part(member, flag, value) => {
+                        format!(
+                            "Set {flag} to `{value}`, with the names, addresses or expressions of your own files."
+                        )
                     }
                     _ => format!("Set {flag} to `{value}`."),
                 };

@@ -3,9 +3,9 @@
 
 use std::ops::Range;
 
+use detsim_settings::key_value;
 use regex_lite::{Regex, escape};
 
-use crate::member::typed;
 use crate::{Setting, Source};
 
 /// A byte range of a file's text, and its replacement.
@@ -102,6 +102,11 @@ impl<'a> Span<'a> {
         })
     }
 
+    /// The value as it is written, with its quotes and without any expansion.
+    pub fn written(&self) -> &str {
+        &self.text[self.value.clone()]
+    }
+
     fn splice(&self, range: Range<usize>, new: String) -> Splice {
         Splice { file: self.file.clone(), range, new }
     }
@@ -134,7 +139,7 @@ impl<'a> Span<'a> {
         let is_quoted = self.text[self.value.clone()].starts_with(['"', '\'']);
         match self.source {
             // The value is printed as JSON, which is valid YAML.
-            Source::Key => typed(flag, value).to_string(),
+            Source::Key => key_value(flag, value).to_string(),
             // In YAML, a value without quotes could turn into a number or a Boolean.
             _ if is_quoted || self.gap().contains(':') || self.gap().ends_with("- ") => {
                 format!("\"{value}\"")
@@ -183,7 +188,8 @@ impl<'a> Span<'a> {
         let removed = match rest.split(" #").next().unwrap_or_default().trim() {
             // The last line of a continued command takes the previous line's `\` with it.
             "" if begins_line && self.continuation() == " \\" => {
-                self.text[..line_begin].trim_end_matches(['\\', ' ', '\n']).len()..self.whole.end
+                self.text[..line_begin].trim_end_matches(['\\', ' ', '\r', '\n']).len()
+                    ..self.whole.end
             }
             "" | "," if begins_line => line_begin..line_end,
             // The assignments on the continued lines still need an `export` or an `Environment=`.

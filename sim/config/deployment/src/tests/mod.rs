@@ -1,5 +1,6 @@
 //! Reads the configurations in `tests/fixtures/deployments`, and variations of them.
 
+mod closed;
 mod launchers;
 mod patches;
 
@@ -38,7 +39,7 @@ fn printed(request: &Request) -> String {
     let problems = deployment.problems.iter().map(|it| format!("{it} fatal={}", it.is_fatal));
     let problems = problems.chain(deployment.members.iter().map(|it| format!("{:?}", it.volatile)));
     let guesses = deployment.guesses.iter().map(|it| format!("{:?} {}", it.topic, it.what));
-    let files = deployment.members[0].installation("host");
+    let files = deployment.installation("host", &deployment.members[0]);
     [deployment.changes.clone(), problems.chain(guesses).collect(), files, lines]
         .concat()
         .join("\n")
@@ -241,8 +242,7 @@ fn what_cannot_be_read_gets_file_line_and_reason() {
         ),
         ("ExecStart=/bin/etcd --discovery-srv a.test", "e.service:2: detsim has no discovery"),
         ("ExecStart=/bin/etcd \\ \n--name a", "e.service:2: remove the space"),
-        ("ExecStart=/bin/etcd\n  --name=a", "e.service:3: expected `Key=value`"),
-        ("ExecStart /bin/etcd", "e.service:2: expected `Key=value`"),
+        ("ExecStart /bin/etcd", "e.service: this unit has no ExecStart"),
     ] {
         assert!(of_unit(service).starts_with(expected), "{service}: {}", of_unit(service));
     }
@@ -297,7 +297,12 @@ fn what_a_container_or_a_unit_does_to_a_member_is_named() {
             "is on no volume\", at_restart: true, at_power_loss: false",
         ),
         (compose, "volumes: [b:/data]", "tmpfs: /data:size=1g", lost),
-        (compose, "[b:/data]", "[b:/data]\n    networks: [x]", "in common with etcd-a. fatal=true"),
+        (
+            compose,
+            "[b:/data]",
+            "[b:/data]\n    network_mode: bridge",
+            "in common with etcd-a. fatal=true",
+        ),
         (
             pod,
             "hostNetwork: true",
@@ -315,7 +320,7 @@ fn what_a_container_or_a_unit_does_to_a_member_is_named() {
             unit,
             "[Service]",
             "[Service]\nEnvironment=ETCD_LOG_OUTPUTS=default,/l",
-            "yet. fatal=true",
+            "outputs. fatal=true",
         ),
         (
             unit,

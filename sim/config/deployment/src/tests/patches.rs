@@ -7,21 +7,24 @@ use crate::Deployment;
 fn each_layout_is_patched_in_its_own_manner() {
     let pod = |lines: &str| {
         format!(
-            "kind: Pod\nspec:\n  containers:\n  - image: etcd\n    {}\n",
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: a}}\nspec:\n  containers:\n  - name: etcd\n    image: quay.io/coreos/etcd:v3.5.6\n    {}\n",
             lines.replace('\n', "\n    ")
         )
     };
     let service = |lines: &str| {
-        format!("services:\n  e:\n    image: etcd\n    {}\n", lines.replace('\n', "\n    "))
+        format!(
+            "services:\n  e:\n    image: quay.io/coreos/etcd\n    {}\n",
+            lines.replace('\n', "\n    ")
+        )
     };
     for text in [
         "ETCD_NAME=a\nETCD_MAX_WALS=\"1\"\n# Why.\nETCD_PRE_VOTE=true\n",
         "name: 'a'\nmax-wals: 1 # Why.\npre-vote: true\n",
         "[Service]\nExecStart=/bin/etcd --name a \\\n  --max-wals 1 \\\n  --pre-vote\nType=notify\n",
         "[Service]\nEnvironment=\"ETCD_PRE_VOTE=true\"\nEnvironment=\"ETCD_MAX_WALS=1\"\nExecStart=/bin/etcd\n",
-        "docker run -e ETCD_NAME=a etcd etcd -pre-vote -max-wals=1\n",
-        &pod("args: [\"--pre-vote\", \"--max-wals\", \"1\"]"),
-        &pod("args:\n- --max-wals\n- '1'\n- --pre-vote=true"),
+        "docker run -e ETCD_NAME=a quay.io/coreos/etcd etcd -pre-vote -max-wals=1\n",
+        &pod("args: [etcd, \"--pre-vote\", \"--max-wals\", \"1\"]"),
+        &pod("args:\n- etcd\n- --max-wals\n- '1'\n- --pre-vote=true"),
         &pod("env:\n- name: ETCD_PRE_VOTE\n  value: 'true'\n- name: ETCD_MAX_WALS\n  value: '1'"),
         &pod("command:\n- sh\n- -c\n- |\n  set -e\n  exec etcd --pre-vote \\\n    --max-wals 1"),
         &service("environment:\n  ETCD_PRE_VOTE: 'true'\n  ETCD_MAX_WALS: 1"),

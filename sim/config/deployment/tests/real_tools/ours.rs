@@ -2,9 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use detsim_deployment::{Deployment, Edit, Member, Origin, Request, Restart, Source, Topic};
+use detsim_deployment::{
+    Deployment, Edit, Member, Origin, Request, Restart, Source, Topic, Volume,
+};
 
-use crate::reading::{Reading, clean};
+use crate::reading::{Holder, Reading, clean};
 
 /// A change that a patch is to make for all members.
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub enum Patch {
 }
 
 /// Files that we claim to understand.
-pub struct Ours(Deployment);
+pub struct Ours(Deployment, PathBuf);
 
 impl Ours {
     /// Reads the file `given`. Fails if we refuse it, or report that we do not understand it.
@@ -39,7 +41,7 @@ impl Ours {
         let beyond_files = [Topic::Host, Topic::Storage, Topic::Certificates];
         match deployment.guesses.iter().find(|guess| !beyond_files.contains(&guess.topic)) {
             Some(guess) => Err(guess.what.text.clone()),
-            None => Ok(Ours(deployment)),
+            None => Ok(Ours(deployment, root.to_owned())),
         }
     }
 
@@ -52,7 +54,7 @@ impl Ours {
     }
 
     pub fn readings(&self) -> Vec<Reading> {
-        self.members().map(reading).collect()
+        self.members().map(|member| reading(member, &self.1)).collect()
     }
 
     pub fn patch(&self, change: &Change) -> Patch {
@@ -76,7 +78,20 @@ impl Ours {
     }
 }
 
-fn reading(member: &Member) -> Reading {
+/// What holds the data directory. A relative directory of the host begins at `root`.
+fn holder(member: &Member, root: &Path) -> Holder {
+    let Some((volume, within)) = member.data.volume.clone() else { return Holder::Nothing };
+    match volume {
+        Volume::Host(source) => Holder::Host(clean(&root.join(source).join(within))),
+        Volume::Named { key, .. } => Holder::Named(key, within),
+        Volume::Claim { name, .. } => Holder::Claim(name, within),
+        Volume::Scratch => Holder::Scratch,
+        Volume::Memory => Holder::Memory,
+        Volume::Remote(_) | Volume::Provided => Holder::Other,
+    }
+}
+
+fn reading(member: &Member, root: &Path) -> Reading {
     let written = |source| {
         let settings = member.written().into_iter().filter(move |setting| {
             let is_inferred =
@@ -90,20 +105,13 @@ fn reading(member: &Member) -> Reading {
         let is_link = name.starts_with("ETCD_SERVICE_") || name.starts_with("ETCD_PORT");
         name.starts_with("ETCD_") && !is_link && !value.is_empty()
     };
-    let restart = match member.launcher.restart {
-        Some(Restart::Always) => "always",
-        Some(Restart::OnFailure) => "on-failure",
-        None => "no",
-    };
-    let data_dir = member.get("data-dir").map(|path| clean(path.as_ref()));
     Reading {
         flags: written(Source::Flag).collect(),
         variables: written(Source::Variable).filter(is_compared).collect(),
-        // The crate tells neither the working directory nor the volume.
-        data_dir: data_dir.filter(|path| path.is_absolute()),
-        holder: None,
+        data_dir: Some(member.data.path.clone()),
+        holder: Some(holder(member, root)),
         is_persistent: member.volatile.is_none(),
-        restart: restart.to_owned(),
+        restart: member.launcher.restart.map_or("no", Restart::name).to_owned(),
         is_guarded: member.is_guarded(),
     }
 }

@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use detsim::language::value::quoted;
 use detsim::run::Registry;
 use detsim::swarm::Cluster;
-use detsim_deployment::{Deployment, RUNNING, Request};
+use detsim_deployment::{Deployment, RUNNING, Request, Topic};
 
 use super::{Form, Loaded, has_deployment_extension};
 use crate::engine::paths::{has_script_extension, is_bundle, shown, tidy_path};
@@ -78,6 +79,19 @@ pub fn read(request: Request) -> Result<Deployment, Usage> {
     })
 }
 
+/// The first reason why runs of a deployment may not stand for the real cluster. They have no
+/// supervisor and keep their data, whatever the files say.
+fn doubt(deployment: &Deployment) -> Option<String> {
+    use Topic::{Bootstrap, Data, Everything, FirstStart, Starts};
+    let matters = |topic| matches!(topic, Everything | FirstStart | Starts | Bootstrap | Data);
+    let guess = deployment.guesses.iter().find(|guess| matters(guess.topic));
+    let problem = deployment.problems.iter().find(|it| it.is_fatal && matters(it.topic));
+    let loss = deployment.members.iter().find_map(|member| {
+        Some(format!("The data of {} {}.", member.name(), member.volatile.as_ref()?.why))
+    });
+    guess.map(|it| it.what.to_string()).or(problem.map(ToString::to_string)).or(loss)
+}
+
 /// Loads the cluster that comma-separated deployment files describe, as a scenario. Each seed
 /// generates its own load and faults for that cluster. The `script` of the result is a benchmark of
 /// the cluster.
@@ -97,6 +111,7 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     let caveats = deployment.changes.iter().cloned().chain(guesses);
     lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
     lines.push("option exact-flags all-endpoints".to_owned());
+    lines.extend(doubt(&deployment).map(|why| format!("option doubt={}", quoted(&why))));
     lines.extend(deployment.configuration());
     lines.extend(deployment.first_start(deployment.patience()));
     let setup = lines.join("\n");

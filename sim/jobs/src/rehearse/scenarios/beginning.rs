@@ -2,7 +2,6 @@
 //! clients.
 
 use detsim::language::value::{quoted_if_needed, show_duration};
-use detsim_deployment::Member;
 
 use super::super::backup::Backup;
 use super::super::file::Integrity;
@@ -68,6 +67,11 @@ impl Writer<'_> {
                 .iter()
                 .map(|change| format!("# Changed: {}", change.replace(['\n', '\r'], " "))),
         );
+        if self.step == Step::FirstStart {
+            let problems = self.subject.deployment.problems.iter();
+            self.lines
+                .extend(problems.map(|it| format!("# Problem: {it}").replace(['\n', '\r'], " ")));
+        }
         let patience = show_duration(self.patience);
         // The checkers cannot decode a script's requests over TLS. That is accepted, because only
         // the resulting state of the cluster matters.
@@ -84,7 +88,7 @@ impl Writer<'_> {
         // Members with the initial corruption check block each other only if they open their ports
         // at the same moment.
         if self.step == Step::FullRestart
-            && self.deployment.members.iter().any(Member::checks_at_start)
+            && self.deployment.members.iter().any(|member| member.config().initial_corrupt_check)
         {
             lines!(self: "option simultaneous-starts");
         }

@@ -207,7 +207,7 @@ impl Writer<'_> {
         self.start_after(Loss::Crash, &name, &member);
         self.wait_for_elections();
         // Only peer certificates from files keep the member from rejoining.
-        if self.names.len() > 1 && member.has_tls(Side::Peer) && !member.is_on("peer-auto-tls") {
+        if self.names.len() > 1 && member.has_tls(Side::Peer) && !member.config().peer_auto_tls {
             lines!(self: "expect no-leader in {name} within=0s");
         }
         lines!(self: "renew all");

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use detsim::language::value::{quoted_if_needed, show_duration};
-use detsim_deployment::{LauncherKind, url};
+use detsim_deployment::LauncherKind;
+use detsim_settings::url;
 
 use super::super::runbook::RESTORE_APP;
 use super::{KEYS, MARKER, Writer};
@@ -150,8 +151,11 @@ impl Writer<'_> {
         let first = &self.names[0];
         let apps = runbook.apps(self.deployment);
         self.lines.extend(apps.early);
-        self.lines
-            .extend(self.deployment.hosts().flat_map(|(host, member)| member.installation(&host)));
+        self.lines.extend(
+            self.deployment
+                .hosts()
+                .flat_map(|(host, member)| self.deployment.installation(&host, member)),
+        );
         lines!(self: "put {KEYS}/saved v via={first}");
         if runbook.backup_script.is_some() {
             let directory = quoted_if_needed(&runbook.backup_dir);

@@ -354,18 +354,19 @@ impl Member {
     /// Adds the effective settings to a launch. They result from its flags, its environment
     /// variables and the configuration files on this host.
     pub fn with_effective_settings(&self, launch: Launch) -> Launch {
+        let (file, unread_file) = match detsim_settings::read_file(&launch.flags, &self.files) {
+            Ok(file) => (file, None),
+            Err(path) => (None, Some(path.to_owned())),
+        };
         let effective =
-            detsim_settings::effective(&launch.flags, &self.files, self.has_exact_flags);
-        let unread_file =
-            detsim_settings::unread_file(&launch.flags, &self.files).map(str::to_owned);
+            detsim_settings::effective(&launch.flags, file.as_ref(), self.has_exact_flags);
         Launch { effective, unread_file, ..launch }
     }
 
     /// The effective value of one of the member's settings, before placeholders such as `${name}`
     /// are replaced.
     pub fn setting(&self, name: &str) -> Option<String> {
-        let effective = detsim_settings::effective(&self.flags, &self.files, self.has_exact_flags);
-        detsim_settings::value_of(effective.as_ref().unwrap_or(&self.flags), name)
-            .map(str::to_owned)
+        let launch = Launch { flags: self.flags.clone(), ..Launch::default() };
+        self.with_effective_settings(launch).flag(name).map(str::to_owned)
     }
 }

@@ -7,7 +7,6 @@ use detsim_language::flags::CONFIG_FILE;
 use detsim_language::promises::{REAL_SERVER, lacked_by_simulation};
 use detsim_record::{
     Call, Exemption, ExitCause, FaultEvent, MemberIndex, OmissionKind, ProcessExit, Time,
-    means_true,
 };
 use detsim_spec::defects::{Defect, Workaround};
 use detsim_spec::exits;
@@ -46,7 +45,7 @@ impl Control<'_> {
             self.begin_in_generation(index, &launch);
         }
         self.inherit_disk_errors(index);
-        let is_forced = launch.flag("force-new-cluster").is_some_and(means_true);
+        let is_forced = launch.config().force_new_cluster;
         // `option forced-loss` excuses the loss of entries after the commit index in the WAL. That
         // index is read before the start, because the new process changes the WAL.
         if is_forced && self.cluster.allows_forced_loss && self.history.forced_commit.is_none() {

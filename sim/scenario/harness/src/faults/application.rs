@@ -10,7 +10,7 @@ use detsim_language::capability::Capability;
 use detsim_language::fault::MessageClass;
 use detsim_language::value::{Parameter, Settings, ValueType};
 use detsim_record::{Call, History, MemberIndex, Time};
-use detsim_settings::value_of;
+use detsim_settings::Config;
 
 use super::Kind;
 use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, choice, parameter};
@@ -336,9 +336,7 @@ fn silent_connection(strike: &mut Strike<'_>) -> Parts {
 /// the cluster.
 fn token_expiry(strike: &mut Strike<'_>) -> Parts {
     let Some(caller) = choose_caller(strike, |caller| caller.has_token) else { return Vec::new() };
-    let ttl_s = value_of(&strike.view.flags[caller.latest_callee()], "auth-token-ttl")
-        .and_then(|seconds| seconds.parse().ok())
-        .unwrap_or(detsim_record::Settings::default().auth_token_ttl_s);
+    let ttl_s = Config::of_readable(&strike.view.flags[caller.latest_callee()]).auth_token_ttl_s;
     // etcd notices the expiry up to `EXPIRY_LAG` late, and as much again is a margin.
     isolate(strike, caller.host, Duration::from_secs(ttl_s) + 2 * EXPIRY_LAG)
 }

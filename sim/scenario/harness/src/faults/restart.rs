@@ -6,7 +6,7 @@ use detsim_language::fault::Fault;
 use detsim_language::flags::setting;
 use detsim_language::value::Parameter;
 use detsim_record::{FaultKind, MemberIndex};
-use detsim_settings::value_of;
+use detsim_settings::{Config, Timing, value_of};
 use detsim_world::{Launch, WorldError};
 
 use super::Kind;
@@ -16,7 +16,6 @@ use super::nemesis::{Aim, EVERY, FOR, NOW, Nemesis, Parts, Strike, TARGETS, choi
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::launch::{changed_launch, launch};
 use crate::cluster::member::{Process, Restart};
-use crate::cluster::settings::Timing;
 use crate::cluster::{Control, Source};
 
 /// Pairs of heartbeat interval and election timeout that etcd accepts, in milliseconds.
@@ -117,7 +116,7 @@ fn draw_change(
 ) -> Option<[Vec<Flag>; 2]> {
     // The only word that is not in `OTHER_FLAGS` is `timing`.
     let Some((name, default, values)) = OTHER_FLAGS.iter().find(|(name, ..)| *name == what) else {
-        return other_timing(Timing::of(current), stream);
+        return other_timing(Config::of_readable(current).timing, stream);
     };
     let before = value_of(current, name).unwrap_or(default);
     let others = Vec::from_iter(values.iter().copied().filter(|value| *value != before));

@@ -93,12 +93,25 @@ pub const TRUST: Then<&[Parameter]> = Then(
 pub const SUPERVISOR: Then<&[Parameter]> = Then(
     &[
         parameter("by", ValueType::Words(&["systemd", "kubelet", "docker"]), "the supervisor"),
-        parameter("restart", ValueType::Words(&["no", "on-failure", "always"]), "when to restart"),
+        parameter(
+            "restart",
+            ValueType::Words(&[
+                "no",
+                "on-abort",
+                "on-abnormal",
+                "on-failure",
+                "on-success",
+                "always",
+            ]),
+            "when to restart",
+        ),
         parameter("delay", ValueType::Duration, "systemd's RestartSec"),
         parameter("start-timeout", ValueType::Duration, "systemd's TimeoutStartSec"),
         parameter("stop-timeout", ValueType::Duration, "the time between SIGTERM and SIGKILL"),
+        parameter("start-limit", ValueType::Count, "systemd's StartLimitBurst; 0 for no limit"),
+        parameter("start-limit-interval", ValueType::Duration, "systemd's StartLimitIntervalSec"),
         switch("simple", "the unit's Type is not notify"),
-        parameter("files", ValueType::Text, "the unit or manifest, and its environment files"),
+        parameter("files", ValueType::Text, "the unit or manifest, and the files that it needs"),
     ],
     |_, settings| {
         if settings.words("by").len() == 1 && settings.words("restart").len() <= 1 {

@@ -207,6 +207,11 @@ impl Options {
         self.settings.has("all-endpoints")
     }
 
+    /// The reason in `option doubt=`.
+    pub fn doubt(&self) -> Option<&str> {
+        self.settings.text("doubt")
+    }
+
     /// Whether `option lenient` is set.
     pub fn is_lenient(&self) -> bool {
         self.settings.has("lenient")

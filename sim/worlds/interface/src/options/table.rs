@@ -248,6 +248,12 @@ pub const OPTIONS: &[Parameter] = &[
          every bug that no patch release of the server's minor version fixes. The list may also \
          name reasons for an `undecided` verdict, such as `undecoded-calls` or `no-effect`",
     ),
+    parameter(
+        "doubt",
+        ValueType::Text,
+        "a reason why the scenario may not stand for the real cluster. A run in which nothing \
+         fails is then undecided. detsim sets this for deployment files that it has not understood",
+    ),
     switch(
         "lenient",
         "the run passes even if a statement has no effect, a `run` has no load, or `converge` \

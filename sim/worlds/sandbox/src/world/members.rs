@@ -156,7 +156,7 @@ impl Hosts for SandboxWorld {
         }
         self.members[member].last_server = Some(server.clone());
         // Start the process, with a monitor that polls its status.
-        let delay = self.start_delay(member, flag("heartbeat-interval"));
+        let delay = self.start_delay(member, effective.config().timing.heartbeat_ms);
         let processor = self.processor(member, &server.program);
         let program = server.program.clone();
         self.dial_at(member, &endpoint);
@@ -290,16 +290,15 @@ impl SandboxWorld {
 
     /// How long a server waits before it runs. Members that started together would tick together,
     /// and so split their votes far more often than those of a real cluster.
-    fn start_delay(&self, member: MemberIndex, heartbeat_ms: &str) -> Duration {
+    fn start_delay(&self, member: MemberIndex, heartbeat_ms: u64) -> Duration {
         if self.starts_at_once {
             return Duration::ZERO;
         }
         let kernel = &self.testbed.kernel;
         let name = &self.testbed.names[member].0;
         let stream = format!("member/{name}/{}/delay", kernel.incarnation(host_of(member)));
-        // etcd's default is 100 ms, and the server itself rejects a malformed flag. The limit keeps
-        // a long interval from delaying the start by more than a second.
-        let heartbeat = Duration::from_millis(heartbeat_ms.parse().unwrap_or(100).min(1_000));
+        // The limit keeps a long interval from delaying the start by more than a second.
+        let heartbeat = Duration::from_millis(heartbeat_ms.min(1_000));
         kernel.streams().stream(&stream).duration(Duration::ZERO, heartbeat)
     }
 

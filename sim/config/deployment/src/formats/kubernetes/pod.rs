@@ -1,265 +1,361 @@
-//! Reads the names, variables and volumes of one pod of a Kubernetes workload.
+//! Reads the member that one pod of a Kubernetes workload runs.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
-use std::path::Path;
+use std::time::Duration;
 
-use serde_json::Value;
+use detsim_outcomes::advice::Advice;
 
-use super::objects::{Object, named};
-use crate::access::{Access, ReadOnly};
-use crate::container::{Container, Network, Volume, bytes};
-use crate::files::Text;
-use crate::formats::images::{items, plain, strings};
-use crate::formats::variables::{Syntax, expand};
-use crate::formats::{THIS_HOST, shell};
-use crate::{Guess, Setting, Topic};
+use super::objects::{Object, Objects};
+use crate::access::ReadOnly;
+use crate::container::{Container, Network, Volume};
+use crate::formats::command::{SHELLS, program};
+use crate::formats::containers::Invocation;
+use crate::formats::script::{WITHOUT_SCRIPT, is_harmless, manages_members};
+use crate::formats::tree::Node;
+use crate::formats::unread::take_all;
+use crate::formats::variables::{Variables, for_kubernetes};
+use crate::formats::{Reader, locate, shell};
+use crate::images::Image;
+use crate::launcher::{HostFile, MANIFESTS};
+use crate::{Guess, LauncherKind, Member, Remedy, Restart, Topic, Unreadable, url};
 
-/// One replica of the workload `owner`. `all` holds all objects in the user's files.
+/// The keys of a pod that cannot matter to etcd once it runs. Most choose its node.
+const HARMLESS_IN_POD: &str = "affinity automountServiceAccountToken imagePullSecrets nodeName \
+    nodeSelector preemptionPolicy priority priorityClassName schedulerName serviceAccount \
+    serviceAccountName shareProcessNamespace tolerations topologySpreadConstraints";
+
+const HARMLESS_IN_CONTAINER: &str =
+    "imagePullPolicy resizePolicy stdin terminationMessagePath terminationMessagePolicy tty";
+
+/// One replica of the workload `owner`.
 pub struct Pod<'a> {
-    pub all: &'a [Object],
+    pub objects: &'a Objects,
     pub owner: &'a Object,
     /// The container that runs etcd.
-    pub container: &'a Value,
+    pub container: &'a Node,
+    /// How many pods the workload has.
+    pub replicas: usize,
+    pub namespace: String,
     pub name: String,
     /// An invented address, because the real one is assigned at run time.
     pub address: Ipv4Addr,
 }
 
+/// A workload's namespace. If the manifest does not set one, it is taken from the `*.svc` names in
+/// its own URLs. A match with a `$` or a space is not a literal name.
+pub fn namespace(owner: &Object) -> String {
+    let text = owner.node.to_string();
+    let mut in_urls =
+        text.match_indices(".svc").filter_map(|(at, _)| text[..at].rsplit('.').next());
+    let in_url = in_urls.find(|name| !name.contains(['$', ' ', '\n']));
+    owner.namespace().or(in_url).unwrap_or("default").to_owned()
+}
+
+/// What a container runs.
+pub fn invocation(container: &Node, variables: &Variables) -> Invocation {
+    let words = |key| {
+        let written = container.get(key).items().filter_map(Node::text);
+        Vec::from_iter(written.map(|word| for_kubernetes(word, variables)))
+    };
+    Invocation {
+        image: Image::named(container.get("image").text().unwrap_or_default()),
+        entrypoint: Some(words("command")).filter(|words| !words.is_empty()),
+        arguments: words("args"),
+    }
+}
+
+/// Whether a command, or each command of the script that it gives to a shell, is harmless.
+fn is_harmless_command(words: &[String]) -> bool {
+    match words {
+        [first, _, script] if SHELLS.contains(&program(first)) => {
+            shell::commands(script).iter().all(|command| {
+                let (words, files) = shell::words_and_files(&command.text, &Variables::default());
+                is_harmless(&words) && files.is_empty() && !command.text.contains("member")
+            })
+        }
+        _ => !words.is_empty() && is_harmless(words) && !words.concat().contains("member"),
+    }
+}
+
 impl Pod<'_> {
-    pub fn spec(&self) -> &Value {
-        &self.owner.pod()["spec"]
+    pub fn spec(&self) -> &Node {
+        self.owner.pod().get("spec")
     }
 
     pub fn has_host_network(&self) -> bool {
-        self.spec()["hostNetwork"] == true
+        self.spec().get("hostNetwork").flag() == Some(true)
     }
 
-    /// The pod's namespace. If the manifest does not set one, it is taken from the `*.svc` names in
-    /// the manifest's own URLs. A match with a `$`, a space or a line break is not a literal name.
-    pub fn namespace(&self) -> &str {
-        let text = &self.owner.text.text;
-        let in_url = text
-            .match_indices(".svc")
-            .filter_map(|(at, _)| text[..at].rsplit('.').next())
-            .find(|name| !name.contains(['$', ' ', '\n']));
-        self.owner.value["metadata"]["namespace"].as_str().or(in_url).unwrap_or("default")
+    /// The object of this kind and name in the pod's namespace.
+    pub fn named(&self, kind: &str, name: &str) -> Option<&Object> {
+        self.objects.named(kind, name, &self.namespace)
+    }
+
+    /// The pod's host name. A StatefulSet overrides the one in its template.
+    pub fn hostname(&self) -> &str {
+        let given = self.spec().get("hostname").text();
+        given.filter(|_| !self.owner.is("StatefulSet")).unwrap_or(&self.name)
     }
 
     /// The pod's DNS name within its governing Service, as `pod.service`, if it has such a Service.
     pub fn subdomain_name(&self) -> Option<String> {
-        let service = self.owner.value["spec"]["serviceName"]
-            .as_str()
-            .or(self.spec()["subdomain"].as_str())?;
-        Some(format!("{}.{service}", self.spec()["hostname"].as_str().unwrap_or(&self.name)))
+        let service =
+            self.owner.spec().peek("serviceName").raw().or(self.spec().get("subdomain").text())?;
+        Some(format!("{}.{service}", self.hostname()))
     }
 
     /// Whether an object is a Service whose selector matches this pod's labels.
     pub fn is_selected_by(&self, service: &Object) -> bool {
-        let has = |(label, value): (&String, &Value)| {
-            self.field(&format!("metadata.labels['{label}']")) == Some(plain(value))
-        };
+        let selector = service.node.peek("spec").peek("selector");
+        let has = |(label, value): (&str, &Node)| self.label(label) == Some(value.to_string());
         service.is("Service")
-            && service.value["spec"]["selector"].as_object().is_some_and(|all| all.iter().all(has))
+            && service.namespace().is_none_or(|own| own == self.namespace)
+            && selector.is_map()
+            && selector.peek_entries().all(has)
     }
 
-    /// The value of a field of the downward API, or `None` if it is not known.
-    fn field(&self, path: &str) -> Option<String> {
-        Some(match path {
-            "metadata.name" | "metadata.labels['statefulset.kubernetes.io/pod-name']" => {
-                self.name.clone()
-            }
-            "metadata.labels['apps.kubernetes.io/pod-index']" => {
-                self.name.rsplit('-').next()?.to_owned()
-            }
-            "metadata.namespace" => self.namespace().to_owned(),
-            "status.podIP" => self.address.to_string(),
-            "status.hostIP" if self.has_host_network() => self.address.to_string(),
-            "spec.nodeName" if self.owner.is("Pod") => THIS_HOST.to_owned(),
-            _ => {
-                let (kind, key) =
-                    path.strip_prefix("metadata.")?.strip_suffix("']")?.split_once("['")?;
-                plain(self.owner.pod()["metadata"][kind].get(key)?)
-            }
-        })
+    /// A manifest does not say that its Pod is static. Like kubeadm's, such a Pod is expected to use
+    /// the host's network, and to come without other kinds of object.
+    fn is_static(&self) -> bool {
+        self.has_host_network() && self.objects.all.iter().all(|object| object.is("Pod"))
     }
+}
 
-    /// The host names and the address that a shell in the pod can find out by itself.
-    pub fn shell_variables(&self) -> Vec<Setting> {
-        if self.has_host_network() {
-            return Vec::new();
-        }
-        let full = self
-            .subdomain_name()
-            .map(|name| format!("{name}.{}.svc.cluster.local", self.namespace()));
-        let known = [
-            ("HOSTNAME", self.name.clone()),
-            (shell::ADDRESS, self.address.to_string()),
-            (shell::FULL_NAME, full.unwrap_or(self.name.clone())),
-        ];
-        known.map(|(name, value)| Setting::variable(self.owner.at("kind"), name, &value)).into()
-    }
-
-    /// The container's environment variables. Values from Secrets are not read, and are marked as
-    /// unknown. A source of `envFrom` that is not among the files adds a guess.
-    pub fn variables(&self, guesses: &mut Vec<Guess>) -> Vec<Setting> {
-        let mut all = Vec::new();
-        for source in items(&self.container["envFrom"]) {
-            let (kind, reference) = match source.get("secretRef") {
-                Some(secret) => ("Secret", secret),
-                None => ("ConfigMap", &source["configMapRef"]),
-            };
-            let Some(object) = named(self.all, kind, &reference["name"]) else {
-                let name = plain(&reference["name"]);
-                let what = format!("The variables of the {kind} {name} are not known.");
-                guesses.push(self.owner.at("envFrom").guess(
-                    Topic::Everything,
-                    &what,
-                    &format!("Pass the {kind} {name} too."),
-                ));
-                continue;
-            };
-            for (key, value) in ["data", "stringData"]
-                .iter()
-                .filter_map(|field| object.value[field].as_object())
-                .flatten()
-            {
-                let name = format!("{}{key}", source["prefix"].as_str().unwrap_or_default());
-                let value =
-                    if kind == "Secret" { shell::unknown("a Secret") } else { plain(value) };
-                all.push(Setting::variable(object.at(key), &name, &value));
-            }
-        }
-        // The variables of `env` override those of `envFrom`.
-        for item in items(&self.container["env"]) {
-            let variable = self.variable(item, &all);
-            all.retain(|earlier| earlier.name != variable.name);
-            all.push(variable);
-        }
-        all
-    }
-
-    /// Reads one item of `env`, whose value may refer to the `earlier` variables.
-    fn variable(&self, item: &Value, earlier: &[Setting]) -> Setting {
-        let name = plain(&item["name"]);
-        let from = &item["valueFrom"];
-        let mut place =
-            self.owner.text.find(&format!("name: {name}"), self.owner.at("containers").line);
-        let value = if let Some(reference) = from.get("configMapKeyRef") {
-            let map = named(self.all, "ConfigMap", &reference["name"]);
-            let key = plain(&reference["key"]);
-            place = map.map_or(place, |map| map.at(&key));
-            match map.and_then(|map| map.value["data"].get(&key)) {
-                Some(value) => plain(value),
-                None => shell::unknown(&format!("the ConfigMap {}", plain(&reference["name"]))),
-            }
-        } else if let Some(path) = from["fieldRef"]["fieldPath"].as_str() {
-            self.field(path).unwrap_or_else(|| shell::unknown(path))
-        } else if from.is_null() {
-            let written = strings(&item["value"]).next().unwrap_or_default();
-            shell::bounded(expand(&written, Syntax::Kubernetes, earlier, &mut Vec::new()))
-        } else {
-            shell::unknown("a Secret or a resource")
-        };
-        Setting::variable(place, &name, &value)
-    }
-
-    /// Pairs each volume mount with its volume or its volume claim template. A mount that has
-    /// neither is left out.
-    fn mounts(&self) -> impl Iterator<Item = (&Value, &Value)> {
-        items(&self.container["volumeMounts"]).iter().filter_map(|mount| {
-            let claims = items(&self.owner.value["spec"]["volumeClaimTemplates"]).iter();
-            let mut volumes = claims.chain(items(&self.spec()["volumes"]));
-            let volume = volumes.find(|volume| {
-                volume["name"] == mount["name"] || volume["metadata"]["name"] == mount["name"]
-            })?;
-            Some((mount, volume))
-        })
-    }
-
-    /// The name of the volume claim that holds a path, if all replicas share the same directory
-    /// there.
-    pub fn shared_claim(&self, path: &str) -> Option<&str> {
-        let directory = |mount: &Value| plain(&mount["mountPath"]);
-        let holding =
-            self.mounts().filter(|(mount, _)| Path::new(path).starts_with(directory(mount)));
-        let (mount, volume) = holding.max_by_key(|(mount, _)| directory(mount).len())?;
-        // With `subPathExpr`, each replica can have its own directory within the claim.
-        if !mount["subPathExpr"].is_null() {
-            return None;
-        }
-        volume["persistentVolumeClaim"]["claimName"].as_str()
-    }
-
-    /// The files that ConfigMaps provide, by their paths in the container.
-    pub fn files(&self) -> BTreeMap<String, Text> {
-        let mut files = BTreeMap::new();
-        for (mount, volume) in self.mounts() {
-            let Some(map) = named(self.all, "ConfigMap", &volume["configMap"]["name"]) else {
-                continue;
-            };
-            let selected = items(&volume["configMap"]["items"]);
-            for (key, _) in map.value["data"].as_object().into_iter().flatten() {
-                let item = selected.iter().find(|item| item["key"] == **key);
-                // A volume that has `items` contains only the keys that it lists there.
-                if item.is_none() && !selected.is_empty() {
-                    continue;
-                }
-                let at = plain(&mount["mountPath"]);
-                let name = item.map_or(key.clone(), |item| plain(&item["path"]));
-                let path = if mount["subPath"] == name {
-                    at
-                } else {
-                    format!("{}/{name}", at.trim_end_matches('/'))
-                };
-                files.insert(path, map.entry(key));
-            }
-        }
-        files
-    }
-
-    /// The directories that the pod makes read-only for etcd.
-    pub fn access(&self) -> Access {
-        let key = "readOnlyRootFilesystem";
-        let root = (self.container["securityContext"][key] == true)
-            .then(|| ReadOnly { setting: key, place: self.owner.at(key) });
-        Access::of_container(&self.to_container(), root, |directory| {
-            let (mount, volume) =
-                self.mounts().find(|(mount, _)| mount["mountPath"] == directory)?;
-            let is_read_only = [mount, &volume["persistentVolumeClaim"]]
-                .iter()
-                .any(|object| object["readOnly"] == true);
-            is_read_only.then(|| ReadOnly {
-                setting: "a read-only mount",
-                place: self.owner.at("volumeMounts"),
-            })
-        })
-    }
-
-    /// The volumes and the network of the container that runs etcd.
-    pub fn to_container(&self) -> Container {
-        let mounts = self.mounts().map(|(mount, spec)| {
-            let volume = match (spec["hostPath"]["path"].as_str(), spec.get("emptyDir")) {
-                (Some(path), _) => Volume::Host(path.into()),
-                (_, Some(empty)) if empty["medium"] == "Memory" => Volume::Memory,
-                (_, Some(_)) => Volume::Scratch,
-                _ => {
-                    let size = spec["spec"]["resources"]["requests"]["storage"].as_str();
-                    size.and_then(bytes).map_or(Volume::Other, Volume::Claim)
-                }
-            };
-            (plain(&mount["mountPath"]), volume)
-        });
-        Container {
-            mounts: mounts.collect(),
-            published: Vec::new(),
+impl Reader<'_> {
+    /// Reads the member that a pod runs. The caller reports what is left over of its workload.
+    pub(super) fn pod(&mut self, pod: &Pod<'_>) -> Result<Member, Unreadable> {
+        let (owner, spec) = (pod.owner, pod.spec());
+        let place = owner.at(spec.peek("containers"));
+        let variables = self.pod_variables(pod)?;
+        let invocation = invocation(pod.container, &variables);
+        let mounts = pod.mounts(pod.container, &variables)?;
+        self.mounted = pod.files(&variables);
+        let environment =
+            pod.shell_variables().into_iter().chain(variables.iter().cloned()).collect();
+        let read = self.in_container(&owner.text, pod.container.line, &invocation, environment)?;
+        let working_dir =
+            pod.container.get("workingDir").parse(|it| it.starts_with('/').then_some(it));
+        let container = Container {
+            needs: invocation.needs(),
+            mounts,
             // The kubelet creates a new container for each start.
             root: Volume::Memory,
-            working_dir: self.container["workingDir"].as_str().unwrap_or("/").into(),
-            network: if self.has_host_network() { Network::Host } else { Network::Pod },
+            working_dir: invocation.working_dir(working_dir),
+            sets_working_dir: working_dir.is_some(),
+            network: if pod.has_host_network() { Network::Host } else { Network::Pod },
             is_colocated: false,
-            has_scripts: plain(&self.container["image"]).contains("bitnami")
-                && self.container["command"].is_null(),
+            has_scripts: invocation.image.repository.contains("bitnami")
+                && invocation.entrypoint.is_none(),
+            published: Vec::new(),
+            shared: Vec::new(),
+            image: invocation.image,
+        };
+        let setting = "readOnlyRootFilesystem";
+        let is_read_only = pod.container.peek("securityContext").peek(setting);
+        let root = (is_read_only.flag() == Some(true))
+            .then(|| ReadOnly { setting, place: owner.at(is_read_only) });
+        let access = container.access(root);
+        let mut member = Member { place, access, container: Some(container), ..read };
+        let is_found = |path: String| {
+            self.mounted.contains_key(&path) || locate(self.files, &member, &path).is_some()
+        };
+        // A ConfigMap's file can be read only now. `read_all` reports a file that is missing.
+        if member.file_path().is_some_and(is_found) {
+            self.read_config_file(&mut member)?;
         }
+        self.mounted.clear();
+
+        self.read_pod_launcher(pod, &mut member)?;
+        self.other_containers(pod, &mut member)?;
+        if !pod.has_host_network() {
+            self.set_address_and_names(&mut member, pod);
+        }
+        // A patch must refer to the pod's name by a variable, because the replicas share one text.
+        if owner.is("StatefulSet") || pod.replicas > 1 {
+            let named = variables.iter().find(|variable| variable.value == pod.name);
+            let reference =
+                named.map_or("${HOSTNAME}".to_owned(), |variable| format!("$({})", variable.name));
+            member.references = vec![(pod.name.clone(), reference)];
+        }
+        self.check_pod(pod, &member);
+        self.check_security(pod, &member);
+        Ok(member)
+    }
+
+    /// Reads how the kubelet restarts, stops and probes the member.
+    fn read_pod_launcher(&mut self, pod: &Pod<'_>, member: &mut Member) -> Result<(), Unreadable> {
+        let policy = pod.spec().get("restartPolicy");
+        let launcher = &mut member.launcher;
+        launcher.kind = if pod.is_static() { LauncherKind::StaticPod } else { LauncherKind::Pod };
+        if pod.is_static()
+            && pod.objects.all.iter().filter(|it| it.text.path == pod.owner.text.path).count() == 1
+        {
+            let on_host = format!("{}/etcd.yaml", MANIFESTS);
+            launcher.originals = vec![HostFile { local: pod.owner.text.at(0).file, on_host }];
+        }
+        launcher.restart = match policy.one_of(&["Always", "OnFailure", "Never"]) {
+            Some("Never" | "OnFailure") if !pod.owner.is("Pod") => {
+                return pod
+                    .owner
+                    .at(policy)
+                    .refuse("Kubernetes refuses any restartPolicy but Always in a controller");
+            }
+            Some("Never") => None,
+            Some("OnFailure") => Some(Restart::OnFailure),
+            _ => Some(Restart::Always),
+        };
+        launcher.stop_timeout =
+            pod.spec().get("terminationGracePeriodSeconds").count().map(Duration::from_secs);
+        let all = pod.owner.node.to_string();
+        launcher.may_hide_secrets = pod.spec().peek("containers").items().count() > 1
+            || ["initContainers", "lifecycle", "httpHeaders", "token", "last-applied"]
+                .iter()
+                .any(|it| all.replace("cluster-token", "").contains(it));
+        member.launcher.probes = ["livenessProbe", "startupProbe"]
+            .into_iter()
+            .filter_map(|key| self.check_probe(pod, key, member))
+            .collect();
+        Ok(())
+    }
+
+    /// Looks at the init containers, the sidecars and the hooks, none of which detsim runs. Fails if
+    /// two containers have one name.
+    fn other_containers(&mut self, pod: &Pod<'_>, member: &mut Member) -> Result<(), Unreadable> {
+        let (owner, spec) = (pod.owner, pod.spec());
+        let mut names = BTreeSet::new();
+        let doubt = |reader: &mut Reader<'_>, node: &Node, key: &str| {
+            let what =
+                format!("{key} may change the data or the membership, but detsim does not run it.");
+            // It may also write the file from which etcd takes its settings.
+            let topic = if member.file_path().is_some() && key == "initContainers" {
+                Topic::Everything
+            } else {
+                Topic::Starts
+            };
+            let guess = owner.at(node).guess(topic, &what, WITHOUT_SCRIPT);
+            reader.found.guesses.push(Guess { values: node.to_string(), ..guess });
+        };
+        let mut shared = Vec::new();
+        for key in ["initContainers", "containers"] {
+            for other in spec.get(key).items() {
+                if !names.insert(other.get("name").text()) {
+                    return owner
+                        .at(other)
+                        .refuse("Kubernetes refuses two containers with one name");
+                }
+                if std::ptr::eq(other, pod.container) {
+                    continue;
+                }
+                other.skip();
+                let invocation = invocation(other, &Variables::default());
+                let words = invocation.words();
+                if invocation.entrypoint.is_some() && is_harmless_command(&words) {
+                    continue;
+                }
+                if key == "initContainers"
+                    || invocation.may_run_etcd()
+                    || manages_members(&words.join(" "))
+                {
+                    doubt(self, other, key);
+                } else {
+                    // A sidecar can write to an `emptyDir` too, but that loses the data anyway.
+                    let mounts = pod.mounts(other, &Variables::default())?.into_iter();
+                    shared.extend(
+                        mounts
+                            .filter(|it| it.read_only.is_none())
+                            .map(|it| (it.volume, owner.at(other))),
+                    );
+                }
+            }
+        }
+        for (_, hook) in pod.container.get("lifecycle").entries() {
+            hook.skip();
+            let words =
+                Vec::from_iter(hook.peek("exec").peek("command").items().map(Node::to_string));
+            if !hook.has("sleep") && !is_harmless_command(&words) {
+                doubt(self, hook, "lifecycle");
+            }
+        }
+        member.container.iter_mut().for_each(|container| container.shared.append(&mut shared));
+        Ok(())
+    }
+
+    /// Reads the rest of a pod, and finds the variables that Kubernetes cannot expand.
+    fn check_pod(&mut self, pod: &Pod<'_>, member: &Member) {
+        let (owner, spec) = (pod.owner, pod.spec());
+        spec.skip_keys(HARMLESS_IN_POD);
+        spec.get("enableServiceLinks").flag();
+        pod.subdomain_name();
+        pod.hostname();
+        pod.container.skip_keys(HARMLESS_IN_CONTAINER);
+        for port in pod.container.get("ports").items() {
+            for key in ["containerPort", "hostPort"] {
+                port.get(key).count();
+            }
+            port.get("name").text();
+            port.get("protocol").one_of(&["TCP", "UDP"]);
+        }
+        let policy =
+            spec.get("dnsPolicy").one_of(&["ClusterFirst", "ClusterFirstWithHostNet", "Default"]);
+        let lacks_cluster_dns = policy == Some("Default")
+            || (pod.has_host_network() && policy != Some("ClusterFirstWithHostNet"));
+        let is_cluster_name =
+            |host: &str| host.contains(".svc") || Some(host) == pod.subdomain_name().as_deref();
+        if lacks_cluster_dns
+            && member.listed().iter().any(|entry| is_cluster_name(url::host(&entry.url)))
+        {
+            let what =
+                "This pod uses its node's resolver, which may not know the names of Services.";
+            self.guess(
+                &member.place,
+                Topic::FirstStart,
+                what,
+                "Set dnsPolicy to ClusterFirstWithHostNet.",
+            );
+        }
+        let is_movable = !owner.is("Pod")
+            && !spec.has("nodeName")
+            && !spec.peek("nodeSelector").has("kubernetes.io/hostname");
+        if is_movable && member.mounted_from("data-dir").is_some() {
+            let what = "The data is on the pod's node, but a new pod may get another node.";
+            self.guess(
+                &owner.at(spec.peek("volumes")),
+                Topic::Data,
+                what,
+                "Use a claim, or name the pod's node.",
+            );
+        }
+        for setting in member.written().iter().filter(|setting| setting.value.contains("$(")) {
+            let what = format!("etcd gets {} with its `$(...)` unexpanded.", setting.spelled());
+            self.reject(&setting.place, what, Remedy::new(Advice::DefineVariables, []));
+        }
+    }
+
+    /// Reads the user and the limits of the container.
+    fn check_security(&mut self, pod: &Pod<'_>, member: &Member) {
+        let contexts = [pod.container, pod.spec()].map(|it| it.peek("securityContext"));
+        let inherited = |key| contexts.iter().map(|it| it.peek(key)).find(|it| !it.is_null());
+        let is_official = member.container.iter().any(|it| it.image.facts().is_some());
+        let is_root = inherited("runAsUser").map_or(is_official, |user| user.count() == Some(0));
+        if let Some(demand) =
+            inherited("runAsNonRoot").filter(|it| is_root && it.flag() == Some(true))
+        {
+            let what = "The kubelet does not start this container, because it would run as root.";
+            self.reject(
+                &pod.owner.at(demand),
+                what,
+                Remedy::new(Advice::set("runAsUser", 1_000), []),
+            );
+        }
+        self.check_memory(
+            &pod.owner.text,
+            pod.container.peek("resources").peek("limits").peek("memory"),
+        );
+        let settings = [
+            take_all(pod.container, "resources securityContext"),
+            take_all(pod.spec(), "securityContext"),
+        ];
+        self.note_unsimulated(&pod.owner.text.at(0), settings.concat());
     }
 }

@@ -1,118 +1,99 @@
 //! The directives that confine a service. Source: systemd.exec(5), "Sandboxing".
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use super::{Directive, effective};
-use crate::access::{Access, ReadOnly};
-use crate::{Problem, Remedy};
 use detsim_outcomes::advice::Advice;
 
-const YES: &[&str] = &["yes", "true", "on", "1"];
+use super::syntax::{Directive, Unit, boolean};
+use crate::access::{Access, ReadOnly};
+use crate::formats::Reader;
+use crate::launcher::{Touch, Touched};
+use crate::{Member, Problem, Remedy};
+
 const HOMES: &[&str] = &["/home", "/root"];
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
-/// Each entry is a directive, the values that enable it, and the directories that it then makes
-/// read-only.
-const PROTECTING: [(&str, &[&str], &[&str]); 6] = [
-    ("ProtectSystem", YES, &["/usr", "/boot"]),
-    ("ProtectSystem", &["full"], &["/usr", "/boot", "/etc"]),
-    ("ProtectSystem", &["strict"], &["/"]),
-    ("DynamicUser", YES, &["/"]),
-    ("ProtectHome", YES, HOMES),
-    ("ProtectHome", &["read-only", "tmpfs"], HOMES),
+/// The directives that make systemd create directories. Each has the variable that lists those
+/// directories, and their parent.
+pub const MANAGED: [(&str, &str, &str); 5] = [
+    ("StateDirectory", "STATE_DIRECTORY", "/var/lib"),
+    ("CacheDirectory", "CACHE_DIRECTORY", "/var/cache"),
+    ("LogsDirectory", "LOGS_DIRECTORY", "/var/log"),
+    ("RuntimeDirectory", "RUNTIME_DIRECTORY", "/run"),
+    ("ConfigurationDirectory", "CONFIGURATION_DIRECTORY", "/etc"),
 ];
 
-/// The directives that list writable directories, each with the parent directory of its items.
-const WRITABLE: [(&str, &str); 7] = [
-    ("ReadWritePaths", "/"),
-    ("ReadWriteDirectories", "/"),
-    ("BindPaths", "/"),
-    ("StateDirectory", "/var/lib"),
-    ("CacheDirectory", "/var/cache"),
-    ("LogsDirectory", "/var/log"),
-    ("RuntimeDirectory", "/run"),
-];
+const WRITABLE: [&str; 3] = ["ReadWritePaths", "ReadWriteDirectories", "BindPaths"];
+const READ_ONLY: [&str; 3] = ["ReadOnlyPaths", "ReadOnlyDirectories", "BindReadOnlyPaths"];
+const INACCESSIBLE: [&str; 2] = ["InaccessiblePaths", "InaccessibleDirectories"];
 
-/// The directives that list directories to which etcd cannot write.
-const READ_ONLY: [&str; 5] = [
-    "ReadOnlyPaths",
-    "ReadOnlyDirectories",
-    "BindReadOnlyPaths",
-    "InaccessiblePaths",
-    "InaccessibleDirectories",
-];
-
-/// The directives that this module reads besides those in the tables above.
-const OTHERS: [&str; 5] = [
-    "NetworkNamespacePath",
-    "PrivateNetwork",
-    "PrivateTmp",
-    "RestrictAddressFamilies",
-    "WorkingDirectory",
-];
-
-/// Whether this module reads a directive.
-pub fn is_read(key: &str) -> bool {
-    PROTECTING.iter().any(|(name, ..)| *name == key)
-        || WRITABLE.iter().any(|(name, _)| *name == key)
-        || READ_ONLY.contains(&key)
-        || OTHERS.contains(&key)
+/// The paths that a directive lists, without their prefixes `-` and `+`. A line with
+/// `SOURCE:DESTINATION` is not understood, because it moves a directory.
+pub fn paths<'a>(unit: &'a Unit, key: &str) -> Vec<(String, &'a Directive)> {
+    let mut all = Vec::new();
+    for list in unit.list(key) {
+        let words = list.parse(|value| unit.words(value).filter(|_| !value.contains(':')));
+        let words = words.into_iter().flatten();
+        all.extend(words.map(|word| (word.value.trim_start_matches(['-', '+']).to_owned(), list)));
+    }
+    all
 }
 
-/// The effective directive for a key, if it has one of these values.
-fn set_to<'a>(all: &'a [Directive], key: &str, values: &[&str]) -> Option<&'a Directive> {
-    effective(all, key).pop().filter(|directive| values.contains(&&*directive.value))
-}
-
-/// The directories of a list. An item may have the prefix `-` or `+`. Of `SOURCE:DESTINATION`, with
-/// or without further options, the destination counts. A path with a space is not supported.
-fn directories(list: &Directive) -> impl Iterator<Item = &str> {
-    let items = list
-        .value
-        .split_whitespace()
-        .map(|item| item.trim_matches('"').trim_start_matches(['-', '+']));
-    items.filter_map(|item| item.split(':').take(2).last())
-}
-
-/// Whether `directory`, which the directive `key` lists, is below an inaccessible directory.
-/// systemd cannot make such a directory writable.
-fn is_hidden(all: &[Directive], key: &str, directory: &Path) -> bool {
-    let lists = READ_ONLY.iter().filter(|name| name.starts_with("Inaccessible"));
-    let mut hidden = lists.flat_map(|name| effective(all, name)).flat_map(directories);
-    // A bind mount is possible within the empty file system of `ProtectHome=tmpfs`.
-    let tmpfs = set_to(all, "ProtectHome", &["tmpfs"]).filter(|_| key != "BindPaths");
-    let hides_homes = set_to(all, "ProtectHome", YES).or(tmpfs).is_some();
-    hidden.any(|parent| directory.starts_with(parent))
-        || (hides_homes && HOMES.iter().any(|home| directory.starts_with(home)))
+/// The value of a directive that is either Boolean or one of `modes`. Booleans become `yes` or `no`.
+fn mode<'a>(unit: &'a Unit, key: &str, modes: &[&str]) -> Option<(&'a str, &'a Directive)> {
+    unit.last(key, |value| match boolean(value) {
+        Some(is_on) => Some(if is_on { "yes" } else { "no" }),
+        None => modes.contains(&value).then_some(value),
+    })
 }
 
 /// Determines which directories the unit makes writable or read-only.
-pub(super) fn access(all: &[Directive]) -> Access {
+fn directories(unit: &Unit) -> Vec<(PathBuf, Option<ReadOnly>)> {
     // `None` marks a directory as writable. Of two entries for one directory the later one applies,
     // so the order below matters. `ProtectSystem=strict` exempts `/dev`.
     let mut found = vec![("/dev".into(), None)];
-    for (key, values, protected) in PROTECTING {
-        let Some(directive) = set_to(all, key, values) else { continue };
-        found.extend(protected.iter().map(|directory| {
-            (directory.into(), Some(ReadOnly { setting: key, place: directive.place() }))
-        }));
+    let mut protect = |setting, directive: &Directive, paths: &[&str]| {
+        let denial = ReadOnly { setting, place: directive.place() };
+        found.extend(paths.iter().map(|path| (path.into(), Some(denial.clone()))));
+    };
+    match mode(unit, "ProtectSystem", &["full", "strict"]) {
+        Some(("yes", it)) => protect("ProtectSystem", it, &["/usr", "/boot"]),
+        Some(("full", it)) => protect("ProtectSystem", it, &["/usr", "/boot", "/etc"]),
+        Some(("strict", it)) => protect("ProtectSystem", it, &["/"]),
+        _ => {}
     }
-    if set_to(all, "PrivateTmp", YES).or(set_to(all, "DynamicUser", YES)).is_some() {
-        found.extend([("/tmp".into(), None), ("/var/tmp".into(), None)]);
+    unit.switch("DynamicUser").inspect(|it| protect("DynamicUser", it, &["/"]));
+    let homes =
+        mode(unit, "ProtectHome", &["read-only", "tmpfs"]).filter(|(mode, _)| *mode != "no");
+    homes.inspect(|(_, it)| protect("ProtectHome", it, HOMES));
+    if private_tmp(unit).is_some() {
+        found.extend(TEMPORARY.map(|path| (path.into(), None)));
     }
-    for (key, parent) in WRITABLE {
-        let named = effective(all, key).into_iter().flat_map(directories);
-        let named = named.map(|directory| Path::new(parent).join(directory));
-        found.extend(named.filter(|path| !is_hidden(all, key, path)).map(|path| (path, None)));
+    // systemd cannot make a directory below an inaccessible one writable. A bind mount is possible
+    // within the empty file system of `ProtectHome=tmpfs`.
+    let hidden = Vec::from_iter(INACCESSIBLE.iter().flat_map(|key| paths(unit, key)));
+    let is_hidden = |key: &str, path: &Path| {
+        let hides_homes =
+            homes.is_some_and(|(mode, _)| mode == "yes" || (mode == "tmpfs" && key != "BindPaths"));
+        hidden.iter().any(|(parent, _)| path.starts_with(parent))
+            || (hides_homes && HOMES.iter().any(|home| path.starts_with(home)))
+    };
+    let managed = MANAGED.map(|(key, _, parent)| (key, parent));
+    for (key, parent) in WRITABLE.map(|key| (key, "/")).into_iter().chain(managed) {
+        let named = paths(unit, key).into_iter().map(|(path, _)| Path::new(parent).join(path));
+        found.extend(named.filter(|path| !is_hidden(key, path)).map(|path| (path, None)));
     }
-    for key in READ_ONLY {
-        for list in effective(all, key) {
-            found.extend(directories(list).map(|directory| {
-                (directory.into(), Some(ReadOnly { setting: key, place: list.place() }))
-            }));
-        }
+    for setting in READ_ONLY.into_iter().chain(INACCESSIBLE) {
+        let denied = |(path, list): (String, &Directive)| {
+            (path.into(), Some(ReadOnly { setting, place: list.place() }))
+        };
+        found.extend(paths(unit, setting).into_iter().map(denied));
     }
-    let working_dir = effective(all, "WorkingDirectory").into_iter().flat_map(directories).last();
-    Access { working_dir: working_dir.unwrap_or("/").into(), directories: found }
+    found
+}
+
+fn private_tmp(unit: &Unit) -> Option<&Directive> {
+    unit.switch("PrivateTmp").or(unit.switch("DynamicUser"))
 }
 
 /// Whether the lines of `RestrictAddressFamilies` allow a family. The last line that names the
@@ -131,11 +112,11 @@ fn allows_family(lists: &[&Directive], family: &str) -> bool {
 }
 
 /// Reports a directive that denies etcd access to the network, if there is one.
-pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
-    let families = effective(all, "RestrictAddressFamilies");
-    let directive = match set_to(all, "PrivateNetwork", YES) {
-        // `NetworkNamespacePath` overrides `PrivateNetwork`.
-        Some(private) if effective(all, "NetworkNamespacePath").is_empty() => private,
+fn isolation(unit: &Unit) -> Option<Problem> {
+    let families = unit.list("RestrictAddressFamilies");
+    families.iter().for_each(|list| list.skip());
+    let directive = match unit.switch("PrivateNetwork") {
+        Some(private) => private,
         _ if allows_family(&families, "AF_INET") || allows_family(&families, "AF_INET6") => {
             return None;
         }
@@ -148,4 +129,38 @@ pub(super) fn isolation(all: &[Directive]) -> Option<Problem> {
         [place.replace(key, &format!("#{key}"))],
     );
     Some(place.reject(format!("With this {key}, no peer and no client can reach etcd."), remedy))
+}
+
+impl Reader<'_> {
+    /// Reads the working directory and the sandboxing of a unit. The sandboxing has no effect unless
+    /// `is_confined`.
+    pub(super) fn confine(&mut self, unit: &Unit, member: &mut Member, is_confined: bool) {
+        let absolute = |value: &str| {
+            unit.specify(value.trim_start_matches('-')).filter(|it| it.starts_with('/'))
+        };
+        let working_dir =
+            unit.last("WorkingDirectory", absolute).map_or("/".into(), |(path, _)| path.into());
+        let mut access = Access { working_dir, directories: directories(unit) };
+        let problem = isolation(unit);
+        // systemd removes these directories whenever the service stops.
+        let runtime = paths(unit, "RuntimeDirectory")
+            .into_iter()
+            .map(|(it, list)| (format!("/run/{it}"), list));
+        let private = private_tmp(unit).filter(|_| is_confined);
+        for (path, directive) in runtime
+            .chain(private.into_iter().flat_map(|it| TEMPORARY.map(|path| (path.into(), it))))
+        {
+            member.touched.push(Touched { place: directive.place(), how: Touch::Removes, path });
+        }
+        if !is_confined {
+            access.directories.clear();
+        }
+        if member.container.is_none() {
+            member.access = access;
+        }
+        self.found.problems.extend(problem.filter(|_| is_confined));
+        let user =
+            unit.all("Service", "User").pop().filter(|it| !["root", "0", ""].contains(&&*it.value));
+        member.launcher.user = user.filter(|_| is_confined).map(Directive::place);
+    }
 }

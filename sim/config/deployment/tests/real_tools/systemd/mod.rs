@@ -3,7 +3,7 @@
 
 mod dump;
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
@@ -156,7 +156,8 @@ fn mounts(dump: &Dump) -> Vec<Mount> {
     let mount = |target: &str, holder| Mount { target: target.into(), holder, is_read_only: false };
     let binds = dump.all("BindPaths").map(|bind| {
         let parts = Vec::from_iter(bind.trim_start_matches('-').split(':'));
-        mount(parts[1], Holder::Host(PathBuf::from(parts[0])))
+        let is_moved = parts[0] != parts[1];
+        mount(parts[1], if is_moved { Holder::Host(parts[0].into()) } else { Holder::Nothing })
     });
     let in_memory = dump.all("TemporaryFileSystem").map(|setting| {
         mount(setting.split_once(':').map_or(setting, |(target, _)| target), Holder::Memory)

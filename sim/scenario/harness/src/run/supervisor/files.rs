@@ -20,7 +20,9 @@ pub type ReadLauncher = fn(&str, &BTreeMap<String, String>) -> Result<Flags, Str
 pub struct Loaded {
     /// The path of the unit or the manifest, if there is one.
     launcher: Option<String>,
-    /// The paths of the environment files, which are read at each start.
+    /// The directories of the unit's drop-ins, besides the one next to the unit.
+    drop_ins: Vec<String>,
+    /// The paths of the other files, such as environment files, which are read at each start.
     environment: Vec<String>,
     /// The unit with its drop-ins, or the manifest, as they were last read.
     texts: BTreeMap<String, String>,
@@ -34,7 +36,7 @@ impl Loaded {
 
     /// Whether the unit or the manifest was taken away.
     pub fn is_gone(&self) -> bool {
-        self.launcher.is_some() && self.texts.is_empty()
+        self.launcher.as_ref().is_some_and(|path| !self.texts.contains_key(path))
     }
 
     /// The name of the unit.
@@ -47,13 +49,14 @@ fn unsupported(runner: &Runner<'_>, what: String) -> Stop {
     WorldError::Unsupported { world: runner.world.name(), what }.into()
 }
 
-/// Loads the files of `files=`: the unit or the manifest, followed by any environment files.
+/// Loads the files of `files=`: the unit or the manifest, followed by the files that it needs.
+/// A path that ends in `.service.d` or `/service.d` is a directory of drop-ins.
 pub fn adopt(runner: &mut Runner<'_>, member: MemberIndex, paths: &str) -> Result<(), Stop> {
     let mut paths = paths.split(',').map(str::to_owned);
     let launcher = paths.next();
-    let environment = paths.collect();
+    let (drop_ins, environment) = paths.partition(|path| path.ends_with("service.d"));
     runner.supervisors.service(member).loaded =
-        Loaded { launcher, environment, ..Loaded::default() };
+        Loaded { launcher, drop_ins, environment, ..Loaded::default() };
     // Nothing was loaded before, so a change means that the file exists.
     let exists = reload(runner, member)?;
     if exists {
@@ -75,8 +78,10 @@ pub fn reload(runner: &mut Runner<'_>, member: MemberIndex) -> Result<bool, Stop
     let texts = if runner.supervisors.policy(member).kind == Kind::Kubelet {
         BTreeMap::from_iter(manifest(runner, member, &path)?.map(|text| (path, text)))
     } else {
+        let mut paths = runner.supervisors.service(member).loaded.drop_ins.clone();
+        paths.extend([format!("{path}.d"), path]);
         let disk = runner.sidecars()?;
-        [format!("{path}.d"), path].iter().flat_map(|path| disk.read_files(path, member)).collect()
+        paths.iter().flat_map(|path| disk.read_files(path, member)).collect()
     };
     let loaded = &mut runner.supervisors.service(member).loaded;
     let has_changed = loaded.texts != texts;
@@ -127,7 +132,9 @@ fn is_loaded(path: &str) -> bool {
 /// unsupported if the flags cannot be determined.
 pub fn apply(runner: &mut Runner<'_>, member: MemberIndex) -> Result<(), Stop> {
     let loaded = runner.supervisors.services.get(&member).map(|service| &service.loaded);
-    let Some(Loaded { launcher: Some(path), environment, texts }) = loaded else { return Ok(()) };
+    let Some(Loaded { launcher: Some(path), environment, texts, .. }) = loaded else {
+        return Ok(());
+    };
     let path = path.clone();
     let mut texts = texts.clone();
     for file in environment.clone() {

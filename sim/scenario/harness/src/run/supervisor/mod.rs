@@ -23,7 +23,7 @@ use litemap::LiteMap;
 use self::files::Loaded;
 pub use self::files::ReadLauncher;
 use self::jobs::{Job, Verb};
-use self::policy::{Kind, Policy};
+use self::policy::{Ending, Kind, Policy};
 use self::probes::Probe;
 use super::runner::Runner;
 use crate::cluster::member::{Process, Restart};
@@ -58,6 +58,8 @@ struct Service {
     loaded: Loaded,
     /// When the supervisor checks the member next.
     next_at: Time,
+    /// When the process began whose end has led to the first restart.
+    first_start: Option<Time>,
     /// The times of the member's earlier restarts.
     restarts: Vec<Time>,
     /// When the member will be restarted, if it is down.
@@ -169,14 +171,20 @@ fn poll_restart_timer(runner: &mut Runner<'_>, member: MemberIndex) -> bool {
         (None, Process::Down) => host.starts > 0 && host.restart != Restart::AtBoot,
         (None, _) => false,
     };
-    let Service { policy, restarts, restart_at, loaded, .. } = runner.supervisors.service(member);
+    let started = host.started;
+    let Service { policy, first_start, restarts, restart_at, loaded, .. } =
+        runner.supervisors.service(member);
     if !has_ended || loaded.is_gone() {
         *restart_at = None;
         return false;
     }
-    // Supervisors count a kill as a failure.
-    let has_failed = exit.is_none_or(|exit| exit.code != 0);
-    let due = restart_at.get_or_insert_with(|| policy.restart_at(now, has_failed, restarts));
+    let ending = match exit.map(|exit| exit.code) {
+        Some(0) => Ending::Success,
+        Some(_) => Ending::Error,
+        None => Ending::Signal,
+    };
+    let first = *first_start.get_or_insert(started);
+    let due = restart_at.get_or_insert_with(|| policy.restart_at(now, ending, first, restarts));
     if now < *due {
         return false;
     }

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use detsim_settings::url::{split_host_port, strip_scheme};
+use detcd_config::url::{split_host_port, strip_scheme};
 
 /// A URL's host, without the brackets of an IPv6 address.
 pub fn host(url: &str) -> &str {

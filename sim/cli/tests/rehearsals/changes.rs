@@ -96,9 +96,9 @@ fn an_emptied_member_loses_data_with_either_state_unless_it_cannot_start() {
 #[ignore = "needs etcd: .ci/full rehearsals"]
 fn a_patch_that_makes_another_step_fail_is_not_advised() {
     let workdir = Workdir::new("change-worse");
-    // The script reads the list of members from the unit. The advised guard removes that list, so
-    // the guard is left out.
-    let unit = sound("etcd.service").replace(GUARD, "").replace("/var/lib/etcd", "data");
+    // The script reads the list of members from the unit. The unit discards its hooks, so the
+    // advised guard removes that list instead, and is left out.
+    let unit = sound("etcd.service").replace(GUARD, "") + "[Service]\nExecStartPre=\n";
     write(&workdir, "e.service", unit);
     let members = "grep -o 'db1=[^ ]*' /etc/systemd/system/e.service";
     let restore = "etcdutl snapshot restore /var/backups/etcd/snapshot.db --name $ETCD_NAME \

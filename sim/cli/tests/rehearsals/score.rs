@@ -76,8 +76,9 @@ fn invented_mistakes_are_named() {
 fn sound_files_pass_strictly() {
     for_each_file("sound", 5, |workdir, name, text| {
         let options = text.lines().find_map(|line| line.strip_prefix("# Options:")).unwrap_or("");
-        // Only the unit shows all that matters: the others name an image, or no launcher.
-        let answer = if name == "etcd.service" { "Nothing needs" } else { "could not see every" };
+        // A file without a launcher does not show whether the data lasts.
+        let has_launcher = !["etcd.env", "etcd.yaml"].contains(&name);
+        let answer = if has_launcher { "Nothing needs" } else { "could not see every" };
         Done::of(workdir, &format!("rehearse {name} --server etcd=3.6 --fail-on caveats{options}"))
             .assert(0, &[answer, "a client lost its lock", "highest Raft index"]);
     });

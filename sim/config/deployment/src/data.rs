@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 
 use detsim_outcomes::advice::Advice;
 
-use crate::container::{self, Location, Volatile, Volume, absolute};
+use crate::container::{self, Location, Mount, Volatile, Volume, absolute};
 use crate::formats::{RUNNING, WITHOUT_IT};
-use crate::images::Shell;
+use crate::images::{Shell, WORKING_DIRS};
 use crate::launcher::{Guard, Test, Touch, Touched};
 use crate::{Deployment, Edit, Guess, LauncherKind, Member, Remedy, Topic};
 
@@ -158,7 +158,19 @@ impl Deployment {
     fn check_working_dir(&mut self, member: &Member) {
         let Some(flag) = member.relative_flag() else { return };
         let place = member.place_of(flag);
-        let is_unknown = member.container.as_ref().is_some_and(|it| it.working_dir.is_none());
+        // An official image works in one of two directories. If no volume is near either, it does
+        // not matter in which.
+        let is_unknown = member.container.as_ref().is_some_and(|container| {
+            let is_near = |mount: &Mount| {
+                let path = |it| absolute(Path::new(it), &member.get(flag).unwrap_or_default());
+                WORKING_DIRS
+                    .into_iter()
+                    .map(path)
+                    .any(|it| it.starts_with(&mount.at) || mount.at.starts_with(it))
+            };
+            container.working_dir.is_none()
+                && (container.image.facts().is_none() || container.mounts.iter().any(is_near))
+        });
         if member.launcher.changes_dir
             || (is_unknown && member.launcher.kind != LauncherKind::Unknown)
         {

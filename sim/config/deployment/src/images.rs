@@ -7,6 +7,9 @@
 /// Where the official images have etcd.
 pub const PROGRAM: &str = "/usr/local/bin/etcd";
 
+/// The working directories of the earlier and of the later official images.
+pub const WORKING_DIRS: [&str; 2] = ["/", "/var/lib/etcd"];
+
 const OF_ETCD: [&str; 2] = ["quay.io/coreos/etcd", "gcr.io/etcd-development/etcd"];
 const OF_KUBERNETES: [&str; 5] = [
     "registry.k8s.io/etcd",
@@ -95,7 +98,8 @@ impl Image {
         let is_own_build = is_of_kubernetes
             && !self.tag.starts_with('v')
             && !matches!(numbers, Some((5, 23..) | (6, 5..) | (7.., _)));
-        let at_root = |has_command, shell| Facts { has_command, working_dir: Some("/"), shell };
+        let at_root =
+            |has_command, shell| Facts { has_command, working_dir: Some(WORKING_DIRS[0]), shell };
         Some(match numbers {
             None | Some((5, 22)) if is_own_build => Facts::default(),
             Some((..=3, _) | (4, ..=3)) if is_own_build => at_root(Some(false), Some(Shell::Full)),
@@ -106,7 +110,7 @@ impl Image {
             Some((4, 23)) => at_root(Some(true), Some(Shell::Bare)),
             Some((4..=7, _)) => Facts {
                 has_command: Some(true),
-                working_dir: Some("/var/lib/etcd"),
+                working_dir: Some(WORKING_DIRS[1]),
                 shell: Some(Shell::Missing),
             },
             _ => Facts { has_command: Some(true), ..Facts::default() },

@@ -85,7 +85,7 @@ fn what_is_not_understood_affects_the_steps_of_its_topic() {
         (COMPOSE, "    volumes", "    restart: on-failure:3\n    volumes", Restarts),
         (COMPOSE, "d: {}", "d: {driver: other}", Data),
         (COMPOSE, "services:", "services:\n  b: {image: busybox, volumes: [d:/d]}", Starts),
-        (&set, "/state/etcd", "etcd", Data),
+        (&set, "/state/etcd", "state", Data),
         (&set, "  replicas: 3", "  replicas: 3\n  minReadySecond: 3", Everything),
         (UNIT, "[Service]", "[Service]\nExecStartPre=/bin/false", Starts),
         (UNIT, "[Service]", "[Service]\nExecStartPre=/usr/bin/test -f /var/lib/db", Starts),

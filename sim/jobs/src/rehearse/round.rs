@@ -25,8 +25,7 @@ use super::steps::Step;
 use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
-const CANNOT_START: &str =
-    "The step passed in the sandbox, but the real cluster would not start: see `first-start`.";
+const CANNOT_START: &str = "The real cluster would not start: see the step first-start.";
 const UNRELIABLE: &str =
     "The result is not reliable, because detsim had to guess a setting that this step depends on.";
 
@@ -309,7 +308,8 @@ impl<'a> Round<'a> {
             && ![Step::FirstStart, Step::Settings].contains(&step)
             && problems.any(|problem| problem.is_fatal && problem.topic == Topic::FirstStart)
         {
-            judged.worsen_because(Outcome::Undecided, CANNOT_START);
+            judged.row.outcome = Outcome::Skipped;
+            judged.row.seen = vec![CANNOT_START.to_owned()];
         }
         if judged.row.outcome != Outcome::Skipped {
             for Guess { what, settled_by, .. } in guesses.into_iter().chain(self.new_guesses(step))

@@ -229,9 +229,9 @@ impl Node {
             Content::Map(keys) => {
                 return keys.iter().for_each(|(key, value)| value.collect_leftovers(key, all));
             }
+            _ if !self.unset.is_empty() => Why::Unset(&self.unset),
             _ if is(State::Seen) => Why::Value,
-            _ if self.unset.is_empty() => return,
-            _ => Why::Unset(&self.unset),
+            _ => return,
         };
         self.skip();
         all.push(Leftover { key, node: self, why });

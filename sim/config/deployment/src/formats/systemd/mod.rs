@@ -153,9 +153,14 @@ impl Reader<'_> {
         for place in ignored {
             let what = "systemd ignores this line, which is not `Key=value`. Does the line above lack its `\\`?";
             let remedy = Remedy::new(Advice::CorrectIneffective, []).then(CAUTION);
-            self.found
-                .problems
-                .push(Problem { topic: Topic::Settings, ..place.reject(what, remedy) });
+            // Other such lines are notes that lack their `#`.
+            let line = text.line(place.line).trim_start();
+            let is_fatal = line.starts_with('-') || line.contains("ETCD_");
+            self.found.problems.push(Problem {
+                topic: Topic::Settings,
+                is_fatal,
+                ..place.warn(what, remedy)
+            });
         }
         Ok(all)
     }

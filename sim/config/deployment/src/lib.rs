@@ -132,6 +132,8 @@ pub struct Deployment {
     pub problems: Vec<Problem>,
     /// Whether a tool has printed the files from others, so that they get no patch.
     is_flattened: bool,
+    /// Whether the files name a minor release that is not rehearsed, so that they get no patch.
+    has_other_release: bool,
     /// The drop-ins that apply to other units too.
     shared_files: BTreeSet<String>,
     /// The edits that are not in `texts`, and so are applied to the members directly.

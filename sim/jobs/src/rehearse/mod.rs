@@ -205,10 +205,8 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
 /// backup is not an error, but part of the result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     require_known_steps(context)?;
-    let (old, deployment) = deployments(options)?;
+    let (old, mut deployment) = deployments(options)?;
     let conditions = Conditions::of(options, &context.criteria)?;
-    let cluster = understood::cluster(&deployment, &conditions);
-    let mut subject = Subject::new(&deployment, options, &conditions);
     let campaign = Campaign::open(context, "rehearse", context.criteria.policy([])?)?;
     let mut backup = None;
     if let Some(path) = &options.backup {
@@ -222,6 +220,10 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     }
     let choice =
         choose_servers(context, options, old.as_ref().unwrap_or(&deployment), &deployment)?;
+    let minors = choice.servers().iter().map(|server| server.release.map(|it| it.minor));
+    deployment.rehearse_with(&Vec::from_iter(minors));
+    let cluster = understood::cluster(&deployment, &conditions);
+    let mut subject = Subject::new(&deployment, options, &conditions);
     subject.servers = choice.servers();
     subject.backup = backup.as_ref();
     let shared = choice.with_checkpoints();

@@ -48,11 +48,12 @@ impl Deployment {
         for member in read.members.iter_mut().chain(&mut read.understood) {
             unmade.iter().for_each(|edit| member.apply(edit));
         }
-        // A flattened copy is edited so that the advice is rehearsed, but it is not the user's file.
+        // Files that get no patch are edited all the same, so that the advice is rehearsed.
         let by_hand =
-            if self.is_flattened { [&self.by_hand, edits].concat() } else { unmade.clone() };
+            if self.gets_no_patch() { [&self.by_hand, edits].concat() } else { unmade.clone() };
         // Keep the original guesses, because a patch adds no new uncertainty.
-        Deployment { by_hand, unmade, guesses: self.guesses.clone(), ..read }
+        let has_other_release = self.has_other_release;
+        Deployment { by_hand, unmade, has_other_release, guesses: self.guesses.clone(), ..read }
     }
 
     /// Applies edits to the texts of the files. Returns the new texts, and the edits whose places
@@ -183,12 +184,12 @@ impl Deployment {
 
     /// Returns the directory in which `patch -p1` must run, and the unified diff from this
     /// deployment's files to those of `after`. Returns `None` if no file differs, or if
-    /// they are flattened. A file that no
+    /// they get no patch. A file that no
     /// longer exists is left out. The diff has no context lines, because they might contain
     /// secrets.
     pub fn diff(&self, after: &Deployment) -> Option<(PathBuf, String)> {
         let changed = Vec::from_iter(self.texts.iter().filter_map(|(file, old)| {
-            let new = after.texts.get(file).filter(|new| *new != old && !self.is_flattened)?;
+            let new = after.texts.get(file).filter(|new| *new != old && !self.gets_no_patch())?;
             Some((std::fs::canonicalize(file).ok()?, old, new))
         }));
         let holds_all =

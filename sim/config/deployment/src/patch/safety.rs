@@ -39,6 +39,24 @@ fn has_word(text: &str, name: &str) -> bool {
 }
 
 impl Deployment {
+    /// Notes the minor versions of the servers that are rehearsed. If the files name another one,
+    /// they get no patch, because a flag that one release needs can make another exit.
+    pub fn rehearse_with(&mut self, minors: &[Option<u32>]) {
+        let Some(release) = &self.release else { return };
+        let own = release.split('.').nth(1).and_then(|minor| minor.parse().ok());
+        self.has_other_release = !minors.contains(&own);
+        if self.has_other_release {
+            let what = format!(
+                "The files name etcd {release}, which is not rehearsed, so they get no patch."
+            );
+            self.changes.push(what);
+        }
+    }
+
+    pub(super) fn gets_no_patch(&self) -> bool {
+        self.is_flattened || self.has_other_release
+    }
+
     /// Whether an edit depends on nothing that was guessed, invented or expanded.
     pub(super) fn may_patch(&self, edit: &Edit) -> bool {
         let is_assumed = match edit {

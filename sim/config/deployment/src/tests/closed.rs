@@ -209,6 +209,18 @@ fn there_is_no_patch_for_what_was_expanded_guessed_or_flattened() {
 }
 
 #[test]
+fn there_is_no_patch_for_another_release_than_the_rehearsed_one() {
+    for (minor, has_patch) in [(6, true), (5, false)] {
+        let found = with_files(1, &[("e", COMPOSE)], |request| {
+            let mut before = Deployment::read(request).unwrap();
+            before.rehearse_with(&[Some(minor)]);
+            before.diff(&before.patched(&before.set("max-wals", "7"))).is_some().to_string()
+        });
+        assert_eq!(found, has_patch.to_string(), "3.{minor}");
+    }
+}
+
+#[test]
 fn scripts_find_the_users_own_text_on_every_host() {
     let installed = |name: &str, at: usize| {
         let request = Request { files: vec![fixture(name)], ..Request::default() };

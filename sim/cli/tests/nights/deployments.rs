@@ -71,3 +71,13 @@ fn a_night_finds_a_harmful_flag_of_the_unit_and_is_green_when_it_is_removed() {
     workdir.write("etcd.service", &unit);
     workdir.check(&night, 0, &["Night 3: green"]);
 }
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_sweep_of_a_unit_that_is_not_understood_is_undecided() {
+    let (workdir, unit) = with_unit("sweep-doubt");
+    workdir.write("etcd.service", &unit.replace("[Service]", "[Service]\nRootDirectory=/srv"));
+    let sweep = format!("sweep etcd.service --seeds 1..1 --shrink 0s {}", server());
+    workdir.check(&sweep, 6, &["does not understand this `RootDirectory`"]);
+    workdir.check(&format!("{sweep} --accept doubt"), 0, &[]);
+}

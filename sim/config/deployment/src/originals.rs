@@ -8,10 +8,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_language::flags::{is_flag, set_by};
+use regex_lite::{Captures, Regex};
 
 use crate::launcher::HostFile;
 use crate::secrets::{REPLACED, is_secret};
-use crate::{Deployment, Guess, LauncherKind, Member, Topic, adapt, read_on_host, url};
+use crate::{
+    Deployment, Guess, LauncherKind, Member, Place, Setting, Topic, adapt, read_on_host, url,
+};
 
 /// The file from which a simulated host's unit takes `%H`.
 pub const HOSTNAME: &str = "/etc/hostname";
@@ -38,6 +41,34 @@ fn without_comment(line: &str) -> String {
         }
         None => line.to_owned(),
     }
+}
+
+/// Blanks each variable in a text that may be secret, and that neither etcd nor its tools get. That
+/// includes the assignments that systemd discards or ignores, which no reader has seen.
+fn without_variables(text: &str, member: &Member) -> String {
+    // At the start of a line, a value without quotes goes on to its end.
+    let assignment = Regex::new(
+        r#"(?m)(^[ \t]*(?:export +)?(?:[A-Z0-9_]+|[a-z0-9_]+) *= *)("[^"]*"|'[^']*'|[^\r\n]*)|("[A-Z0-9_]+=)([^"]*)|(\b[A-Z][A-Z0-9_]*=)("[^"]*"|'[^']*'|[^\s"']*)"#,
+    );
+    let used = [member.written(), member.launcher.tool_variables.clone()].concat();
+    let blanked = assignment.expect("the pattern is a valid constant").replace_all(
+        text,
+        |found: &Captures<'_>| {
+            let mut parts = found.iter().skip(1).flatten().map(|part| part.as_str());
+            let (head, written) =
+                (parts.next().unwrap_or_default(), parts.next().unwrap_or_default());
+            let name = head.trim_matches([' ', '\t', '"', '=']).trim_start_matches("export ");
+            let value = written.trim_matches(['"', '\'']);
+            let flag = Setting::variable(Place::default(), name, value).flag();
+            let is_used = value.starts_with('-')
+                || used.iter().any(|it| {
+                    (it.name == name && it.value != REPLACED) || it.value.contains(value)
+                });
+            let is_kept = !is_secret(&flag, value) || is_used;
+            format!("{head}{}", if is_kept { written } else { REPLACED })
+        },
+    );
+    blanked.into_owned()
 }
 
 /// Each setting of a member that has a value, as (flag, value).
@@ -113,7 +144,9 @@ impl Deployment {
             member
                 .replacements
                 .iter()
-                .fold(lines.concat(), |text, pairs| url::replace(&text, pairs)),
+                .fold(without_variables(&lines.concat(), member), |text, pairs| {
+                    url::replace(&text, pairs)
+                }),
         )
     }
 }

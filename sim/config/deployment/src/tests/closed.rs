@@ -235,8 +235,12 @@ fn scripts_find_the_users_own_text_on_every_host() {
     );
     let debian = installed("debian/lib/systemd/system/etcd.service", 1);
     assert_has(&debian, &["ETCD_NAME=%H", "etcd.service.d/urls.conf", "/etc/hostname text=\"db2"]);
-    let unit = format!("# s3cr3t\n{UNIT}Environment=TOKEN=s3cr3t\n");
-    let printed = of_files(1, &[("e.service", &unit)]);
+    let unit = format!(
+        "# s3cr3t\n{UNIT}Environment=\"OLD=a s3cr3t\"\nEnvironment=\nEnvironment=TOKEN=s3cr3t\n\
+         ExecStartPost=/bin/echo ${{TOKEN}}\nEnvironmentFile=/e.env\n"
+    );
+    let variables = "export KEY=a s3cr3t\npass=\"a\ns3cr3t\"\n";
+    let printed = of_files(1, &[("e.service", &unit), ("e.env", variables)]);
     assert!(
         printed.contains("Environment=TOKEN=replaced") && !printed.contains("s3cr3t"),
         "{printed}"

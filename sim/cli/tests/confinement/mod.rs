@@ -48,7 +48,8 @@ fn the_paths_of_a_member_are_on_its_own_disk() {
         "data-dir=\"\" name=THEIRS/n initial-cluster=THEIRS/n=${n1.peer}",
     ] {
         let scenario = format!(
-            "{CLUSTER}\nstart n1 {flags}\nexpect n1 ready\nput k v\nkill n1\n\
+            "option accept=no-effect\n\
+             {CLUSTER}\nstart n1 {flags}\nexpect n1 ready\nput k v\nkill n1\n\
              disk n1 tear-tail\nstart n1 wipe {flags}\nexpect n1 ready\nget k; expect none\n\
              expect finding linearizability/lost-write\n"
         );

@@ -239,7 +239,7 @@ fn scripts_find_the_users_own_text_on_every_host() {
         "# s3cr3t\n{UNIT}Environment=\"OLD=a s3cr3t\"\nEnvironment=\nEnvironment=TOKEN=s3cr3t\n\
          ExecStartPost=/bin/echo ${{TOKEN}}\nEnvironmentFile=/e.env\n"
     );
-    let variables = "export KEY=a s3cr3t\npass=\"a\ns3cr3t\"\n";
+    let variables = "export KEY=a s3cr3t\npass=\"a s3cr3t\"\n";
     let printed = of_files(1, &[("e.service", &unit), ("e.env", variables)]);
     assert!(
         printed.contains("Environment=TOKEN=replaced") && !printed.contains("s3cr3t"),

@@ -56,6 +56,11 @@ impl Invocation {
         }
     }
 
+    /// Whether Bitnami's scripts start etcd.
+    pub fn has_scripts(&self) -> bool {
+        self.image.repository.contains("bitnami") && self.entrypoint.is_none()
+    }
+
     /// What the command needs of the image besides etcd. `Shell::Missing` means nothing.
     pub fn needs(&self) -> Shell {
         needs(&self.words())

@@ -143,13 +143,9 @@ fn difference(real: &Reading, other: &Reading, whose: &str) -> Option<String> {
         }
     }
     let both = |show: fn(&Reading) -> String| [real, other].map(show);
-    if other.data_dir.is_some() {
-        fields.push(("the data directory", both(|it| format!("{:?}", it.data_dir))));
-    }
-    if other.holder.is_some() {
-        fields.push(("the holder", both(|it| format!("{:?}", it.holder))));
-    }
     fields.extend([
+        ("the data directory", both(|it| format!("{:?}", it.data_dir))),
+        ("the holder", both(|it| format!("{:?}", it.holder))),
         ("persistent", both(|it| it.is_persistent.to_string())),
         ("restart", both(|it| it.restart.clone())),
         ("guarded", both(|it| it.is_guarded.to_string())),

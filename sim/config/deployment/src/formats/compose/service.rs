@@ -125,8 +125,7 @@ impl Reader<'_> {
             // One script may hold the commands for several hosts.
             is_colocated: project.top.is_some(),
             published: networks::published(service),
-            has_scripts: invocation.image.repository.contains("bitnami")
-                && invocation.entrypoint.is_none(),
+            has_scripts: invocation.has_scripts(),
             shared: Vec::new(),
             image: invocation.image,
         };

@@ -145,8 +145,7 @@ impl Reader<'_> {
             sets_working_dir: working_dir.is_some(),
             network: if pod.has_host_network() { Network::Host } else { Network::Pod },
             is_colocated: false,
-            has_scripts: invocation.image.repository.contains("bitnami")
-                && invocation.entrypoint.is_none(),
+            has_scripts: invocation.has_scripts(),
             published: Vec::new(),
             shared: Vec::new(),
             image: invocation.image,

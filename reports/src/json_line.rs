@@ -49,7 +49,7 @@ struct Line<'a> {
     not_checked_reasons: Vec<Reason>,
     /// Parts of the scenario that never took effect, though the run passed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    remarks: Vec<&'a str>,
+    remarks: Vec<String>,
     #[serde(skip_serializing_if = "<[String]>::is_empty")]
     warnings: &'a [String],
     /// The replay command.
@@ -83,7 +83,7 @@ pub fn json_line(run: &RunSummary, details: &Details) -> String {
         obligations: &details.obligations,
         not_checked: details.not_checked.iter().map(|unchecked| &*unchecked.text).collect(),
         not_checked_reasons: details.not_checked.iter().map(|unchecked| unchecked.reason).collect(),
-        remarks: run.remarks.iter().map(|remark| &*remark.text).collect(),
+        remarks: run.remarks.iter().map(crate::notes::remark).collect(),
         warnings: &run.warnings,
         command: &run.command,
     };
@@ -101,7 +101,7 @@ mod tests {
 
     fn line(record: RunRecord) -> String {
         let replay = Command::new(["detsim", "replay", "it"]);
-        let outcome = Outcome::of(record, replay, &UserPolicy::default());
+        let outcome = Outcome::of(record, replay, &UserPolicy::default(), crate::notes::missed);
         json_line(outcome.summary(), &outcome.details())
     }
 

@@ -57,7 +57,7 @@ fn properties(world: Option<&str>, tally: &Tally) -> String {
 
 /// Renders the tally as readable text in the suite's `system-out` element.
 fn system_out(tally: &Tally) -> String {
-    format!("    <system-out>{}</system-out>\n", content(&tally.lines().join("\n")))
+    format!("    <system-out>{}</system-out>\n", content(&crate::tally::lines(tally).join("\n")))
 }
 
 /// The result of a `Case`.

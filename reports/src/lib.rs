@@ -9,6 +9,7 @@ pub mod junit;
 pub mod markdown;
 pub mod measured;
 pub mod nights;
+pub mod notes;
 mod obligations;
 pub mod rehearsal;
 mod render;
@@ -16,6 +17,7 @@ pub mod run_report;
 pub mod story;
 pub mod summary;
 pub mod sweep;
+pub mod tally;
 
 pub use maud::Markup;
 use render::table::cells;

@@ -134,7 +134,8 @@ pub fn by_directory(runs: &[RunSummary]) -> Vec<RunSummary> {
     let row = |run: &RunSummary| {
         let mut row = run.clone();
         for remark in &mut row.remarks {
-            remark.text = format!("in {}, {remark}", run.scenario);
+            let text = format!("in {}, {}", run.scenario, crate::notes::remark(remark));
+            *remark = detsim_record::Remark::Text(text);
         }
         if let Some(parent) = directory(&run.scenario) {
             row.scenario = format!("{parent} ({})", counts[&parent]);
@@ -175,7 +176,7 @@ pub fn renamed_table(runs: &[RunSummary], tally: &Tally, colours: Colours) -> St
         add_row_notes(&mut table, group);
     }
     table.row(Totals::of(runs).cells(["all", "", ""], colours));
-    for line in tally.server_lines() {
+    for line in crate::tally::server_lines(tally) {
         table.note(line);
     }
     let goals = detsim_outcomes::run_summary::app_goals(runs);
@@ -204,6 +205,7 @@ fn add_row_notes(table: &mut Table, mut runs: Vec<&RunSummary>) {
     let all = runs.len() as u64;
     runs.retain(|run| run.verdict.is_green());
     for Counted { item, runs: count, seed, .. } in remarks(&runs) {
+        let item = crate::notes::remark(&item);
         table.note(if count == all {
             format!("passed, but {item}")
         } else {
@@ -356,7 +358,7 @@ all                        5  2 safety, 1 undecided, 2 passed         912       
     fn a_remark_of_some_runs_is_shown_with_a_seed() {
         let mut runs: Vec<RunSummary> =
             (1..=2).map(|seed| run("quiet", seed, &healthy())).collect();
-        let remark = |text| detsim_record::Remark::new(detsim_record::RemarkKind::Omission, text);
+        let remark = |text: &str| detsim_record::Remark::Text(text.to_owned());
         runs[0].remarks = vec![remark("it was late"), remark("nobody judged it")];
         runs[1].remarks = vec![remark("nobody judged it")];
         let text = table(&runs, Colours::None);

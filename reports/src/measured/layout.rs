@@ -62,7 +62,7 @@ impl<'a> Layout<'a> {
             }
             blocks.extend(tables.iter().map(Table::text));
         }
-        blocks.push(self.tally.lines().into_iter().map(|line| line + "\n").collect());
+        blocks.push(crate::tally::lines(self.tally).into_iter().map(|line| line + "\n").collect());
         blocks.join("\n")
     }
 

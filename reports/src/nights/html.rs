@@ -43,7 +43,7 @@ impl Report<'_> {
                 }
                 @for history in &muted { (self.failure(history)) }
                 (titled_list("What else has changed", &self.other_news()))
-                (titled_list("Warnings", &[&self.warnings[..], &night.remarks].concat()))
+                (titled_list("Warnings", &self.all_warnings()))
                 (self.plots())
                 (tally_section(&night.tally, &night.limits))
                 (self.tables())

@@ -31,6 +31,12 @@ pub struct Report<'a> {
 }
 
 impl<'a> Report<'a> {
+    /// The report's own warnings, and those of the latest nightly run.
+    fn all_warnings(&self) -> Vec<String> {
+        let of_night = self.tonight().remarks.iter().map(crate::notes::warning);
+        self.warnings.iter().cloned().chain(of_night).collect()
+    }
+
     fn tonight(&self) -> &'a Night {
         self.nights.last().expect("a report has at least one nightly run")
     }

@@ -46,7 +46,7 @@ pub(super) const BLIND: &str =
 
 /// The problems of the nightly run itself. They make it red, and cannot be muted.
 pub(super) fn own_problems(night: &Night) -> Vec<String> {
-    let gaps = night.gaps.iter().map(ToString::to_string);
+    let gaps = night.gaps.iter().map(crate::notes::gap);
     gaps.chain(night.is_blind.then(|| BLIND.to_owned())).collect()
 }
 

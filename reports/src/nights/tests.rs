@@ -164,8 +164,7 @@ fn neither_other_tests_nor_an_incomplete_night_resolve_a_failure() {
 #[test]
 fn a_blind_or_incomplete_night_is_red_in_every_report() {
     let mut nights = nights(&[&[]]);
-    (nights[0].is_blind, nights[0].gaps) =
-        (true, vec![Gap::Shard("shard 2/2 is missing".to_owned())]);
+    (nights[0].is_blind, nights[0].gaps) = (true, vec![Gap::MissingShard("2/2".to_owned())]);
     let report = report(&nights);
     for text in [report.heading(), report.junit(), report.annotations(), report.html("")] {
         assert!(

@@ -2,7 +2,6 @@
 
 use detsim_measure::benchmark::Unit;
 use detsim_outcomes::nights::test_title;
-use detsim_outcomes::tally::HEADING;
 use detsim_record::words::counted;
 
 use super::Report;
@@ -14,6 +13,7 @@ use crate::measured::show;
 use crate::render::table::Table;
 use crate::render::tally::{LIMITS, TallyLines};
 use crate::sweep::code;
+use crate::tally::HEADING;
 
 /// The maximum number of nightly runs in a sparkline.
 const SPARKLINE_NIGHTS_MAX: usize = 30;
@@ -88,7 +88,7 @@ impl Report<'_> {
         });
         text += &format.list("Muted failures", &Vec::from_iter(muted));
         text += &format.list("What else has changed", &self.other_news());
-        text += &format.list("Warnings", &[&self.warnings[..], &night.remarks].concat());
+        text += &format.list("Warnings", &self.all_warnings());
         if self.nights.len() > 1 || !night.measured.is_empty() {
             let trends = self.trends(format);
             text += "\n";

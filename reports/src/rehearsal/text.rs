@@ -46,8 +46,8 @@ impl Report {
         }
         let unseen =
             self.unseen.iter().map(|risk| format!("not seen: {} {}", risk.what, risk.check));
-        let defects = self.tally.defects.iter().map(ToString::to_string);
-        let remarks = self.tally.remarks.iter().map(|remark| format!("remark: {remark}"));
+        let defects = crate::tally::defect_lines(&self.tally);
+        let remarks = self.tally.remarks.iter().map(crate::tally::remark_line);
         lines.extend(unseen.chain(defects).chain(remarks).map(|line| (Rank::Unseen, line)));
         let notes = self
             .rows

@@ -1,8 +1,9 @@
 //! Renders the tally of a command's runs, which says what was tested and what was left out.
 
-use detsim_outcomes::tally::{GENERATED, HEADING, Tally, precautions};
+use detsim_outcomes::tally::{GENERATED, Tally};
 
 use super::html::{folded_list, list};
+use crate::tally::{HEADING, lines, precautions, remark_line};
 
 /// The heading of [`TallyLines::limits`].
 pub const LIMITS: &str = "What was left out";
@@ -24,8 +25,8 @@ impl TallyLines {
         rest.avoided.clear();
         // Remarks on generated scenarios need no action, because the user did not write those.
         let generated = rest.remarks.extract_if(.., |remark| remark.scenario == GENERATED);
-        limits.extend(generated.map(|remark| format!("remark: {remark}")));
-        TallyLines { tested: rest.lines(), limits }
+        limits.extend(generated.map(|remark| remark_line(&remark)));
+        TallyLines { tested: lines(&rest), limits }
     }
 }
 

@@ -8,9 +8,9 @@ use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Table};
 use crate::render::tally::LIMITS;
 use crate::story::{Band, Event, Rule, Story, cited, member_name, rules};
+use crate::tally::precautions;
 use crate::{cells, obligations};
-use detsim_outcomes::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
-use detsim_outcomes::tally::precautions;
+use detsim_outcomes::run_summary::{defect_lines, tested, why_not_failed};
 use detsim_record::diagnosis::Diagnosis;
 use detsim_record::names::Names;
 use detsim_record::words::{self, counted, seconds};
@@ -158,7 +158,6 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
 
 /// Renders the run's remarks, and the findings that were accepted as known bugs.
 fn caveats(run: &RunRecord, story: &Story) -> Markup {
-    let remarks = run.remarks.iter().map(|remark| format!("{} {remark}", remark_prefix(run)));
     let labels = run.labels.iter().filter(|label| label.is_accepted).take(LISTED_MAX);
     let accepted = labels.map(|label| {
         let at = words::moment(run, label.finding.at);
@@ -166,7 +165,7 @@ fn caveats(run: &RunRecord, story: &Story) -> Markup {
         format!("Accepted as {} at {at}: {explanation}", label.defect)
     });
     html! {
-        (notes("reason", "more remarks", &Vec::from_iter(remarks)))
+        (notes("reason", "more remarks", &crate::notes::remark_lines(run)))
         (notes("rest", "more accepted findings", &Vec::from_iter(accepted)))
     }
 }
@@ -188,7 +187,7 @@ fn rule_box(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
         summary {
             h2 {
                 @if rule.is_expected { "expected: " }
-                (first.checker) span { " / " (first.rule) }
+                (first.rule.checker_name()) span { " / " (first.rule.name()) }
                 @if rule.count > 1 { " " b { "× " (grouped(rule.count)) } }
             }
             " " p.what { (severity_line(run, first, index)) }
@@ -230,7 +229,7 @@ fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 
 /// A finding's severity, time and members.
 fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
-    let concerns_app = finding.checker == Checker::App.name();
+    let concerns_app = finding.is_of(Checker::App);
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
         Severity::Liveness if concerns_app => "an application did not recover",

@@ -30,8 +30,7 @@ fn a_violated_assertion_is_not_listed_as_a_consequence() {
     let mut run = stale_read();
     let primary = run.findings[0].clone();
     let finding = |checker: &str, rule: &str| Finding {
-        checker: checker.to_owned(),
-        rule: rule.to_owned(),
+        rule: detsim_record::RuleId::named(checker, rule),
         ..primary.clone()
     };
     run.findings = vec![primary.clone(), finding("other", "rule"), finding("app", "always")];
@@ -86,7 +85,7 @@ fn findings_of_one_rule_share_a_box_that_links_all_operations_of_the_first() {
     let mut run = history.run;
     let found = |rule: &str, at: u64| Finding {
         operations: ops.clone(),
-        rule: rule.to_owned(),
+        rule: detsim_record::RuleId::named("linearizability", rule),
         at: ms(at),
         ..stale_read().findings[0].clone()
     };
@@ -315,8 +314,7 @@ fn hostile_values_stay_text() {
     run.history.members[0].0 = evil.to_owned();
     run.findings = vec![Finding {
         detail: None,
-        checker: evil.to_owned(),
-        rule: evil.to_owned(),
+        rule: detsim_record::RuleId::named(evil, evil),
         severity: Severity::Safety,
         explanation: evil.to_owned(),
         operations: vec![put, detsim_record::OpId(99)],

@@ -3,8 +3,8 @@
 
 use super::{Rule, Story, cited, rules};
 use crate::summary::CONSEQUENCES_MAX;
-use detsim_outcomes::run_summary::{defect_lines, remark_prefix, tested, why_not_failed};
-use detsim_outcomes::tally::precautions;
+use crate::tally::precautions;
+use detsim_outcomes::run_summary::{defect_lines, tested, why_not_failed};
 use detsim_record::diagnosis::{self, Diagnosis};
 use detsim_record::names::Names;
 use detsim_record::words::{self, seconds};
@@ -141,9 +141,7 @@ fn checks(run: &RunRecord, detail: Detail) -> String {
     text.extend(
         precautions(&run.policy.accepted, &run.avoided).into_iter().map(|line| line + "\n"),
     );
-    for remark in &run.remarks {
-        text += &format!("{} {remark}\n", remark_prefix(run));
-    }
+    text.extend(crate::notes::remark_lines(run).into_iter().map(|line| line + "\n"));
     text
 }
 

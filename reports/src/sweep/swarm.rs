@@ -13,6 +13,7 @@ use crate::render::html::{document, grouped, prose};
 use crate::render::table::{Cell, Table};
 use crate::summary::Totals;
 use detsim_outcomes::groups::groups;
+use detsim_outcomes::nights::Warning;
 use detsim_outcomes::sweep::{FeatureTally, Results};
 use detsim_record::words::{counted, seconds};
 
@@ -79,7 +80,9 @@ pub fn summary(results: &Results, coverage: &CoverageGoals<'_>) -> String {
 
 /// The lines of [`limits`], followed by those of [`weak_profiles`].
 fn caveats(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
-    limits(results, coverage).into_iter().chain(weak_profiles(results).into_values()).collect()
+    let mut lines = limits(results, coverage);
+    lines.extend(weak_profiles(results).values().map(crate::notes::warning));
+    lines
 }
 
 /// Describes what the sweep could not generate, what it changed in the server, and what it did not
@@ -103,16 +106,13 @@ pub fn limits(results: &Results, coverage: &CoverageGoals<'_>) -> Vec<String> {
 
 /// Returns a warning for each profile that reached its subject (the situation that it is meant to
 /// test) in fewer than half of its seeds. The keys are the profiles' names.
-pub fn weak_profiles(results: &Results) -> BTreeMap<&str, String> {
+pub fn weak_profiles(results: &Results) -> BTreeMap<&str, Warning> {
     /// A profile with fewer seeds than this gets no warning, because the sample is too small.
     const SEEDS_MIN: u64 = 5;
     let mut warnings = BTreeMap::new();
     for (profile, &(reached, seeds)) in &results.subjects {
         if seeds >= SEEDS_MIN && reached * 2 < seeds {
-            let warning = format!(
-                "the profile {profile} reached the situation that it tests in only {reached} of \
-                 {seeds} seeds"
-            );
+            let warning = Warning::WeakProfile { profile: profile.clone(), reached, seeds };
             warnings.insert(profile.as_str(), warning);
         }
     }
@@ -143,7 +143,7 @@ pub fn json(results: &Results, coverage: &CoverageGoals<'_>) -> serde_json::Valu
         "learned_until_seed_number": results.last_new_coverage(),
         "repeated": results.repeated,
         "verdicts": verdicts,
-        "tally": detsim_outcomes::tally::Tally::of(&results.runs),
+        "tally": crate::tally::json(&detsim_outcomes::tally::Tally::of(&results.runs)),
         "signatures": signatures,
         "goals": goals,
         "goals_never_reached": never.collect::<Vec<&str>>(),

@@ -52,7 +52,8 @@ pub fn serve(
     let implied = ["--world", choice.kind().name].map(str::to_owned);
     let arguments = arguments.strip_prefix(&implied).unwrap_or(&arguments);
     let command = context.command_on_run("serve", &scenario, seed, arguments);
-    let mut outcome = Outcome::of(record, command, &policy).alone(&policy, choice.test(name));
+    let mut outcome = Outcome::of(record, command, &policy, detsim_reports::notes::missed)
+        .alone(&policy, choice.test(name));
     if !outcome.summary().was_skipped() {
         directory.save(&mut outcome, &Keep::always(Files::All))?;
     }

@@ -13,7 +13,8 @@
 //! excused in the same way.
 
 use detsim_record::{
-    App, Claim, Deviation, DeviationKind, Finding, History, Refused, Rule, RunRecord, Time, words,
+    App, Claim, Deviation, DeviationKind, Finding, History, Refused, Remark, Rule, RunRecord, Time,
+    words,
 };
 
 /// The first failure of a run that a limitation of detsim may have caused.
@@ -119,7 +120,7 @@ fn has_coped_with(history: &History, app: &App, refusal: &Refused, failed: Time)
 
 /// A remark on one failure of an application that had coped with some refusals. Exits come before
 /// failed expectations. `None` if the run has no findings.
-pub(crate) fn remark(run: &RunRecord) -> Option<String> {
+pub(crate) fn remark(run: &RunRecord) -> Option<Remark> {
     if run.findings.is_empty() {
         return None;
     }
@@ -131,11 +132,8 @@ pub(crate) fn remark(run: &RunRecord) -> Option<String> {
         if coped_with.is_empty() {
             return None;
         }
-        Some(format!(
-            "before {} failed, it had kept running although the sandbox {}",
-            history.app_name(app),
-            describe(&coped_with)
-        ))
+        let refusals = coped_with.iter().map(|refused| refused.what.clone()).collect();
+        Some(Remark::AppCoped { app: history.app_name(app).to_string(), refusals })
     })
 }
 
@@ -210,7 +208,7 @@ mod tests {
         for run in [judged(1, works), judged(1, probes)] {
             assert_eq!(run.signature, "app/exit");
             assert!(
-                run.remarks[0].text.starts_with("before a failed, it had kept running"),
+                matches!(&run.remarks[0], Remark::AppCoped { app, .. } if app == "a"),
                 "{:?}",
                 run.remarks
             );

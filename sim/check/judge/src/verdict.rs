@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use detsim_record::{
     Caveat, Check, CheckReport, Deviation, Ending, Finding, Internals, Label, Observed,
-    OmissionKind, Policy, Reason, Remark, RemarkKind, Rule, RunRecord, Time, Unchecked, Verdict,
+    OmissionKind, Policy, Reason, Remark, Rule, RunRecord, Time, Unchecked, Untested, Verdict,
     diagnosis,
 };
 
@@ -44,8 +44,7 @@ pub fn judge(mut observed: Observed, custom: &[(&str, Check)]) -> RunRecord {
         }
     }
     (run.checked, run.not_checked) = coverage(&run);
-    let substitutions = run.observed.execution.substitutions.iter();
-    run.remarks.extend(substitutions.map(|text| Remark::new(RemarkKind::Setup, text)));
+    run.remarks.extend_from_slice(&run.observed.execution.substitutions);
     run
 }
 
@@ -78,7 +77,7 @@ pub fn judge_against(mut run: RunRecord, reference: &Uninterrupted<'_>, crash: T
 fn add_comparison(run: &mut RunRecord) {
     let Some(found) = run.execution.comparison.clone() else { return };
     run.is_vacuous = false;
-    run.remarks.retain(|remark| remark.kind != RemarkKind::Untested);
+    run.remarks.retain(|remark| !matches!(remark, Remark::Untested(_)));
     run.findings.extend(found);
     diagnosis::rank(run);
 }
@@ -136,24 +135,22 @@ fn check_history(run: &mut RunRecord, custom: &[(&str, Check)]) {
 
 /// Adds the remarks that follow the warnings. Those on what was left untested matter only if
 /// nothing has failed.
-fn add_remarks(run: &mut RunRecord, vacuity: Option<String>, accepted_unknowns: Vec<String>) {
+fn add_remarks(run: &mut RunRecord, vacuity: Option<Untested>, accepted_unknowns: Vec<Remark>) {
     let is_green = run.verdict.is_green();
     // The first decisive omission becomes the reason of the verdict.
     let decisive = omissions::weighing(run, Weight::Decisive).skip(usize::from(!run.is_vacuous));
     let omissions = decisive.chain(omissions::weighing(run, Weight::Remarked));
     // A shared key may well be the cause of a failure.
     let omissions = omissions.filter(|it| is_green || it.kind == OmissionKind::SharedKey);
-    let mut texts = vec![(RemarkKind::Omission, omissions.map(|it| it.text.clone()).collect())];
+    let mut remarks = Vec::from_iter(omissions.cloned().map(Remark::Omission));
     if is_green {
-        texts.push((RemarkKind::Untested, Vec::from_iter(vacuity)));
-        texts.push((RemarkKind::Accepted, accepted_unknowns));
-        texts.push((RemarkKind::Observation, run.execution.observations.clone()));
+        remarks.extend(vacuity.map(Remark::Untested));
+        remarks.extend(accepted_unknowns);
+        remarks.extend_from_slice(&run.execution.observations);
     }
-    let observations = run.checks.iter().flat_map(|report| report.remarks.iter().cloned());
-    texts.push((RemarkKind::Observation, observations.chain(refusals::remark(run)).collect()));
-    for (kind, texts) in texts {
-        run.remarks.extend(texts.into_iter().map(|text| Remark::new(kind, text)));
-    }
+    remarks.extend(run.checks.iter().flat_map(|report| report.remarks.iter().cloned()));
+    remarks.extend(refusals::remark(run));
+    run.remarks.extend(remarks);
 }
 
 /// Counts the consequences of an expected finding as expected too. A consequence is a finding about
@@ -209,23 +206,23 @@ fn take_consequences(run: &mut RunRecord) {
 
 /// The rule and the checker of a finding, if both are detsim's own.
 fn built_in(finding: &Finding) -> Option<(Rule, Checker)> {
-    finding.known_rule().zip(finding.checker.parse().ok())
+    finding.known_rule().zip(finding.rule.checker())
 }
 
 /// Removes the findings that the scenario only warns of. Returns a remark for each of their rules.
 fn take_warnings(run: &mut RunRecord) -> Vec<Remark> {
     let is_warning = |finding: &mut Finding| {
         let policy = &run.observed.policy;
-        (finding.checker == Checker::App.name() && policy.warned.contains(&finding.rule))
+        (finding.is_of(Checker::App) && policy.warned.iter().any(|it| it == finding.rule.name()))
             || (finding.is(Rule::AppPanic) && policy.accepts(Policy::PANIC))
     };
     let mut first = BTreeMap::new();
     for finding in run.findings.extract_if(.., is_warning) {
-        first.entry(finding.signature()).or_insert(finding.explanation);
+        let Finding { rule, explanation, .. } = finding;
+        first.entry(rule.to_string()).or_insert(Remark::Warning { rule, explanation });
     }
     run.warnings = first.keys().cloned().collect();
-    let texts = first.iter().map(|(rule, what)| format!("with the warning {rule}: {what}"));
-    texts.map(|text| Remark::new(RemarkKind::Warning, text)).collect()
+    first.into_values().collect()
 }
 
 /// Exits and the claims of applications are checked in every run.
@@ -365,15 +362,17 @@ fn verdict_before_findings(run: &RunRecord, excuse: Option<Excuse>) -> (Verdict,
 
 /// Marks a report as decided if the user has accepted all causes of its unknown responses. Returns
 /// a remark on each accepted cause.
-fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<String> {
+fn accept_unknown(policy: &Policy, reports: &mut [CheckReport]) -> Vec<Remark> {
     let mut accepted = BTreeMap::new();
     // The order is reversed so that the first report's description of a cause stays.
     for report in reports.iter_mut().rev().filter(|report| !report.unknown.is_empty()) {
         report.undecided = report.unknown.keys().any(|cause| !policy.accepted.contains(cause));
         accepted.extend(report.unknown.iter().filter(|(cause, _)| policy.accepted.contains(cause)));
     }
-    let remark = |(cause, what)| format!("`{cause}` is accepted, so this was not checked: {what}");
-    accepted.into_iter().map(remark).collect()
+    let accepted = accepted.into_iter();
+    accepted
+        .map(|(cause, what)| Remark::Accepted { cause: cause.clone(), what: what.clone() })
+        .collect()
 }
 
 /// The reason that the user reads for a report that is undecided.
@@ -416,7 +415,7 @@ fn coverage(run: &RunRecord) -> (Vec<String>, Vec<Unchecked>) {
 }
 
 /// Why a run that passed has tested nothing. `None` if it has tested something.
-fn vacuity(run: &RunRecord) -> Option<String> {
+fn vacuity(run: &RunRecord) -> Option<Untested> {
     let RunRecord { observed: Observed { policy, execution, history, .. }, checks, .. } = run;
     let has_checked = |name: &str| {
         let mut reports = checks.iter().filter(|it| name == Policy::ALL || it.checker == name);
@@ -428,26 +427,25 @@ fn vacuity(run: &RunRecord) -> Option<String> {
         ![Policy::ALL, Checker::Process.name()].contains(&name.as_str()) && !has_checked(name)
     };
     let has_tested = execution.has_expectations || has_checked(Policy::ALL);
-    let why = if !has_tested {
-        "nothing was tested: add a workload, a request or an `expect` statement"
+    Some(if !has_tested {
+        Untested::Empty
     } else if execution.has_workloads
         && !execution.has_expectations
         && history.operations.iter().all(|it| !it.has_succeeded())
     {
-        "no request succeeded"
+        Untested::NoSuccess
     } else {
         let idle = match &policy.caveat {
             Some(Caveat::IdleChecker(name)) => name,
             _ => policy.checkers.iter().find(is_idle)?,
         };
-        return Some(format!("`check {idle}` checked nothing"));
-    };
-    Some(why.to_owned())
+        Untested::IdleChecker(idle.clone())
+    })
 }
 
 /// Why the run is no test, if one of its applications has never reached etcd. That is no flaw if
 /// the scenario expects a finding about that application.
-fn unconnected_app(run: &RunRecord) -> Option<String> {
+fn unconnected_app(run: &RunRecord) -> Option<Untested> {
     let history = &run.history;
     let app = history.unconnected_app()?;
     let is_about_it = |it: &Finding| app.host.is_some_and(|host| it.members.contains(&host));
@@ -455,9 +453,9 @@ fn unconnected_app(run: &RunRecord) -> Option<String> {
     if run.expected.iter().filter(is_expected).any(is_about_it) {
         return None;
     }
-    let why = match history.api_server() {
-        Some(_) => "had no successful request to the API server: it may not use `KUBECONFIG`",
-        None => "never got an answer from etcd: its command may lack `${endpoints}`",
-    };
-    Some(format!("{} {why}", history.app_name(app)))
+    let name = history.app_name(app).to_string();
+    Some(match history.api_server() {
+        Some(_) => Untested::NoAnswerFromApiServer(name),
+        None => Untested::NoAnswerFromEtcd(name),
+    })
 }

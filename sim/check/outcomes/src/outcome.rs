@@ -6,7 +6,7 @@ use detsim_record::diagnosis::Diagnosis;
 use detsim_record::{Obligations, RunRecord, Unchecked};
 
 use crate::command::Command;
-use crate::policy::{Test, UserPolicy};
+use crate::policy::{Test, UserPolicy, Wording};
 use crate::run_summary::RunSummary;
 
 /// A run with the verdict that the user sees. Its fields are private, so that only the policy can
@@ -15,22 +15,28 @@ use crate::run_summary::RunSummary;
 pub struct Outcome {
     record: RunRecord,
     summary: RunSummary,
+    wording: Wording,
 }
 
 impl Outcome {
     /// Applies the policy to one of a job's runs. `replay` repeats the run, and gains the options
     /// with which it also repeats the verdict. The job's runs must still be
     /// [folded](UserPolicy::fold).
-    pub fn of(record: RunRecord, replay: Command, policy: &UserPolicy) -> Outcome {
+    pub fn of(
+        record: RunRecord,
+        replay: Command,
+        policy: &UserPolicy,
+        wording: Wording,
+    ) -> Outcome {
         let summary = RunSummary { command: replay, ..RunSummary::of(&record) };
-        Outcome { record, summary }.changed(|run| policy.apply(run))
+        Outcome { record, summary, wording }.changed(|run, wording| policy.apply(run, wording))
     }
 
     /// Folds a job that has only this run.
     #[must_use]
     pub fn alone(self, policy: &UserPolicy, test: Test) -> Outcome {
-        self.changed(|run| {
-            policy.fold(std::slice::from_mut(run), |_| test.clone());
+        self.changed(|run, wording| {
+            policy.fold(std::slice::from_mut(run), |_| test.clone(), wording);
         })
     }
 
@@ -38,12 +44,12 @@ impl Outcome {
     /// `difference` from it.
     #[must_use]
     pub fn differing(self, policy: &UserPolicy, difference: &str) -> Outcome {
-        self.changed(|run| policy.apply_to_differing(run, difference))
+        self.changed(|run, wording| policy.apply_to_differing(run, difference, wording))
     }
 
     /// Changes the summary, and gives the record the same verdict.
-    fn changed(mut self, change: impl FnOnce(&mut RunSummary)) -> Outcome {
-        change(&mut self.summary);
+    fn changed(mut self, change: impl FnOnce(&mut RunSummary, Wording)) -> Outcome {
+        change(&mut self.summary, self.wording);
         if self.summary.overruled.is_some() {
             self.record.verdict = self.summary.verdict;
             self.record.reason.clone_from(&self.summary.explanation);

@@ -69,23 +69,48 @@ pub struct Test {
     pub name: String,
 }
 
-/// A demand that a run can miss.
-#[derive(Clone, Copy)]
-enum Demand {
-    NoCaveats,
-    NoRemarks,
-    TestsSomething,
-    SameRun,
+/// A demand that a run has missed.
+#[derive(Debug)]
+pub enum Missed<'a> {
+    /// `--fail-on caveats`.
+    Caveats,
+    /// `--fail-on remarks`.
+    Remarks,
+    /// A scenario must test something.
+    Testing(Excuse<'a>),
+    /// A replay must repeat the recorded run, but has this difference from it.
+    SameRun(&'a str),
 }
 
-impl Demand {
+/// How the user can excuse a scenario that has tested nothing.
+#[derive(Debug)]
+pub enum Excuse<'a> {
+    /// Not at all, because the whole command has tested nothing.
+    Impossible,
+    /// As the nightly report says of any failure.
+    InNightlyReport,
+    /// With an option, or with a muted failure.
+    Possible {
+        /// The scenario, as `--accept untested=` names it.
+        scenario: &'a str,
+        /// The line that mutes the failure.
+        line: String,
+        /// The file of muted failures.
+        file: &'a str,
+    },
+}
+
+/// Explains to the user why a run has missed a demand. `detsim_reports` has this function.
+pub type Wording = fn(&RunSummary, &Missed<'_>) -> String;
+
+impl Missed<'_> {
     /// The signature of the runs that miss the demand. Muted failures are named by it.
-    fn signature(self) -> &'static str {
+    fn signature(&self) -> &'static str {
         match self {
-            Demand::NoCaveats => "strict",
-            Demand::NoRemarks => "remark",
-            Demand::TestsSomething => UNTESTED,
-            Demand::SameRun => "",
+            Missed::Caveats => "strict",
+            Missed::Remarks => "remark",
+            Missed::Testing(_) => UNTESTED,
+            Missed::SameRun(_) => "",
         }
     }
 }
@@ -93,33 +118,41 @@ impl Demand {
 impl UserPolicy {
     /// Applies `--fail-on` to one run. A run that tested nothing stays as it is until the fold.
     /// Applying a policy twice changes nothing, so a merge can apply a stricter one.
-    pub fn apply(&self, run: &mut RunSummary) {
+    pub fn apply(&self, run: &mut RunSummary, wording: Wording) {
         if run.has_failed() {
             return;
         }
         if run.has_tested_nothing() {
             run.command.excuse();
         }
-        let Some(what) = shortfall(run) else { return };
-        if self.fails_on_caveats {
-            let why = format!("{what}. That does not satisfy --fail-on caveats.");
-            overrule(run, Demand::NoCaveats, why);
+        if self.fails_on_caveats && !is_plain_pass(run) {
+            overrule(run, &Missed::Caveats, wording);
         } else if self.fails_on_remarks && !run.remarks.is_empty() {
-            overrule(run, Demand::NoRemarks, format!("{}.", but_remarks(run)));
+            overrule(run, &Missed::Remarks, wording);
         }
     }
 
     /// A replay that passes, but is not the recorded run, has not shown that a failure is gone.
-    pub(crate) fn apply_to_differing(&self, run: &mut RunSummary, difference: &str) {
+    pub(crate) fn apply_to_differing(
+        &self,
+        run: &mut RunSummary,
+        difference: &str,
+        wording: Wording,
+    ) {
         if !run.has_failed() {
-            overrule(run, Demand::SameRun, format!("nothing failed, but {difference}"));
+            overrule(run, &Missed::SameRun(difference), wording);
         }
     }
 
     /// Applies the policy to all runs of a job, and returns their worst verdict. That is `Skipped`
     /// if there is no run. The runs of a test become undecided if none of them tested anything.
-    pub fn fold(&self, runs: &mut [RunSummary], test_of: impl Fn(&RunSummary) -> Test) -> Verdict {
-        runs.iter_mut().for_each(|run| self.apply(run));
+    pub fn fold(
+        &self,
+        runs: &mut [RunSummary],
+        test_of: impl Fn(&RunSummary) -> Test,
+        wording: Wording,
+    ) -> Verdict {
+        runs.iter_mut().for_each(|run| self.apply(run, wording));
         let is_idle = |run: &RunSummary| run.has_tested_nothing() && !run.has_failed();
         if !runs.iter().any(is_idle) {
             return worst(&*runs);
@@ -130,16 +163,14 @@ impl UserPolicy {
             self.purpose != Purpose::Excerpt && runs.iter().all(RunSummary::was_skipped);
         for run in runs.iter_mut().filter(|run| is_idle(run)) {
             let test = test_of(run);
-            let advice = if has_nothing_run {
-                // No excuse applies here, because the command as a whole has tested nothing.
-                " No other run tested anything either.".to_owned()
+            let excuse = if has_nothing_run {
+                Excuse::Impossible
             } else if tested.contains(&test) || self.excuses(&test) {
                 continue;
             } else {
                 self.how_to_excuse(&test)
             };
-            let what = shortfall(run).expect("a run that tested nothing is no plain pass");
-            overrule(run, Demand::TestsSomething, format!("{what}.{advice}"));
+            overrule(run, &Missed::Testing(excuse), wording);
         }
         worst(&*runs)
     }
@@ -150,13 +181,9 @@ impl UserPolicy {
             || self.muted.as_ref().is_some_and(|muted| muted.names.contains(&line))
     }
 
-    /// A sentence after a space. It is empty if a nightly report gives that advice.
-    fn how_to_excuse(&self, Test { scenario, name }: &Test) -> String {
-        let Some(Muted { file, .. }) = &self.muted else { return String::new() };
-        let line = failure_name(UNTESTED, name);
-        format!(
-            " To allow this, add `--accept untested={scenario}`, or the line `{line}` in {file}."
-        )
+    fn how_to_excuse<'a>(&'a self, Test { scenario, name }: &'a Test) -> Excuse<'a> {
+        let Some(Muted { file, .. }) = &self.muted else { return Excuse::InNightlyReport };
+        Excuse::Possible { scenario, line: failure_name(UNTESTED, name), file }
     }
 
     /// Combines the policies of two commands, such as two shards. Whatever either demands or
@@ -174,36 +201,21 @@ pub fn worst<'a>(cases: impl IntoIterator<Item = &'a RunSummary>) -> Verdict {
     cases.into_iter().map(|case| case.verdict).max().unwrap_or(Verdict::Skipped)
 }
 
-/// Says why a run that has not failed is still not a plain pass. `None` if it is one.
-fn shortfall(run: &RunSummary) -> Option<String> {
-    Some(match run.verdict {
-        Verdict::Skipped => format!("The run was skipped: {}", run.explanation),
-        Verdict::Accepted => {
-            let names = Vec::from_iter(run.defects.iter().map(|defect| defect.name.as_str()));
-            format!("The run hit an accepted known bug of etcd: {}", names.join(", "))
-        }
-        _ if !run.remarks.is_empty() => but_remarks(run),
-        _ if run.is_vacuous => "The run checked nothing".to_owned(),
-        _ => return None,
-    })
-}
-
-fn but_remarks(run: &RunSummary) -> String {
-    let remarks = Vec::from_iter(run.remarks.iter().map(|remark| remark.text.as_str()));
-    format!("Nothing failed, but {}", remarks.join("; "))
+fn is_plain_pass(run: &RunSummary) -> bool {
+    run.verdict == Verdict::Passed && run.remarks.is_empty() && !run.is_vacuous
 }
 
 /// Makes a run undecided, and remembers the verdict that the judge gave it.
-fn overrule(run: &mut RunSummary, missed: Demand, explanation: String) {
+fn overrule(run: &mut RunSummary, missed: &Missed<'_>, wording: Wording) {
     assert!(!run.has_failed(), "the policy hides no failure");
+    run.explanation = wording(run, missed);
     run.overruled = Some(std::mem::replace(&mut run.verdict, Verdict::Undecided));
     missed.signature().clone_into(&mut run.signature);
-    run.explanation = explanation;
     match missed {
-        Demand::NoCaveats => run.command.fail_on(CAVEATS),
-        Demand::NoRemarks => run.command.fail_on(REMARKS),
-        Demand::TestsSomething => run.command.withdraw_excuse(),
-        Demand::SameRun => {}
+        Missed::Caveats => run.command.fail_on(CAVEATS),
+        Missed::Remarks => run.command.fail_on(REMARKS),
+        Missed::Testing(_) => run.command.withdraw_excuse(),
+        Missed::SameRun(_) => {}
     }
 }
 
@@ -221,9 +233,9 @@ mod tests {
     /// The verdict and the options of each run after the fold.
     fn folded(policy: &UserPolicy, mut runs: Vec<RunSummary>) -> Vec<(Verdict, String)> {
         let test = |run: &RunSummary| Test { scenario: run.scenario.clone(), name: String::new() };
-        policy.fold(&mut runs, test);
+        policy.fold(&mut runs, test, |_, missed| format!("{missed:?}"));
         let once = runs.clone();
-        policy.fold(&mut runs, test);
+        policy.fold(&mut runs, test, |_, missed| format!("{missed:?}"));
         assert_eq!(runs, once, "a second fold changes nothing");
         let options = |run: &RunSummary| run.command.words()[5..].join(" ");
         runs.iter().map(|run| (run.verdict, options(run))).collect()

@@ -140,7 +140,7 @@ impl Unmet {
                 continue;
             }
             // An allowed deviation is not listed, but it still uses up its measurement.
-            let is_measured = PERFORMANCE_RULES.iter().any(|rule| finding.rule == rule.name());
+            let is_measured = PERFORMANCE_RULES.iter().any(|rule| finding.is(*rule));
             let measurement = if is_measured { missed.next() } else { None };
             if run.findings.contains(&finding) {
                 all.push(Unmet {
@@ -194,11 +194,6 @@ impl fmt::Display for DefectMet {
             None => write!(f, "not fixed yet"),
         }
     }
-}
-
-/// The words that introduce a run's remarks.
-pub const fn remark_prefix(run: &RunRecord) -> &'static str {
-    if run.verdict.is_green() { "passed, but" } else { "remark:" }
 }
 
 /// A sentence that explains why a run passed despite violations. Returns `None` if it had no
@@ -485,7 +480,7 @@ mod tests {
     fn crashes_are_told_apart_by_their_messages_without_names_and_numbers() {
         let crash = |reason: &str| {
             let mut run = stale_read();
-            (run.findings[0].checker, run.findings[0].rule) = ("process".into(), "panic".into());
+            run.findings[0].rule = detsim_record::RuleId::named("process", "panic");
             run.findings[0].members = vec![MemberIndex(1)];
             let at = run.findings[0].at;
             let reason = reason.to_owned();

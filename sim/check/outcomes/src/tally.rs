@@ -3,18 +3,14 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
-use detsim_record::words::counted;
-use detsim_record::{Policy, Remark, Verdict};
+use detsim_record::{Remark, Verdict};
 use serde::{Deserialize, Serialize};
 
 use crate::run_summary::{DefectMet, RunSummary};
 
 /// The name of all generated scenarios.
 pub const GENERATED: &str = "swarm";
-/// The heading of the tally in a report.
-pub const HEADING: &str = "What was tested";
 /// The maximum number of remarks listed per scenario. Generated scenarios have thousands.
 const REMARKS_MAX: usize = 5;
 
@@ -40,7 +36,7 @@ pub struct Tally {
     /// The requests that were avoided because of known bugs, with the names of those bugs.
     pub avoided: BTreeSet<String>,
     /// Each scenario's most frequent remarks, and one more entry that counts the rest.
-    pub remarks: Vec<Counted<String>>,
+    pub remarks: Vec<Counted<Remark>>,
 }
 
 /// An item that occurred in some runs, with their number and the first of them.
@@ -69,15 +65,6 @@ impl<T> Counted<T> {
     }
 }
 
-impl<T: fmt::Display> fmt::Display for Counted<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counted { item, runs, scenario, seed } = self;
-        // The seed alone identifies a generated scenario.
-        let scenario = if scenario == GENERATED { String::new() } else { format!("{scenario} ") };
-        write!(f, "{item} ({}, first {scenario}with seed {seed})", counted(runs, "runs"))
-    }
-}
-
 /// Groups runs by the items that `items` returns. A run appears under each of its items.
 fn by_item<'a, T: Ord>(
     runs: &[&'a RunSummary],
@@ -95,14 +82,14 @@ fn by_item<'a, T: Ord>(
 /// The most frequent remarks of one scenario's runs, in descending order. If there are more than
 /// `REMARKS_MAX`, a last entry says how many are left out, and counts the runs that have any of
 /// those.
-pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<String>> {
+pub fn remarks(runs: &[&RunSummary]) -> Vec<Counted<Remark>> {
     let mut all = Vec::from_iter(by_item(runs, |run| run.remarks.as_slice()));
     all.sort_by_key(|(_, runs)| Reverse(runs.len()));
     let (shown, rest) = all.split_at(all.len().min(REMARKS_MAX));
     let is_left_out = |remark: &Remark| shown.iter().all(|(listed, _)| *listed != remark);
     let others = runs.iter().copied().filter(|run| run.remarks.iter().any(is_left_out));
-    let more = format!("`detsim replay` shows {}", counted(rest.len(), "more remarks"));
-    let shown = shown.iter().filter_map(|(remark, runs)| Counted::of(remark.to_string(), runs));
+    let more = Remark::More { count: rest.len() };
+    let shown = shown.iter().filter_map(|(remark, runs)| Counted::of((*remark).clone(), runs));
     // If nothing is left out, `others` is empty, and so there is no last entry.
     shown.chain(Counted::of(more, &Vec::from_iter(others))).collect()
 }
@@ -143,39 +130,4 @@ impl Tally {
             ("failed", self.failed),
         ]
     }
-
-    /// Returns lines that name the servers, the known bugs that occurred, and what was accepted or
-    /// avoided.
-    pub fn server_lines(&self) -> Vec<String> {
-        let servers = self.servers.iter().map(|server| format!("server: {server}"));
-        let defects = self.defects.iter().map(ToString::to_string);
-        servers.chain(defects).chain(precautions(&self.accepts, &self.avoided)).collect()
-    }
-
-    /// Returns the whole tally as lines of text.
-    pub fn lines(&self) -> Vec<String> {
-        let counts = self.counts().map(|(name, count)| format!("{count} {name}")).join(", ");
-        let remarks = self.remarks.iter().map(|remark| format!("remark: {remark}"));
-        std::iter::once(counts).chain(self.server_lines()).chain(remarks).collect()
-    }
-}
-
-/// Returns lines that list the known bugs that runs were told to accept, and the requests that they
-/// avoided.
-pub fn precautions<'a>(
-    accepts: impl IntoIterator<Item = &'a String>,
-    avoided: impl IntoIterator<Item = &'a String>,
-) -> Vec<String> {
-    let explained = accepts.into_iter().map(|name| match name.as_str() {
-        Policy::UNFIXED => {
-            "unfixed (the known bugs that no patch release of this minor version fixes)"
-        }
-        name => name,
-    });
-    let names = Vec::from_iter(explained).join(", ");
-    let accepts = (!names.is_empty()).then(|| format!("accepting: {names}"));
-    accepts
-        .into_iter()
-        .chain(avoided.into_iter().map(|request| format!("avoided: {request}")))
-        .collect()
 }

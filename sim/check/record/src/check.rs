@@ -6,15 +6,14 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{MemberIndex, OpId, Rule, Time};
-use crate::{Severity, Unchecked};
+use crate::{Checker, Remark, RuleId, Severity, Unchecked};
 
 /// One violation of a rule, with its evidence.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The checker: `linearizability`.
-    pub checker: String,
-    /// The violated rule: `stale-read`.
-    pub rule: String,
+    /// The violated rule, with its checker.
+    #[serde(flatten)]
+    pub rule: RuleId,
     /// The severity.
     pub severity: Severity,
     /// One or two sentences with the values that prove it.
@@ -37,8 +36,7 @@ impl Finding {
 
     /// A violation of a built-in rule that cites no operation and no member.
     pub fn of(rule: Rule, explanation: String, at: Time) -> Finding {
-        let entry = rule.entry();
-        Finding::without_evidence((entry.checkers[0], entry.name), entry.severity, explanation, at)
+        Finding::new(rule.into(), rule.entry().severity, explanation, at)
     }
 
     /// Like [`Finding::of`], for a rule that is not built in, such as one of a user's own checker.
@@ -48,9 +46,12 @@ impl Finding {
         explanation: String,
         at: Time,
     ) -> Finding {
+        Finding::new(RuleId::named(checker, rule), severity, explanation, at)
+    }
+
+    fn new(rule: RuleId, severity: Severity, explanation: String, at: Time) -> Finding {
         Finding {
-            checker: checker.to_owned(),
-            rule: rule.to_owned(),
+            rule,
             severity,
             explanation,
             operations: Vec::new(),
@@ -63,12 +64,20 @@ impl Finding {
     /// The built-in rule that the finding names, as [`Rule::named`] finds it. Unlike
     /// [`Finding::is`], this also recognizes a standard name that a user's checker reports.
     pub fn known_rule(&self) -> Option<Rule> {
-        Rule::named(&self.checker, &self.rule)
+        match &self.rule {
+            RuleId::BuiltIn(rule, _) => Some(*rule),
+            RuleId::Other { checker, rule } => Rule::named(checker, rule),
+        }
     }
 
     /// Whether this is a finding of that built-in rule.
     pub fn is(&self, rule: Rule) -> bool {
-        self.rule == rule.name() && rule.entry().checkers.contains(&self.checker.as_str())
+        matches!(self.rule, RuleId::BuiltIn(own, _) if own == rule)
+    }
+
+    /// Whether that built-in checker has reported the finding.
+    pub fn is_of(&self, checker: Checker) -> bool {
+        self.rule.checker() == Some(checker)
     }
 
     /// Whether the finding is a violated assertion of an application. Each of those counts as a
@@ -79,21 +88,22 @@ impl Finding {
 
     /// Whether the finding is a failed expectation of the scenario.
     pub fn is_expectation(&self) -> bool {
-        self.checker == "expect"
+        self.rule.checker_name() == "expect"
     }
 
     /// Whether `name`, or one of its alternatives, is this finding's checker, its rule or
     /// `checker/rule`.
     pub fn is_named(&self, name: &str) -> bool {
+        let own = (self.rule.checker_name(), self.rule.name());
         name.split(Finding::OR).any(|name| match name.split_once('/') {
-            Some((checker, rule)) => checker == self.checker && rule == self.rule,
-            None => name == self.checker || name == self.rule,
+            Some(names) => names == own,
+            None => name == own.0 || name == own.1,
         })
     }
 
     /// `checker/rule`, which identifies a failure and is preserved by shrinking.
     pub fn signature(&self) -> String {
-        format!("{}/{}", self.checker, self.rule)
+        self.rule.to_string()
     }
 }
 
@@ -174,7 +184,7 @@ pub struct CheckReport {
     pub unknown: BTreeMap<String, String>,
     /// What the user should know even if the run passes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub remarks: Vec<String>,
+    pub remarks: Vec<Remark>,
     /// Whether some responses could not be checked, for a cause that the user has not accepted.
     pub undecided: bool,
 }
@@ -191,7 +201,7 @@ impl CheckReport {
             self.findings.push(finding);
             return;
         }
-        *self.omitted.entry(finding.rule.clone()).or_default() += 1;
+        *self.omitted.entry(finding.rule.name().to_owned()).or_default() += 1;
         let latest = alike.into_iter().max_by_key(|kept| kept.at);
         if let Some(latest) = latest
             && finding.at < latest.at

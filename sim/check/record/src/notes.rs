@@ -1,5 +1,5 @@
-//! What a verdict does not say: the things that a run has not checked, and remarks on it. Code
-//! decides by the reason or the kind. The text is only shown.
+//! The things that a run has not checked or not tested. Code decides by the reason or the kind. The
+//! text is the evidence, and is only shown.
 
 use std::fmt;
 
@@ -49,50 +49,8 @@ impl fmt::Display for Unchecked {
     }
 }
 
-/// Something that the user should know about a run, even if it passes.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Remark {
-    /// What the remark is about.
-    pub kind: RemarkKind,
-    /// The remark as a clause.
-    pub text: String,
-}
-
-/// What a remark is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum RemarkKind {
-    /// A rule was violated, but the scenario only warns of it.
-    Warning,
-    /// A statement had no effect.
-    Omission,
-    /// The run tested nothing, or its history was not checked.
-    Untested,
-    /// Responses were not checked, for a cause that the user has accepted.
-    Accepted,
-    /// A checker has seen something that breaks no rule.
-    Observation,
-    /// The run's world, servers or files are not those that its scenario names.
-    Setup,
-    /// The file is from a version that stored no kinds.
-    Unstated,
-}
-
-impl Remark {
-    /// A remark of this kind.
-    pub fn new(kind: RemarkKind, text: impl Into<String>) -> Remark {
-        Remark { kind, text: text.into() }
-    }
-}
-
-impl fmt::Display for Remark {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
 /// A way in which a run has tested less than its scenario says.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Omission {
     /// The kind, by whose name a user can accept the omission.
     pub kind: OmissionKind,
@@ -101,7 +59,7 @@ pub struct Omission {
 }
 
 /// The kinds of omissions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum OmissionKind {
     /// A statement had no effect, or an expectation could not have failed.

@@ -109,7 +109,7 @@ fn print(done: &Enumerated) {
 fn print_totals(done: &Enumerated) {
     let runs = &done.runs;
     let tally = Tally::of(runs);
-    println!("{}{}", overruled(runs), tally.lines().join("\n"));
+    println!("{}{}", overruled(runs), detsim_reports::tally::lines(&tally).join("\n"));
     if let Some(run) = runs.iter().find(|run| run.verdict == Verdict::Skipped) {
         println!("{} skipped, the first because {}", tally.skipped, run.explanation);
     }

@@ -244,7 +244,7 @@ fn check_determinism(
         })?;
     eprint!("{}", overruled(&runs));
     if !format.json {
-        println!("{}", Tally::of(&runs).lines().join("\n"));
+        println!("{}", detsim_reports::tally::lines(&Tally::of(&runs)).join("\n"));
         println!("{equal} of {} had identical events when repeated", counted(runs.len(), "runs"));
         // The worst failure's command comes last, where it is easy to copy.
         runs.sort_by_key(|run| run.verdict);

@@ -2,7 +2,7 @@
 
 use detsim::Json;
 use detsim_outcomes::run_summary::RunSummary;
-use detsim_record::{Label, Observed, Remark, RemarkKind, RunRecord, Verdict};
+use detsim_record::{Label, Observed, Remark, RunRecord, Verdict};
 use detsim_reports::sweep::catalog::Catalog;
 use detsim_reports::{Markup, run_report, sweep};
 
@@ -74,7 +74,7 @@ fn crowded(run: &RunRecord) -> RunRecord {
     };
     let mut run = RunRecord {
         labels: notes.iter().enumerate().map(label).collect(),
-        remarks: notes.iter().map(|note| Remark::new(RemarkKind::Omission, note)).collect(),
+        remarks: notes.iter().map(|note| Remark::Text(note.clone())).collect(),
         ..run.clone()
     };
     run.avoided.clone_from(&notes);

@@ -47,7 +47,12 @@ fn a_run_names_its_defect_and_the_release_with_the_fix() {
     {
         assert_has(
             &{
-                let outcome = Outcome::of(run.clone(), Default::default(), &Default::default());
+                let outcome = Outcome::of(
+                    run.clone(),
+                    Default::default(),
+                    &Default::default(),
+                    detsim_reports::notes::missed,
+                );
                 json_line(outcome.summary(), &outcome.details())
             },
             &FACTS,
@@ -85,7 +90,11 @@ fn every_summary_counts_accepted_runs_by_defect() {
         let fail_on = strict.then(|| CAVEATS.to_owned());
         let policy = Criteria::new(&[], fail_on.as_slice(), None).unwrap().policy([]).unwrap();
         assert_eq!(
-            policy.fold(&mut runs.clone(), |run| Choice::default().test(&run.scenario)),
+            policy.fold(
+                &mut runs.clone(),
+                |run| Choice::default().test(&run.scenario),
+                detsim_reports::notes::missed
+            ),
             verdict
         );
     }

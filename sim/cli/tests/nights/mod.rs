@@ -179,7 +179,7 @@ fn a_green_night_prints_its_result_and_leaves_the_rest_to_its_report() {
 fn a_night_prints_the_remarks_of_its_readers_scenarios_and_counts_the_others() {
     let runs = [(GENERATED, "by chance"), ("own", "by mistake")].map(|(name, remark)| RunSummary {
         scenario: name.to_owned(),
-        remarks: vec![detsim_record::Remark::new(detsim_record::RemarkKind::Omission, remark)],
+        remarks: vec![detsim_record::Remark::Text(remark.to_owned())],
         ..RunSummary::of(&healthy())
     });
     let limits = vec!["not drawn".to_owned()];

@@ -149,7 +149,7 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
     });
     assert_eq!(run.verdict, Verdict::Passed);
     assert!(
-        run.remarks[0].text.starts_with("1 request failed for no known reason"),
+        matches!(run.remarks[0], detsim_record::Remark::UnexplainedErrors { count: 1, .. }),
         "{:?}",
         run.remarks
     );
@@ -158,7 +158,7 @@ fn an_external_cluster_gets_remarks_for_errors_and_is_undecided_without_events()
         history.watched.truncate(1)
     });
     assert!(run.reason.contains("--accept no-answers"), "{}", run.reason);
-    assert!(run.remarks[0].text.starts_with("1 watch got no response"), "{:?}", run.remarks);
+    assert!(matches!(run.remarks[0], detsim_record::Remark::SilentWatches { count: 1, .. }));
 }
 
 const RESTORES: &str = "lease-grant 7 ttl=2s\nput e v lease=7\nput k a\nsave b\nput k b\nstop n1\n\

@@ -116,7 +116,8 @@ fn each_checker_catches_a_wrong_record_that_no_other_does() {
         let mut run = passing(statements);
         falsify(&mut run);
         let findings = judge(&Registry::BUILT_IN, run.observed).findings;
-        let catchers = BTreeSet::from_iter(findings.iter().map(|finding| finding.checker.as_str()));
+        let catchers =
+            BTreeSet::from_iter(findings.iter().map(|finding| finding.rule.checker_name()));
         if catchers != BTreeSet::from([checker.name()]) {
             problems.push(format!("the record for {checker:?} has the findings {findings:?}"));
         }

@@ -307,7 +307,7 @@ fn no_kind_of_call_may_hang_in_a_healed_cluster() {
         for internals in [Some(&record.internals), None] {
             let reports = check::all(&record.history, internals, &Selection::all());
             let mut findings = reports.iter().flat_map(|report| &report.findings);
-            assert!(findings.any(|finding| finding.rule == "hangs"), "{call:?} may hang");
+            assert!(findings.any(|finding| finding.rule.name() == "hangs"), "{call:?} may hang");
         }
     }
 }

@@ -13,7 +13,7 @@ fn an_expected_finding_covers_its_consequences_and_no_earlier_violation() {
                 expect finding linearizability/lost-write\ncheck all\n";
     let mut run = simulate(text, 1);
     assert_eq!(run.verdict, Verdict::Passed, "{:?}", run.findings);
-    assert!(run.expected.iter().any(|finding| finding.checker != "linearizability"));
+    assert!(run.expected.iter().any(|finding| finding.rule.checker_name() != "linearizability"));
     let Some(Outcome::Ok(first)) = &mut run.history.operations[0].outcome else { panic!() };
     first.header.raft_term = 0;
     assert_eq!(

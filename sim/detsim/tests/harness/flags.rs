@@ -22,8 +22,11 @@ fn broken(flags: &str, lines: &str, edit: impl Fn(&mut RunRecord)) -> Vec<String
     assert_eq!(record.verdict, Verdict::Passed, "{} {:?}", record.reason, record.findings);
     edit(&mut record);
     let reports = check::all(&record.history, Some(&record.internals), &Selection::all());
-    let mut rules: Vec<_> =
-        reports.into_iter().flat_map(|it| it.findings).map(|it| it.rule).collect();
+    let mut rules: Vec<_> = reports
+        .into_iter()
+        .flat_map(|it| it.findings)
+        .map(|it| it.rule.name().to_owned())
+        .collect();
     rules.dedup();
     rules
 }

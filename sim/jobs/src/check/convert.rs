@@ -13,7 +13,7 @@ use detsim_record::{
 pub fn locate(history: &History, checks: &mut [CheckReport], locations: Vec<String>) -> Source {
     let mut is_linearizable = true;
     for finding in checks.iter_mut().flat_map(|report| &mut report.findings) {
-        is_linearizable &= finding.checker != Checker::Linearizability.name();
+        is_linearizable &= !finding.is_of(Checker::Linearizability);
         finding.explanation = with_locations(&finding.explanation, &locations);
     }
     // The longest valid order only serves to explain a violation. A restore begins a new history,
@@ -44,7 +44,7 @@ fn with_locations(text: &str, locations: &[String]) -> String {
 /// processed the finding, it has no time, and its operations are indexes into the original history.
 pub fn finding(violation: objects::Violation) -> Finding {
     Finding {
-        checker: Checker::Linearizability.name().to_owned(),
+        rule: detsim_record::RuleId::BuiltIn(violation.rule, Some(Checker::Linearizability)),
         operations: violation.operations.into_iter().map(|index| OpId(index as u32)).collect(),
         ..Finding::of(violation.rule, violation.text, Time::ZERO)
     }

@@ -159,7 +159,8 @@ impl Results<'_> {
         }
         let test = Choice::default().test(&record.scenario);
         let command = repeat_command(self.context, self.options, path);
-        Outcome::of(record, command, &self.policy).alone(&self.policy, test)
+        Outcome::of(record, command, &self.policy, detsim_reports::notes::missed)
+            .alone(&self.policy, test)
     }
 
     fn add(&mut self, outcome: Outcome) {
@@ -195,7 +196,7 @@ fn result_lines(record: &RunRecord) -> Vec<String> {
     lines.extend(story::findings(record, Detail::Verbose).lines().map(str::to_owned));
     // Only detsim's own records say which server was tested.
     if record.source.is_none() {
-        lines.extend(Tally::of([&RunSummary::of(record)]).lines());
+        lines.extend(detsim_reports::tally::lines(&Tally::of([&RunSummary::of(record)])));
     }
     if record.verdict == Verdict::Undecided {
         lines.push(format!("undecided    {}: {}", record.scenario, record.reason));

@@ -109,7 +109,7 @@ impl Campaign {
         if keep.if_failed == Files::All {
             inside::explain_hang(case, &mut record);
         }
-        let mut outcome = Outcome::of(record, replay, &self.policy);
+        let mut outcome = Outcome::of(record, replay, &self.policy, detsim_reports::notes::missed);
         self.directory.defer_error(self.directory.save(&mut outcome, keep));
         outcome
     }
@@ -125,7 +125,7 @@ impl Campaign {
         keep: &Keep<'_>,
     ) -> Outcome {
         if interrupt::is_requested() {
-            return Outcome::of(record, replay, &self.policy);
+            return Outcome::of(record, replay, &self.policy, detsim_reports::notes::missed);
         }
         let outcome = self.keep(case, record, replay, keep);
         if self.workers.monitor.wants_runs() {
@@ -150,7 +150,7 @@ impl Campaign {
 
     /// Folds the job's runs, as [`UserPolicy::fold`] does, and shows those that waited for that.
     pub fn fold(&self, runs: &mut [RunSummary], test_of: impl Fn(&RunSummary) -> Test) -> Verdict {
-        let verdict = self.policy.fold(runs, test_of);
+        let verdict = self.policy.fold(runs, test_of, detsim_reports::notes::missed);
         let waiting = &mut lock(&self.shown).waiting;
         for run in runs.iter().filter(|run| run.has_tested_nothing()) {
             if let Some(details) = waiting.remove(&(run.seed, run.scenario.clone())) {

@@ -230,11 +230,7 @@ impl<'a> Case<'a> {
         observed.policy.caveat.clone_from(&self.scenario.caveat);
         let files = header::files(&self.scenario.story).zip(files);
         let changed = files.filter(|(then, now)| then != now).map(|(then, now)| {
-            format!(
-                "the files that the applications read ({now}) differ from those that they read \
-                 when the plan was recorded ({then}); to carry the original files, use `--bundle` \
-                 with `--with-files`"
-            )
+            detsim_record::Remark::OtherFiles { recorded: then.to_string(), used: now.to_string() }
         });
         observed.execution.substitutions.extend(choice.replacement.iter().cloned().chain(changed));
     }

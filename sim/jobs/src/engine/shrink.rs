@@ -147,7 +147,8 @@ impl Failure {
         original.severity == Severity::Safety
             && original.signature() != found.signature()
             && !original.is_assertion()
-            && (original.checker == found.checker || !self.rules.is_disjoint(&other.rules))
+            && (original.rule.checker_name() == found.rule.checker_name()
+                || !self.rules.is_disjoint(&other.rules))
             && other.defects.is_subset(&self.defects)
             && (original.operations.is_empty() || !found.operations.is_empty())
     }

@@ -198,7 +198,8 @@ pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usa
         let record = compare(&reference, case.run(), point.member);
         let is_healed = record.verdict != Verdict::Skipped && !has_crashed(&record, point.member);
         // A replay of the plan does not repeat the comparison with the crash-free run.
-        let is_replayed = record.primary().is_some_and(|it| it.checker != check::UNINTERRUPTED);
+        let is_replayed =
+            record.primary().is_some_and(|it| it.rule.checker_name() != check::UNINTERRUPTED);
         let keep = Keep { replay_from: is_replayed.then_some(Artifact::Plan), ..Keep::default() };
         let command = point.command(context, options, &choice);
         let mut summary = campaign.add(&case, record, command, &keep).into_summary();

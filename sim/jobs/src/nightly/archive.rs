@@ -16,6 +16,7 @@ use crate::engine::progress::Monitor;
 use crate::engine::{Usage, shown};
 use detsim_outcomes::formats::archive::{Owner, read_night, write_night};
 use detsim_outcomes::nights::Night;
+use detsim_outcomes::nights::Warning;
 use detsim_outcomes::sweep::SeedResult;
 use detsim_record::words::and;
 
@@ -29,7 +30,7 @@ pub struct Archive {
     directory: PathBuf,
     database: Database,
     /// A remark for the report, if a damaged database was replaced.
-    pub repair: Option<String>,
+    pub repair: Option<Warning>,
     _lock: File,
 }
 
@@ -56,10 +57,7 @@ impl Archive {
         }
         let (database, aside) = Database::open_or_replace(directory).map_err(fail)?;
         remove_partial_files(directory).map_err(fail)?;
-        let repair = aside.map(|aside| {
-            let aside = shown(&aside);
-            format!("the archive's database of single runs was damaged, and was moved to {aside}")
-        });
+        let repair = aside.map(|aside| Warning::DatabaseReplaced { moved_to: shown(&aside) });
         Ok((Archive { directory: directory.to_owned(), database, repair, _lock: lock }, nights))
     }
 

@@ -26,7 +26,7 @@ use crate::engine::{
 };
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim_outcomes::code::CodeCoverage;
-use detsim_outcomes::nights::{self, Gap, Night};
+use detsim_outcomes::nights::{self, Gap, Night, Warning};
 use detsim_record::{Environment, Verdict};
 use detsim_reports::nights::{Format, Report};
 
@@ -230,7 +230,7 @@ fn save_bundles(
             Ok(record) if record.trace_hash.is_none() => continue,
             Ok(record) => record,
             Err(Usage(why)) => {
-                night.remarks.push(format!("{name} has no bundle: {why}"));
+                night.remarks.push(Warning::NoBundle { failure: name.clone(), why });
                 continue;
             }
         };
@@ -239,7 +239,7 @@ fn save_bundles(
         let has_files = with_files || record.environment.iter().any(Environment::has_custom_build);
         match bundle::save(&path, &record, &suite.choice, context.registry, has_files) {
             Ok(()) => failure.bundle = Some(file),
-            Err(Usage(why)) => night.remarks.push(format!("{name} has no bundle: {why}")),
+            Err(Usage(why)) => night.remarks.push(Warning::NoBundle { failure: name.clone(), why }),
         }
     }
 }

@@ -10,7 +10,7 @@ use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
 use detsim_outcomes::nights::{
-    Failure, Figures, Measured, Night, REGRESSION, failure_name, muted_night,
+    Failure, Figures, Measured, Night, REGRESSION, Warning, failure_name, muted_night,
 };
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
@@ -43,7 +43,8 @@ pub fn measure(sweep: &Sweep<'_>, recorder: &SweepRecorder, night: &mut Night) {
         let scenario = match &benchmark {
             Ok(scenario) => scenario,
             Err(why) => {
-                night.remarks.push(format!("{} was not measured: {why}", scenario.name));
+                let (scenario, why) = (scenario.name.clone(), why.to_string());
+                night.remarks.push(Warning::NotMeasured { scenario, why });
                 continue;
             }
         };

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library};
 use detsim_outcomes::nights::{
-    Failure, FailureHistory, FailureStatus, Night, failure_histories, failure_name,
+    Failure, FailureHistory, FailureStatus, Night, Warning, failure_histories, failure_name,
 };
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{RunRecord, Verdict};
@@ -40,11 +40,7 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
             continue;
         }
         let Ok(scripts) = scripts(context, suite, known.failure, recorder) else {
-            night.remarks.push(format!(
-                "the earlier failure {} was not retried, because this build of detsim cannot \
-                 read its scenario",
-                known.name
-            ));
+            night.remarks.push(Warning::NotRetried { failure: known.name.to_owned() });
             continue;
         };
         let Some(last) = scripts.last() else { continue };

@@ -7,10 +7,9 @@ use crate::engine::seeds::shard::Shard;
 use crate::engine::{Artifact, Case, Keep};
 use detsim_outcomes::groups::Group;
 use detsim_outcomes::groups::groups;
-use detsim_outcomes::nights::{Coverage, Failure, Night, Part, failure_name};
+use detsim_outcomes::nights::{Coverage, Failure, Night, Part, Warning, failure_name};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::tally::Tally;
-use detsim_record::words::counted;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::sweep::swarm::{limits, seeds_per_goal, weak_profiles};
 
@@ -38,13 +37,12 @@ pub fn add_runs(night: &mut Night, recorder: &SweepRecorder, shards: &[ShardStat
     add_skips(night, recorder);
     let all = recorder.coverage();
     night.limits.extend(limits(&recorder.results, &all));
-    for (profile, line) in weak_profiles(&recorder.results) {
+    for (profile, warning) in weak_profiles(&recorder.results) {
         // A weak profile is a remark only if the user has selected it by name.
         let mut stems =
             recorder.results.runs.iter().filter_map(|run| Path::new(&run.scenario).file_stem());
         let is_named = stems.any(|stem| stem == profile);
-        let list = if is_named { &mut night.remarks } else { &mut night.limits };
-        list.push(line);
+        warn(night, warning, is_named);
     }
     let goals = seeds_per_goal(&recorder.results, &all.goals).into_iter();
     night.coverage = Coverage {
@@ -91,14 +89,22 @@ fn add_skips(night: &mut Night, recorder: &SweepRecorder) {
         skipped.entry(recorder.head.test_name(&run.scenario)).or_default().push(run);
     }
     for (test, runs) in skipped {
-        let why = &runs[0].explanation;
+        let why = runs[0].explanation.clone();
         let has_run = night.runs_of(&test) > 0;
-        let often = if has_run { format!(" in {} of its runs", runs.len()) } else { String::new() };
+        let in_runs = has_run.then_some(runs.len());
         // The user cannot fix a generated scenario, so its skips are a limit of the run and not a
         // remark.
         let is_limit = has_run && test == recorder.head.test_name(sweep::NAME);
-        let list = if is_limit { &mut night.limits } else { &mut night.remarks };
-        list.push(format!("{test} was skipped{often}: {why}"));
+        warn(night, Warning::Skipped { test, in_runs, why }, !is_limit);
+    }
+}
+
+/// Adds a warning, or a line about the run's limits if the user cannot act on it.
+fn warn(night: &mut Night, warning: Warning, can_act: bool) {
+    if can_act {
+        night.remarks.push(warning);
+    } else {
+        night.limits.push(detsim_reports::notes::warning(&warning));
     }
 }
 
@@ -110,10 +116,11 @@ fn add_failures(night: &mut Night, recorder: &SweepRecorder) {
         let is_rare = failure.runs * UNDECIDED_ONE_IN <= night.runs_of(&failure.test);
         if is_rare && name == failure_name(Verdict::Undecided.name(), &failure.test) {
             let Failure { runs, explanation, command, .. } = failure;
-            let runs = counted(runs, "runs");
-            night
-                .remarks
-                .push(format!("{runs} had no verdict, such as `{command}`: {explanation}"));
+            night.remarks.push(Warning::Undecided {
+                runs,
+                command: command.to_string(),
+                explanation,
+            });
         } else {
             night.failures.insert(name, failure);
         }
@@ -122,11 +129,11 @@ fn add_failures(night: &mut Night, recorder: &SweepRecorder) {
 
 /// Returns a remark if the servers have changed since these tests last ran. That may explain why a
 /// failure has appeared or disappeared.
-pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<String> {
+pub fn other_servers(night: &Night, earlier: &[Night]) -> Option<Warning> {
     let has_a_test = |other: &&Night| other.tests.keys().any(|test| night.tests.contains_key(test));
     let last = earlier.iter().rfind(has_a_test)?;
     let change = night.environment.as_ref()?.change_since(last.environment.as_ref()?)?;
-    Some(format!("the servers have changed since nightly run {}: {change}", last.number))
+    Some(Warning::OtherServers { since: last.number, change })
 }
 
 /// The failures of a sweep, by name.

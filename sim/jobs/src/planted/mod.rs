@@ -281,7 +281,7 @@ fn search(scenario: &Loaded, claim: &Claim, budget: Duration) -> Search {
 /// Harness errors and undecided runs do not count.
 fn is_found(record: &RunRecord, claim: &Claim) -> bool {
     let is_seen = |finding: &Finding, by: &Vec<String>| {
-        by.iter().any(|name| *name == finding.checker || *name == finding.signature())
+        by.iter().any(|name| *name == finding.rule.checker_name() || *name == finding.signature())
     };
     record.verdict >= Verdict::Unmet
         && record.primary().is_some_and(|first| claim.seen_by.iter().any(|by| is_seen(first, by)))

@@ -74,8 +74,9 @@ fn run(
         record.certainty = Some(certainty::find(context, choice, case.scenario, &record, budget)?);
     }
     let policy = super::policy_of(context, &case)?;
-    let outcome = Outcome::of(record, context.replay_command(&case), &policy)
-        .alone(&policy, choice.test(&case.scenario.name));
+    let outcome =
+        Outcome::of(record, context.replay_command(&case), &policy, detsim_reports::notes::missed)
+            .alone(&policy, choice.test(&case.scenario.name));
     let (record, summary) = outcome.into_parts();
     Ok((record, summary.command))
 }

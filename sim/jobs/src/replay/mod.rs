@@ -77,8 +77,8 @@ pub fn replay(context: &Context, source: &Source, options: &Options) -> Result<R
     let is_as_recorded =
         original.as_ref().is_some_and(|then| then.run.trace_hash == record.trace_hash);
     let command = command(context, source, options, &case, is_as_recorded);
-    let outcome =
-        Outcome::of(record, command, &policy).alone(&policy, case.choice.test(&case.scenario.name));
+    let outcome = Outcome::of(record, command, &policy, detsim_reports::notes::missed)
+        .alone(&policy, case.choice.test(&case.scenario.name));
     let (mut outcome, comparison) = match compare(context, &named, original.as_ref(), &outcome) {
         Comparison::Remark(sentence) => (outcome, sentence),
         Comparison::Unexpected(sentence) if outcome.summary().has_failed() => {

@@ -61,7 +61,7 @@ pub fn check_determinism(
             Ok(run) => {
                 let command = context.replay_command(&Case { scenario, seed, choice: &hashing });
                 let mut run = RunSummary { command, ..run };
-                campaign.policy.apply(&mut run);
+                campaign.policy.apply(&mut run, detsim_reports::notes::missed);
                 equal += usize::from(!run.was_skipped());
                 let compared = Compared::Equal(show_hash(run.trace_hash));
                 (run, compared)

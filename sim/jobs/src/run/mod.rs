@@ -162,8 +162,9 @@ pub fn only_run(
     };
     let record = case.run_with(Probe { trace, ..Probe::default() });
     let judged = RunSummary::of(&record);
-    let outcome = Outcome::of(record, context.replay_command(&case), &policy)
-        .alone(&policy, case.choice.test(&case.scenario.name));
+    let outcome =
+        Outcome::of(record, context.replay_command(&case), &policy, detsim_reports::notes::missed)
+            .alone(&policy, case.choice.test(&case.scenario.name));
     context.monitor.run_ended(outcome.summary(), &outcome.details());
     Ok((judged, outcome))
 }

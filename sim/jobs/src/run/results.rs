@@ -145,7 +145,7 @@ impl<'a> Collector<'a> {
         let json = serde_json::json!({
             "verdict": if is_interrupted { verdict.max(Verdict::Undecided) } else { verdict },
             "interrupted": is_interrupted,
-            "tally": Tally::of(&done.runs),
+            "tally": detsim_reports::tally::json(&Tally::of(&done.runs)),
         });
         directory.put_or_defer(SUMMARY, format!("{json:#}\n"));
         Runs { conclusion: campaign.finish(verdict.exit_code()), ..done }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use crate::engine::{Case, Choice, Context, Loaded, Usage, interrupt};
 use detsim::language::value::Value;
 use detsim::run::Options;
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{Remark, RunRecord, Verdict};
 
 /// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other
 /// seeds.
@@ -40,13 +40,13 @@ impl Base {
     }
 
     /// Checks whether a known bug that `run` has accepted appears only on the patched build. If so,
-    /// returns a sentence that says this, and a copy of the scenario that does not accept the bug.
+    /// returns a remark that says this, and a copy of the scenario that does not accept the bug.
     pub fn regression(
         &self,
         patched: &Choice,
         scenario: &Loaded,
         run: &RunRecord,
-    ) -> Option<(String, Loaded)> {
+    ) -> Option<(Remark, Loaded)> {
         if run.verdict != Verdict::Accepted {
             return None;
         }
@@ -69,11 +69,7 @@ impl Base {
         let plan = plan.expect("the runner writes legal plans").script;
         let options = Options::of(&plan, run.seed);
         let names = Vec::from_iter(options.reproduced().chain([name.as_str()])).join(",");
-        let why = format!(
-            "The known bug {name} is not accepted here, because the patch seems to cause it: \
-             this scenario shows it with several seeds on the patched build, and with none of \
-             {BASE_SEEDS} on the base."
-        );
+        let why = Remark::BlamedOnPatch { defect: name.clone(), base_seeds: BASE_SEEDS };
         Some((why, scenario.drawn(plan.with_option("reproduce", Value::Text(names)))))
     }
 }

@@ -137,7 +137,8 @@ impl SweepRecorder {
         let mut json = report::json(&self.results, &coverage);
         // The runs' verdicts alone would not show that other runs are missing.
         json["interrupted"] = interrupt::is_requested().into();
-        json["gaps"] = serde_json::json!(self.gaps);
+        json["gaps"] =
+            serde_json::json!(Vec::from_iter(self.gaps.iter().map(detsim_reports::notes::gap)));
         let json = json.to_string();
         self.directory.put_or_defer(html_report, report::html(title, &self.results, &coverage));
         self.directory.put_or_defer(JSON_FILE, &json);
@@ -159,7 +160,7 @@ impl SweepRecorder {
         }
         let mut incomplete = None;
         if !self.gaps.is_empty() {
-            let gaps = Vec::from_iter(self.gaps.iter().map(ToString::to_string));
+            let gaps = Vec::from_iter(self.gaps.iter().map(detsim_reports::notes::gap));
             let explanation = format!("incomplete sweep: {}", gaps.join(", "));
             title = format!("{title}, {explanation}");
             incomplete = Some(RunSummary::of_job("merge", Verdict::Harness, explanation));

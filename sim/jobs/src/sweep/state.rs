@@ -284,7 +284,7 @@ impl StateFile {
             // A nightly run has more to do after its sweep, so its marker file must be gone too.
             let is_finished =
                 contents.is_finished && !directory.join(Campaign::UNFINISHED).exists();
-            let gap = Gap::Shard(format!("the shard in {} did not finish", shown(directory)));
+            let gap = Gap::UnfinishedShard(shown(directory));
             shards.push((contents.head.shard, (!is_finished).then_some(gap)));
             let first = head.get_or_insert_with(|| contents.head.clone());
             if let Some(difference) = contents.head.difference(first) {
@@ -303,7 +303,7 @@ impl StateFile {
             state.copy_from(&path, run_bytes).in_file(&state.path)?;
         }
         for shard in Shard::missing(&Vec::from_iter(shards.iter().map(|(shard, _)| *shard))) {
-            shards.push((shard, Some(Gap::Shard(format!("shard {shard} is missing")))));
+            shards.push((shard, Some(Gap::MissingShard(shard.to_string()))));
         }
         let gaps = Vec::from_iter(shards.iter().filter_map(|(_, gap)| gap.clone()));
         if gaps.is_empty() {

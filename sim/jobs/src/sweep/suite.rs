@@ -9,6 +9,7 @@ use crate::engine::paths::tidy_path;
 use crate::engine::workers::lock;
 use crate::engine::{About, Case, Choice, Context, Generation, Loaded, Usage};
 use detsim::swarm::{Drawn, Swarm};
+use detsim_outcomes::nights::Warning;
 use detsim_outcomes::policy::UserPolicy;
 use detsim_record::{Policy, Verdict};
 
@@ -33,7 +34,7 @@ pub struct Suite {
     /// What the user demands of the runs.
     pub policy: UserPolicy,
     /// A warning for each deployment file that is in a named directory, but is not tested.
-    pub ignored: Vec<String>,
+    pub ignored: Vec<Warning>,
     /// The line coverage of the server, if that is measured.
     pub(super) meter: Option<Meter>,
     /// The server without its patch, if that is given.
@@ -94,7 +95,7 @@ impl Suite {
             options.code.base.as_ref().map(|base| Base::new(context, base, &choice)).transpose()?;
         let ignored = cluster::ignored(&named);
         for warning in &ignored {
-            context.monitor.note(warning);
+            context.monitor.note(&detsim_reports::notes::warning(warning));
         }
         Ok(Suite {
             generates,

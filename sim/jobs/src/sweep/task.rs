@@ -12,7 +12,7 @@ use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::run_summary::{RunSummary, Unmet};
 use detsim_outcomes::sweep::SeedResult;
 use detsim_outcomes::sweep::obligations::Counts;
-use detsim_record::{Ending, Remark, RemarkKind, RunRecord, Verdict};
+use detsim_record::{Ending, Remark, RunRecord, Verdict};
 
 use super::{Suite, Sweep, apps, code};
 use crate::engine::library::Form;
@@ -39,7 +39,7 @@ struct Finished {
     /// The executed lines of the server's code, for [`code::Meter::has_entered`].
     lines: Vec<usize>,
     /// Why a known bug is not accepted in this run, if the patch seems to cause it.
-    blame: Option<String>,
+    blame: Option<Remark>,
 }
 
 impl Sweep<'_> {
@@ -67,7 +67,9 @@ impl Sweep<'_> {
             self.run_case(&suite.case(&scenario, seed), profile, counts);
         let (record, mut summary) = outcome.into_parts();
         add_expectations(&mut summary, &scenario, &record);
-        summary.explanation.extend(blame.map(|why| format!(" {why}")));
+        summary
+            .explanation
+            .extend(blame.map(|why| format!(" {}", detsim_reports::notes::remark(&why))));
         let mut goals =
             Vec::from_iter(goals::reached(&record).iter().map(|(name, _)| name.to_string()));
         goals.extend(overlaps(&record));
@@ -122,7 +124,7 @@ impl Sweep<'_> {
             record = check_determinism(context, record, &case);
         }
         let blame = regression.map(|(why, _)| why);
-        record.remarks.extend(blame.iter().map(|why| Remark::new(RemarkKind::Observation, why)));
+        record.remarks.extend(blame.clone());
 
         // A failure is replayed from its saved scenario, unless its seed alone generates that again
         // and does so quickly.
@@ -150,8 +152,7 @@ pub(crate) fn add_expectations(summary: &mut RunSummary, scenario: &Loaded, reco
     if matches!(scenario.form, Form::Fixed) && record.verdict >= Verdict::Unmet {
         summary.unmet = Unmet::all(record);
         if let Ending::CutShort(why) = &record.execution.ending {
-            let text = format!("the rest of the scenario was not checked: {why}");
-            summary.remarks.push(Remark::new(RemarkKind::Omission, text));
+            summary.remarks.push(Remark::CutShort { why: why.clone() });
         }
     }
 }

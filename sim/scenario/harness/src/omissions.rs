@@ -4,11 +4,8 @@
 use std::fmt::Display;
 
 use detsim_language::ast::Action;
+use detsim_record::words::UNPACED;
 use detsim_record::{MemberIndex, Omission, OmissionKind};
-
-/// What is wrong with measuring a workload that has no rate.
-pub const UNPACED: &str = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
-    percentiles are therefore too low; only `max` and `outage` are reliable";
 
 /// The omissions so far.
 #[derive(Debug, Default)]

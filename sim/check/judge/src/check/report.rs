@@ -109,7 +109,7 @@ impl Report {
 
     /// Records something that is shown in the run's summary. It fails the run only with
     /// `--fail-on remarks`.
-    pub fn remark(&mut self, what: String) {
+    pub fn remark(&mut self, what: detsim_record::Remark) {
         self.report.remarks.push(what);
     }
 
@@ -117,7 +117,7 @@ impl Report {
     pub fn find(&mut self, rule: Rule, evidence: Evidence, explanation: String) {
         assert!(self.has_rule(rule), "{rule} is not among the rules of {:?}", self.checker);
         let finding = Finding {
-            checker: self.checker.name().to_owned(),
+            rule: detsim_record::RuleId::BuiltIn(rule, Some(self.checker)),
             operations: evidence.operations,
             members: evidence.members,
             ..Finding::of(rule, explanation, evidence.at)

@@ -31,7 +31,7 @@ pub(crate) fn labels(run: &RunRecord, cache: &Cache, finding: &Finding) -> Vec<L
         let &(_, symptoms, has_evidence) = SIGNS.iter().find(|(name, ..)| *name == defect.name)?;
         let is_symptom = match symptoms {
             Symptoms::Rules(rules) => rules.iter().any(|rule| finding.is(*rule)),
-            Symptoms::Checkers(all) => all.iter().any(|checker| checker.name() == finding.checker),
+            Symptoms::Checkers(all) => all.iter().any(|checker| finding.is_of(*checker)),
             Symptoms::Anything => true,
         };
         if !is_symptom || !has_evidence(&Case { run, history, internals, finding, defect, cache }) {

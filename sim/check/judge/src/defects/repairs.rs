@@ -66,7 +66,7 @@ impl Case<'_> {
         // The search stops at the first wrong reply, so this finding may have hidden any later one.
         // The cache serves only this bug, because the repair depends on the bug's releases.
         let is_unrepaired = |other: &Finding| {
-            other.checker == Checker::Linearizability.name()
+            other.is_of(Checker::Linearizability)
                 || other.operations.iter().any(|op| self.finding.operations.contains(op))
         };
         self.cited().any(is_spoiled)

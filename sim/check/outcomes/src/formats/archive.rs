@@ -3,7 +3,6 @@
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::notes;
 use crate::nights::{Night, REGRESSION};
 use crate::sweep::SeedResult;
 
@@ -59,9 +58,7 @@ pub fn read_run(key: &[u8], value: &[u8]) -> serde_json::Result<Option<SeedResul
     if (1..NIGHT_BIT).contains(&middle) {
         return Ok(None);
     }
-    let mut stored: Value = serde_json::from_slice(value)?;
-    notes::items(stored.pointer_mut("/outline/remarks")).for_each(notes::upgrade_remark);
-    serde_json::from_value(stored)
+    serde_json::from_slice(value)
 }
 
 /// What tells to which nightly run an entry of the database belongs.

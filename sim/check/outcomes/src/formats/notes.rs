@@ -1,17 +1,11 @@
-//! Upgrades remarks, and lists of what was not checked. Up to format 2 they were plain sentences.
+//! Upgrades omissions, and lists of what was not checked. Up to format 2 they were plain sentences.
 
-use detsim_record::{Omission, OmissionKind, Reason, Remark, RemarkKind, Unchecked};
+use detsim_record::{Omission, OmissionKind, Reason, Unchecked};
 use serde_json::{Value, json};
 
 /// The items of a list that may be missing.
 pub(super) fn items(list: Option<&mut Value>) -> impl Iterator<Item = &mut Value> {
     list.and_then(Value::as_array_mut).into_iter().flatten()
-}
-
-pub(super) fn upgrade_remark(stored: &mut Value) {
-    if let Some(text) = stored.as_str() {
-        *stored = json!(Remark::new(RemarkKind::Unstated, text));
-    }
 }
 
 pub(super) fn upgrade_omission(stored: &mut Value) {

@@ -5,7 +5,7 @@
 
 use detsim_record::{
     Build, Caveat, Certainty, Environment, Evidence, Finding, History, Internals, Label, Observed,
-    Policy, RunRecord, Situation, Source, Verdict,
+    Policy, Remark, RunRecord, Situation, Source, Verdict,
 };
 use serde::Deserialize;
 use serde_json::{Value, from_value};
@@ -81,7 +81,7 @@ struct Stored {
     is_vacuous: bool,
     reason: String,
     #[serde(default)]
-    remarks: Vec<Value>,
+    remarks: Vec<Remark>,
     #[serde(default)]
     warnings: Vec<String>,
     checked: Vec<String>,
@@ -92,7 +92,6 @@ struct Stored {
 
 impl Stored {
     fn into_record(mut self) -> serde_json::Result<RunRecord> {
-        self.remarks.iter_mut().for_each(notes::upgrade_remark);
         notes::items(self.execution.get_mut("omissions")).for_each(notes::upgrade_omission);
         let of_checks = self.checks.iter_mut().map(|check| check.get_mut("not_checked"));
         let lists = of_checks.chain([self.execution.get_mut("limits")]);
@@ -131,7 +130,7 @@ impl Stored {
             labels: self.labels,
             is_vacuous: self.is_vacuous,
             reason: self.reason,
-            remarks: from_value(self.remarks.into())?,
+            remarks: self.remarks,
             warnings: self.warnings,
             checked: self.checked,
             not_checked: from_value(self.not_checked.into())?,

@@ -127,11 +127,8 @@ impl Night {
 
     /// Moves the remarks of `other`, and the lists of its tally, to this nightly run.
     pub fn add_notes(&mut self, other: &mut Night) {
-        for (own, other) in
-            [(&mut self.remarks, &mut other.remarks), (&mut self.limits, &mut other.limits)]
-        {
-            own.append(other);
-        }
+        self.remarks.append(&mut other.remarks);
+        self.limits.append(&mut other.limits);
         let Tally { servers, accepts, avoided, defects, remarks, .. } = take(&mut other.tally);
         self.tally.servers.extend(servers);
         self.tally.accepts.extend(accepts);
@@ -164,10 +161,10 @@ impl Night {
         }
         self.gaps.sort();
         self.gaps.dedup();
-        for list in [&mut self.remarks, &mut self.limits] {
-            list.sort();
-            list.dedup();
-        }
+        self.remarks.sort();
+        self.remarks.dedup();
+        self.limits.sort();
+        self.limits.dedup();
     }
 
     /// Whether each shard has come at least as far as in `other`.

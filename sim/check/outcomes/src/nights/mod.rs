@@ -6,49 +6,21 @@
 //! resolved.
 
 mod attempts;
+mod notes;
 mod origin;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 
 use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 
+pub use self::notes::{Gap, Warning};
 use crate::command::Command;
 use crate::tally::{GENERATED, Tally};
 
 pub use self::attempts::{Part, Superseded};
 pub use self::origin::Origin;
-
-/// Why a nightly run, a sweep or one of their shards is incomplete. Archives have the stored
-/// names, so those must stay even if a report words them otherwise.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Gap {
-    /// All runs were skipped.
-    #[serde(rename = "no scenario could run")]
-    NothingRan,
-    /// It is under way, or was killed.
-    #[serde(rename = "the night did not finish")]
-    Unfinished,
-    /// A signal ended it.
-    #[serde(rename = "the night was interrupted")]
-    Interrupted,
-    /// A shard is missing or did not finish, as this sentence says.
-    #[serde(untagged)]
-    Shard(String),
-}
-
-impl fmt::Display for Gap {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Gap::NothingRan => "no scenario could run",
-            Gap::Unfinished => "the night did not finish",
-            Gap::Interrupted => "the night was interrupted",
-            Gap::Shard(sentence) => sentence,
-        })
-    }
-}
 
 /// The signature of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
@@ -125,7 +97,7 @@ pub struct Night {
     #[serde(default)]
     pub gaps: Vec<Gap>,
     /// Warnings about anything else that was skipped or repaired.
-    pub remarks: Vec<String>,
+    pub remarks: Vec<Warning>,
     /// Notes on what detsim left out. They require no action from the user.
     #[serde(default)]
     pub limits: Vec<String>,
@@ -389,7 +361,9 @@ pub fn verdict_so_far(nights: &[Night]) -> Verdict {
     let gaps = nights.last().into_iter().flat_map(|last| &last.gaps).map(|gap| match gap {
         Gap::Interrupted => Verdict::Passed,
         Gap::NothingRan => Verdict::Undecided,
-        Gap::Unfinished | Gap::Shard(_) => Verdict::Harness,
+        Gap::Unfinished | Gap::UnfinishedShard(_) | Gap::MissingShard(_) | Gap::Text(_) => {
+            Verdict::Harness
+        }
     });
     let blind = nights.last().filter(|last| last.is_blind).map(|_| Verdict::Harness);
     let verdicts = red.map(|history| history.failure.verdict).chain(gaps).chain(blind);

@@ -83,8 +83,9 @@ pub fn rank(run: &mut RunRecord) {
             let rule = finding.known_rule();
             let precedence = rule.map_or(usize::MAX, Rule::precedence);
             // A rule of two checkers must give one bug the same signature in every run.
-            let is_second_checker = rule
-                .is_some_and(|rule| rule.entry().checkers[1..].contains(&finding.checker.as_str()));
+            let is_second_checker = rule.is_some_and(|rule| {
+                rule.entry().checkers[1..].contains(&finding.rule.checker_name())
+            });
             let is_loss = loss::lost_writes(&run.observed.history, finding).is_some();
             (
                 Reverse(Verdict::from(finding.severity)),

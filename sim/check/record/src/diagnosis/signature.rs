@@ -1,7 +1,7 @@
 //! Computes a failure's signature, the name by which failed runs are grouped: `checker/rule`. If
 //! many bugs violate one rule, a detail that tells them apart is added, such as a panic's message.
 
-use crate::{Call, Claim, Finding, History, Internals, ProcessExit, Rule, RunRecord};
+use crate::{Call, Checker, Claim, Finding, History, Internals, ProcessExit, Rule, RunRecord};
 
 /// Returns `checker/rule`, for some rules with a detail in parentheses. That detail is the
 /// simplified message of a crash, the point at which replicas diverged, the kind of request that
@@ -68,7 +68,7 @@ fn contested_resource(history: &History, finding: &Finding) -> Option<String> {
 
 /// The exit that a finding is about, if any.
 pub(super) fn exit<'a>(history: &'a History, finding: &Finding) -> Option<&'a ProcessExit> {
-    if !matches!(&*finding.checker, "process" | "app") {
+    if !matches!(finding.rule.checker(), Some(Checker::Process | Checker::App)) {
         return None;
     }
     history.own_exits().find(|exit| exit.at == finding.at && finding.members.contains(&exit.member))

@@ -11,8 +11,7 @@ fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
     let (checker, rule) = signature.split_once('/').unwrap();
     Finding {
         detail: None,
-        checker: checker.to_owned(),
-        rule: rule.to_owned(),
+        rule: crate::RuleId::named(checker, rule),
         severity: Severity::Safety,
         explanation: "the details".to_owned(),
         operations: operations.to_vec(),

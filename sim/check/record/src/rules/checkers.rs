@@ -72,6 +72,11 @@ checkers! {
 }
 
 impl Checker {
+    /// The checker with this name.
+    pub fn named(name: &str) -> Option<Checker> {
+        Checker::ALL.iter().copied().find(|checker| checker.name() == name)
+    }
+
     /// The rules that the checker applies to a simulated or real run.
     pub fn rules(self) -> impl Iterator<Item = Rule> {
         // `does-not-stop` is named after the checker `process`, but the runner observes it, because
@@ -106,8 +111,7 @@ impl FromStr for Checker {
     type Err = UnknownChecker;
 
     fn from_str(name: &str) -> Result<Checker, UnknownChecker> {
-        let found = Checker::ALL.iter().find(|checker| checker.name() == name);
-        found.copied().ok_or_else(|| {
+        Checker::named(name).ok_or_else(|| {
             let known: Vec<&str> = Checker::ALL.iter().map(|checker| checker.name()).collect();
             UnknownChecker { name: name.to_owned(), known: known.join(", ") }
         })

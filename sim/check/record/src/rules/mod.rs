@@ -3,6 +3,7 @@
 
 mod checkers;
 mod exemptions;
+mod id;
 mod table;
 mod unknown;
 
@@ -10,6 +11,7 @@ use std::fmt;
 
 pub use self::checkers::{Checker, UnknownChecker, nameable_rules};
 pub use self::exemptions::{Definition, Exemption, Waiver};
+pub use self::id::RuleId;
 use self::table::ENTRIES;
 pub use self::table::Rule;
 pub use self::unknown::Unknown;

@@ -102,18 +102,18 @@ pub struct Execution {
     pub limits: Vec<Unchecked>,
     /// Where the run has tested less than its scenario says.
     pub omissions: Vec<Omission>,
-    /// What else the runner has seen that the user should know, in words.
+    /// What else the runner has seen that the user should know.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub observations: Vec<String>,
+    pub observations: Vec<crate::Remark>,
     /// When the last statement had ended, if the run came that far.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub script_ended: Option<Time>,
     /// How the run differs from the same run without a crash, if the two were compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub comparison: Option<Vec<Finding>>,
-    /// How the run's world, servers or files differ from those that its scenario names, in words.
+    /// How the run's world, servers or files differ from those that its scenario names.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub substitutions: Vec<String>,
+    pub substitutions: Vec<crate::Remark>,
     /// How a repetition of the run differed from it, if one did.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub nondeterminism: Option<String>,

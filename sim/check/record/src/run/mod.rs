@@ -185,11 +185,12 @@ impl RunRecord {
         if finding.is_assertion() {
             return 1;
         }
-        let is_alike =
-            |other: &&Finding| (&other.checker, &other.rule) == (&finding.checker, &finding.rule);
+        let is_alike = |other: &&Finding| other.rule == finding.rule;
         let kept = self.findings.iter().chain(&self.expected).filter(is_alike).count();
-        let reports = self.checks.iter().filter(|report| report.checker == finding.checker);
-        kept as u64 + reports.filter_map(|report| report.omitted.get(&finding.rule)).sum::<u64>()
+        let reports =
+            self.checks.iter().filter(|report| report.checker == finding.rule.checker_name());
+        kept as u64
+            + reports.filter_map(|report| report.omitted.get(finding.rule.name())).sum::<u64>()
     }
 
     /// The obligations of all checkers, by `checker/rule`.

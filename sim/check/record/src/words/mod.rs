@@ -10,6 +10,10 @@ use std::fmt::Display;
 pub use self::operations::*;
 use crate::{Blob, Clock, Effect, FaultEvent, NemesisEvent, RunRecord, Time};
 
+/// What is wrong with measuring a workload that has no rate.
+pub const UNPACED: &str = "has no `rate=`, so it sends fewer requests while the cluster stalls. Its \
+    percentiles are therefore too low; only `max` and `outage` are reliable";
+
 /// The text of each item.
 pub fn texts(items: &[impl ToString]) -> Vec<String> {
     items.iter().map(ToString::to_string).collect()

@@ -401,12 +401,15 @@ fn an_unmet_expect_checked_fails_the_run() {
 fn a_run_reports_its_omissions() {
     let simulated = |text: &str| {
         let record = idle::simulate(&format!("cluster n1 n2 n3\nstart all\n{text}"));
-        let remarks = detsim_record::words::texts(&record.remarks).join("; ");
+        let remarks = String::from_iter(record.remarks.iter().map(|remark| match remark {
+            detsim_record::Remark::Omission(omission) => omission.text.clone(),
+            other => format!("{other:?}"),
+        }));
         (record.verdict, record.reason.split(". If").next().unwrap().to_owned(), remarks)
     };
     for (text, verdict, reason, remarks) in [
         ("workload register\nrun 1s\nput k v\n", Verdict::Passed, "", ""),
-        ("put k v\ncheck watch\n", Verdict::Passed, "", "`check watch` checked nothing"),
+        ("put k v\ncheck watch\n", Verdict::Passed, "", r#"Untested(IdleChecker("watch"))"#),
         (
             "nemesis kill every=999ms..9h\nkill n1\nat 1s kill n1\nrun 2s\nput k v\n",
             Verdict::Undecided,

@@ -8,6 +8,7 @@ use detsim::language::value::quoted;
 use detsim::run::Registry;
 use detsim::swarm::Cluster;
 use detsim_deployment::{Deployment, RUNNING, Request, Topic};
+use detsim_outcomes::nights::Warning;
 
 use super::{Form, Loaded, has_deployment_extension};
 use crate::engine::paths::{has_script_extension, is_bundle, shown, tidy_path};
@@ -46,7 +47,7 @@ fn is_detsim_file(text: &str) -> bool {
 /// Returns a warning for each deployment file that is in a named directory, but is not named
 /// itself. A directory selects only its scenarios, because its other files may describe several
 /// clusters.
-pub fn ignored(named: &[String]) -> Vec<String> {
+pub fn ignored(named: &[String]) -> Vec<Warning> {
     // A name that is no readable directory has no files to warn about.
     let entries = named.iter().flat_map(std::fs::read_dir).flatten().flatten();
     let files = BTreeSet::from_iter(entries.map(|entry| tidy_path(&shown(&entry.path()))));
@@ -55,8 +56,11 @@ pub fn ignored(named: &[String]) -> Vec<String> {
             && named.iter().flat_map(|list| list.split(',')).all(|name| tidy_path(name) != **file)
             && read(Request { files: vec![file.into()], ..Request::default() }).is_ok()
     };
-    let advice = "to test the cluster that it describes, name the file itself";
-    files.iter().filter(is_ignored).map(|file| format!("{file} is not tested: {advice}")).collect()
+    files
+        .iter()
+        .filter(is_ignored)
+        .map(|file| Warning::UntestedFile { file: file.clone() })
+        .collect()
 }
 
 /// Reads deployment files. The current time replaces `request.now_s`.
@@ -138,7 +142,7 @@ mod tests {
             concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/fixtures/rehearsals/sound");
         let warns_of_unit = |list: String| {
             let warnings = ignored(&[directory.to_owned(), list]);
-            warnings.iter().any(|warning| warning.contains("/etcd.service is not tested"))
+            warnings.iter().any(|warning| matches!(warning, Warning::UntestedFile { file } if file.ends_with("/etcd.service")))
         };
         assert!(warns_of_unit("other.env".to_owned()));
         assert!(!warns_of_unit(format!("{directory}/etcd.service,other.env")));

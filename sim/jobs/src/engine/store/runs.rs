@@ -229,7 +229,12 @@ mod tests {
     fn outcome(seed: u64, verdict: Verdict, operations: u64) -> Outcome {
         let observed = Observed { operations, ..Observed::of("a", seed) };
         let replay = Command::new(["detsim", "replay", "a"]);
-        Outcome::of(RunRecord::new(observed, verdict), replay, &UserPolicy::default())
+        Outcome::of(
+            RunRecord::new(observed, verdict),
+            replay,
+            &UserPolicy::default(),
+            detsim_reports::notes::missed,
+        )
     }
 
     #[test]

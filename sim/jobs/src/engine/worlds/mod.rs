@@ -16,7 +16,8 @@ use detsim::world::{World, WorldError};
 use detsim_outcomes::policy::Test;
 pub use detsim_process::Audience;
 use detsim_process::external::{self, ExternalWorld};
-use detsim_record::{Environment, ServerBinary};
+use detsim_record::{Environment, Remark, ServerBinary, WorldAndServers};
+use detsim_reports::notes;
 use detsim_sandbox::{Checkpoints, Inputs, RunCoverage};
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
@@ -89,7 +90,7 @@ pub struct Choice {
     pub criteria: Criteria,
     /// A remark for each run if the command line has replaced the world or the server that the
     /// scenario's file names.
-    pub replacement: Option<String>,
+    pub replacement: Option<Remark>,
     /// Why a recorded plan cannot give the same run here, if that is known before it runs.
     pub difference: Option<String>,
     /// The warnings to show before the first run.
@@ -215,7 +216,7 @@ impl Choice {
         } else if names.is_empty() {
             environment.world.clone()
         } else {
-            in_world(&names, &environment.world)
+            notes::in_world(&WorldAndServers { world: environment.world.clone(), servers: names })
         }
     }
 
@@ -252,7 +253,7 @@ impl Choice {
             choice.warn_of_difference(plan, &change);
             choice.difference = Some(change);
         } else if let Some(replacement) = &choice.replacement {
-            choice.warnings.push(format!("{}: {replacement}", plan.name));
+            choice.warnings.push(format!("{}: {}", plan.name, notes::remark(replacement)));
         }
         Ok(choice)
     }
@@ -264,7 +265,7 @@ impl Choice {
     }
 
     /// Returns a remark if this is not the world or the release that a file names.
-    fn replacement_of(&self, named: &Environment) -> Option<String> {
+    fn replacement_of(&self, named: &Environment) -> Option<Remark> {
         let asked = Vec::from_iter(named.servers.iter().map(ServerBinary::release));
         let used = Vec::from_iter(self.servers.iter().map(|server| server.version.clone()));
         // `etcd 3.6` stands for any of its patches.
@@ -274,11 +275,10 @@ impl Choice {
         if has_releases && named.world == self.kind.name {
             return None;
         }
-        Some(format!(
-            "the file asks for {}, but the command line selected {}",
-            in_world(&asked, &named.world),
-            in_world(&used, self.kind.name)
-        ))
+        Some(Remark::OtherWorld {
+            asked: WorldAndServers { world: named.world.clone(), servers: asked },
+            used: WorldAndServers { world: self.kind.name.to_owned(), servers: used },
+        })
     }
 
     /// Selects what the options ask for. Whatever they leave open is taken from `earlier`, the
@@ -473,14 +473,6 @@ impl Choice {
 /// The name of a scenario together with a [`Choice::label`], such as `a/b on etcd`.
 pub fn test_name(scenario: &str, label: &str) -> String {
     if label == LOOP { scenario.to_owned() } else { format!("{scenario} on {label}") }
-}
-
-/// A phrase such as `the loop world`, or `etcd and detcd in the sandbox world`.
-fn in_world(servers: &[String], world: &str) -> String {
-    match servers {
-        [] => format!("the {world} world"),
-        _ => format!("{} in the {world} world", servers.join(" and ")),
-    }
 }
 
 /// Whether a scenario's comments name a world or a server. A malformed header counts too, so that

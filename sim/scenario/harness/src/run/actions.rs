@@ -154,8 +154,8 @@ pub fn await_stopped(runner: &mut Runner<'_>, members: &[MemberIndex]) -> Result
         && late.copied().all(|member| why_slow(member).is_some())
         && let Some(work) = why_slow(slow)
     {
-        let (name, seconds) = (&runner.cluster[slow].name, within.as_secs());
-        runner.note(format!("`{name}` took more than {seconds}s to stop: etcd waits for {work}"));
+        let (member, seconds) = (runner.cluster[slow].name.to_string(), within.as_secs());
+        runner.note(detsim_record::Remark::SlowStop { member, seconds, work: work.to_string() });
         within += deadlines::SLOW_STOP;
         runner.pass_until(until.after(deadlines::SLOW_STOP), have_stopped)?;
     }

@@ -448,7 +448,7 @@ impl<'w> Runner<'w> {
     }
 
     /// Records an observation for the user, unless detsim has written the script.
-    pub fn note(&mut self, observation: String) {
+    pub fn note(&mut self, observation: detsim_record::Remark) {
         if !self.options.is_lenient() && !self.execution.observations.contains(&observation) {
             self.execution.observations.push(observation);
         }

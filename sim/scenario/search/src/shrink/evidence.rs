@@ -390,7 +390,8 @@ impl<'a> Evidence<'a> {
     fn with_checks(&self, mut statements: Vec<(Statement, Role)>) -> Lines {
         let violations =
             self.record.findings.iter().filter(|finding| finding.severity == Severity::Safety);
-        let names = BTreeSet::from_iter(violations.map(|finding| finding.checker.clone()));
+        let names =
+            BTreeSet::from_iter(violations.map(|finding| finding.rule.checker_name().to_owned()));
         let mut checkers = Vec::from_iter(names);
         checkers.retain(|name| self.vocabulary.checkers.contains(&name.as_str()));
         statements.retain(|(statement, _)| !is_for_judge(statement));

@@ -117,7 +117,7 @@ impl Cause {
         let plan = plan_of(record, vocabulary);
         let is_lapse_after_fault = record.verdict == Verdict::Liveness
             && !record.situations.is_empty()
-            && record.primary().is_some_and(|finding| finding.checker == "app");
+            && record.primary().is_some_and(|finding| finding.is_of(detsim_record::Checker::App));
         Cause {
             loss: Loss::of(record, &plan),
             is_lapse_after_fault,

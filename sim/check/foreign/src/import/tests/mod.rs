@@ -37,7 +37,7 @@ fn rules(imported: &Imported) -> Vec<(String, Vec<String>)> {
                 let reports = check::all(history, None, &Selection::of(checkers));
                 assert!(reports.iter().all(|report| !report.undecided), "{reports:?}");
                 let findings = reports.into_iter().flat_map(|report| report.findings);
-                findings.map(|finding| finding.rule).collect()
+                findings.map(|finding| finding.rule.name().to_owned()).collect()
             }
             Evidence::Values(history) => broken(history)
                 .into_iter()

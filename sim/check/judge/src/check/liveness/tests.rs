@@ -176,7 +176,7 @@ fn a_watch_that_is_sent_to_a_stopped_member_waits_for_the_next_attempt_to_connec
         let report =
             check::all(&script.history, Some(&script.internals), &Selection::of(&[Checker::Watch]))
                 .remove(0);
-        report.findings.iter().any(|finding| finding.rule == "undelivered")
+        report.findings.iter().any(|finding| finding.rule.name() == "undelivered")
     };
     assert_eq!([30 * S, 50 * S].map(is_found), [false, true]);
 }

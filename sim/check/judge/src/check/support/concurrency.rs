@@ -281,7 +281,7 @@ mod tests {
         let reports = all(&script.history, None, &Selection::all());
         let findings: Vec<_> = reports.into_iter().flat_map(|report| report.findings).collect();
         assert!(findings.iter().flat_map(|it| &it.operations).all(|op| (op.0 as usize) < own));
-        findings.into_iter().map(|finding| finding.rule).collect()
+        findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
     }
 
     fn resign(script: &mut Script, revision: i64) {

@@ -69,7 +69,7 @@ fn check(kind: &str, rules: &[&str], corrupt: impl Fn(&mut History, usize) -> bo
         }
         let findings = findings(&history);
         assert!(
-            findings.iter().any(|finding| rules.contains(&finding.rule.as_str())),
+            findings.iter().any(|finding| rules.contains(&finding.rule.name())),
             "{kind}: none of {rules:?} but {findings:?}"
         );
         corrupted += 1;

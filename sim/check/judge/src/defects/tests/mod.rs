@@ -111,7 +111,7 @@ fn a_second_holder_is_known_only_if_its_turn_had_come_and_its_key_was_created_ag
         let run = judged(script, (version, "log", "unfixed"));
         let mut findings = run.checks.iter().flat_map(|it| &it.findings);
         let is_known = run.verdict == Verdict::Accepted;
-        assert!(is_known || findings.all(|it| it.rule == "wrong-owner"), "{steps:?}");
+        assert!(is_known || findings.all(|it| it.rule.name() == "wrong-owner"), "{steps:?}");
         assert!(is_known || run.verdict == Verdict::Safety, "{steps:?}");
         is_known
     };

@@ -11,7 +11,6 @@ use detsim_spec::defects::{NEWEST_MINOR, Workaround};
 use detsim_world::options::{KV, MONITOR, Options};
 use litemap::LiteMap;
 
-use crate::omissions::UNPACED;
 use crate::run::registry::Registry;
 use crate::run::runner::{Reading, Runner};
 use crate::stop::Stop;
@@ -158,8 +157,8 @@ fn start(runner: &mut Runner<'_>, kind: &str, workload: Box<dyn Workload>) {
     let is_benchmark = runner.options.is_benchmark();
     let scrapes = is_first && is_benchmark && runner.world.capabilities().has(Capability::Http);
     if is_benchmark {
-        for kind in runner.omissions.unpaced.clone() {
-            runner.note(format!("`workload {kind}` {UNPACED}"));
+        for workload in runner.omissions.unpaced.clone() {
+            runner.note(detsim_record::Remark::Unpaced { workload });
         }
     }
     if !runner.history.load.is_paced {

@@ -7,9 +7,8 @@
 
 use std::time::Duration;
 
-use detsim_record::words::counted;
 use detsim_record::{
-    Blob, Call, CheckReport, ConcurrencyCall, External, Internals, Operation, Rule, Unknown,
+    Blob, Call, CheckReport, ConcurrencyCall, External, Internals, Operation, Remark, Rule, Unknown,
 };
 use detsim_spec::errors::{Meaning, STREAM_ENDED, error_of, is_auth_error, meaning, waits};
 use detsim_spec::model::Refusal;
@@ -138,10 +137,8 @@ pub(in crate::check) fn report_external(external: &External, health: &Health<'_>
         errors.chain(cancelled).filter(|(_, text)| Refusal::from_text(text).is_none()),
     );
     if let Some((first, text)) = errors.first() {
-        let count = counted(errors.len(), "requests");
-        report.remark(format!(
-            "{count} failed for no known reason; for example, {first} got {text:?}"
-        ));
+        let (operation, error) = (first.to_string(), (*text).to_owned());
+        report.remark(Remark::UnexplainedErrors { count: errors.len(), operation, error });
     }
     for kind in &external.unanswered {
         report

@@ -31,7 +31,7 @@ fn report(script: &Script) -> CheckReport {
 fn rules(script: &Script) -> Vec<String> {
     let findings = report(script).findings;
     assert!(findings.iter().all(|finding| finding.severity == Severity::Liveness));
-    findings.into_iter().map(|finding| finding.rule).collect()
+    findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 fn state(at: u64, member: usize, term: u64, role: RaftRole) -> RaftState {

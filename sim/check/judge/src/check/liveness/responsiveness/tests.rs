@@ -88,7 +88,7 @@ type LinkEnd = Option<MemberIndex>;
 
 fn rules(script: &Script) -> Vec<String> {
     let report = check(&script.history, Some(&script.internals));
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 /// Whether an unanswered read on the second member is reported.

@@ -15,8 +15,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use detsim_record::{
-    App, AssertionKind, CheckReport, ExitCause, FaultKind, History, Internals, Reason, Rule,
-    Tenure, Time,
+    App, AssertionKind, CheckReport, ExitCause, FaultKind, History, Internals, Reason, Remark,
+    Rule, Tenure, Time,
 };
 
 use self::leases::HeldLease;
@@ -75,12 +75,9 @@ fn check_exits(history: &History, report: &mut Report) {
             let text = format!("{} (line {}) {how}: {last}", history.app_name(app), app.line);
             report.find(Rule::AppExit, evidence(&[app], exit.at), text);
         } else if exit.requested {
-            remarks.insert(format!("an application {how}"));
+            remarks.insert(Remark::AppStopped { code: exit.code });
         } else if exit.causes.contains(&ExitCause::FailedStart) {
-            remarks.insert(
-                "an application exited while it started during a fault, and was restarted"
-                    .to_owned(),
-            );
+            remarks.insert(Remark::AppRestarted);
         }
     }
     for remark in remarks {

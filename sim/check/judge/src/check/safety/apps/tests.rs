@@ -73,7 +73,9 @@ fn a_deposed_controller_must_stop_writing_within_the_duration_of_its_lease() {
         let read = history.invoke(ClientId(0), MemberIndex(0), range, Time::ZERO);
         let body = Body::Range(RangeReply { kvs, ..RangeReply::default() });
         history.complete(read, Outcome::Ok(Reply { header: Default::default(), body }), Time(1));
-        Vec::from_iter(check(&history, None, &[]).findings.into_iter().map(|it| it.rule))
+        Vec::from_iter(
+            check(&history, None, &[]).findings.into_iter().map(|it| it.rule.name().to_owned()),
+        )
     };
     assert_eq!(rules("a2", 40), [""; 0]);
     assert_eq!(rules("a1", 30), ["paused-holder"]);
@@ -127,7 +129,12 @@ fn two_holders_are_told_apart_by_the_first_ones_lease() {
         };
         (script.history.apps, script.history.ended) =
             (vec![app(5, 1), app(second_at, 9)], us(20 * S));
-        check(&script.history, Some(&script.internals), &[]).findings.remove(0).rule
+        check(&script.history, Some(&script.internals), &[])
+            .findings
+            .remove(0)
+            .rule
+            .name()
+            .to_owned()
     };
     assert_eq!([rule(4 * S, None), rule(6 * S, Some(7 * S))], ["two-live-holders"; 2]);
     assert_eq!([rule(6 * S, None), rule(8 * S, Some(7 * S))], ["two-holders"; 2]);
@@ -149,7 +156,7 @@ fn a_pause_explains_only_an_overlap_that_ends_with_it() {
             ..App::default()
         };
         script.history.apps = vec![app(0, 1, released_s), app(1, 7, 20)];
-        check(&script.history, None, &[]).findings.remove(0).rule
+        check(&script.history, None, &[]).findings.remove(0).rule.name().to_owned()
     };
     assert_eq!(
         [rule(2, 10), rule(2, 12), rule(6, 10)],
@@ -182,7 +189,7 @@ fn resumed(changed: &str, start: i64, read: Option<&str>) -> Vec<String> {
     model.apply(&put(changed, "v")).unwrap();
     let app = App { clients: (0..3).map(ClientId).collect(), ..App::default() };
     watches::check(&script.history, &app, Some(&model), &mut report);
-    report.finish().findings.into_iter().map(|it| it.rule).collect()
+    report.finish().findings.into_iter().map(|it| it.rule.name().to_owned()).collect()
 }
 
 #[test]

@@ -52,7 +52,7 @@ fn found(is_proxy: bool, more: impl Fn(&mut Script)) -> Vec<String> {
     for cited in findings.iter().map(|finding| finding.operations.last().unwrap()) {
         assert_eq!(history.operations[cited.0 as usize].member, SERVER);
     }
-    findings.into_iter().map(|it| it.rule).collect()
+    findings.into_iter().map(|it| it.rule.name().to_owned()).collect()
 }
 
 /// The rules that a store and a proxy violate.
@@ -167,8 +167,8 @@ fn missed_after_restart(is_proxy: bool, power_lost: u64) -> Finding {
 
 #[test]
 fn only_a_server_with_its_own_data_loses_a_write_in_a_restart() {
-    assert_eq!(missed_after_restart(false, 40).rule, "lost-write");
-    assert_eq!(missed_after_restart(true, 40).rule, "stale-read");
+    assert_eq!(missed_after_restart(false, 40).rule.name(), "lost-write");
+    assert_eq!(missed_after_restart(true, 40).rule.name(), "stale-read");
 }
 
 #[test]

@@ -32,7 +32,11 @@ fn corrupt(script: &mut Script, op: OpId, corrupt: impl FnOnce(&mut Header)) {
 }
 
 fn rules(script: &Script) -> Vec<String> {
-    check(&script.history).findings.into_iter().map(|finding| finding.rule).collect()
+    check(&script.history)
+        .findings
+        .into_iter()
+        .map(|finding| finding.rule.name().to_owned())
+        .collect()
 }
 
 fn fits(script: &Script) {

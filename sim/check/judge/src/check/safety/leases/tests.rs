@@ -65,7 +65,11 @@ fn read(script: &mut Script, at: u64, found: &[KeyValue], revision: i64) -> OpId
 }
 
 fn rules(script: &Script) -> Vec<String> {
-    check(&script.history).findings.into_iter().map(|finding| finding.rule).collect()
+    check(&script.history)
+        .findings
+        .into_iter()
+        .map(|finding| finding.rule.name().to_owned())
+        .collect()
 }
 
 const NOTHING: [&str; 0] = [];
@@ -390,7 +394,7 @@ fn a_denial_while_the_leader_of_its_term_replays_its_log_has_that_rule_too() {
         script.internals.ready = vec![Ready { at: us(ready), member }];
         let (history, internals) = (&script.history, Some(&script.internals));
         let report = super::check(history, None, &Health::of(history, internals, &[]));
-        Vec::from_iter(report.findings.into_iter().map(|finding| finding.rule))
+        Vec::from_iter(report.findings.into_iter().map(|finding| finding.rule.name().to_owned()))
     };
     assert_eq!(while_starting(2 * S, 3 * S), ["grant-unseen"]);
     assert_eq!(while_starting(S, 2 * S - 1), ["expired-early"]);
@@ -471,7 +475,7 @@ fn played_histories_pass_and_their_mutants_do_not() {
                 mutant.operations[at].outcome = outcome;
                 changed += 1;
                 let findings = check(&mutant).findings;
-                found += usize::from(findings.iter().any(|finding| finding.rule == rule));
+                found += usize::from(findings.iter().any(|finding| finding.rule.name() == rule));
             }
             assert!(changed == 20 && found >= 10, "{rule}: {found} of {changed} mutants");
         }

@@ -24,7 +24,7 @@ fn scrape(script: &mut Script, at: u64, counters: &[(&str, i64)], gauges: &[(&st
 fn broken(script: &Script) -> Vec<String> {
     let internals = Some(&script.internals).filter(|it| !it.raft.is_empty());
     let report = check(&script.history, internals);
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 #[test]

@@ -24,7 +24,7 @@ fn rules(script: &Script) -> Vec<String> {
     let outcome = linearizability::check(&script.history, None, 10_000);
     assert!(outcome.timeline.is_some());
     let report = check(&script.history, outcome.timeline.as_ref(), &Floors::of(&script.history));
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 #[test]

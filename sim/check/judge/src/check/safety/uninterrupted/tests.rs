@@ -41,7 +41,7 @@ fn found(doctor: impl Fn(&mut RunRecord, Time)) -> Vec<Finding> {
 }
 
 fn rule(findings: &[Finding]) -> Vec<&str> {
-    findings.iter().map(|finding| finding.rule.as_str()).collect()
+    findings.iter().map(|finding| finding.rule.name()).collect()
 }
 
 #[test]

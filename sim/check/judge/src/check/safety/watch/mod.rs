@@ -13,8 +13,7 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use detsim_record::words::counted;
-use detsim_record::{CheckReport, History, Internals, Reason, Rule, Unknown};
+use detsim_record::{CheckReport, History, Internals, Reason, Remark, Rule, Unknown};
 use detsim_spec::deadlines::TIMER_DELAY;
 use detsim_spec::watches::responses;
 
@@ -155,11 +154,8 @@ fn count_events(events: usize, timeline: Option<&Timeline>, report: &mut Report)
 /// Adds a remark for an external cluster. Its faults are not recorded, so a silent watch does not
 /// fail the run.
 fn remark_on_silences(history: &History, silent: &[Obligation<'_>], report: &mut Report) {
-    if let Some(first) = silent.first().map(|overdue| overdue.describe(history)) {
-        report.remark(format!(
-            "{} got no response for too long, for no known reason; for example, {first}",
-            counted(silent.len(), "watches")
-        ));
+    if let Some(example) = silent.first().map(|overdue| overdue.describe(history)) {
+        report.remark(Remark::SilentWatches { count: silent.len(), example });
     }
 }
 

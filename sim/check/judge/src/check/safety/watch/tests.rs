@@ -97,7 +97,7 @@ fn rules_of(messages: Vec<WatchMessage>) -> Vec<String> {
 }
 
 fn rules(report: CheckReport) -> Vec<String> {
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 fn with_created(batches: Vec<WatchMessage>) -> Vec<WatchMessage> {

@@ -70,7 +70,7 @@ fn churn() -> Script {
 fn rules(script: &Script) -> Vec<String> {
     let report = check(&script.history, Some(&script.internals));
     assert_eq!(detsim_record::words::texts(&report.not_checked), Vec::<String>::new());
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 /// The rules violated after `corrupt` modifies the `churn` history.

@@ -42,7 +42,11 @@ fn rules(applied: Vec<Applied>) -> Vec<(String, String)> {
     }];
     let internals = Internals { committed, applied, ..Internals::default() };
     let report = check(&members(), Some(&internals));
-    report.findings.into_iter().map(|finding| (finding.rule, finding.explanation)).collect()
+    report
+        .findings
+        .into_iter()
+        .map(|finding| (finding.rule.name().to_owned(), finding.explanation))
+        .collect()
 }
 
 #[test]
@@ -93,7 +97,11 @@ fn a_corrupt_alarm_without_divergence_is_reported() {
         let applied = vec![applied(0, 0, 2, 20), applied(1, 0, 2, digest)];
         let internals = Internals { committed: vec![entry], applied, ..Internals::default() };
         let report = check(&members(), Some(&internals));
-        report.findings.into_iter().map(|finding| finding.rule).collect::<Vec<_>>()
+        report
+            .findings
+            .into_iter()
+            .map(|finding| finding.rule.name().to_owned())
+            .collect::<Vec<_>>()
     };
     assert_eq!(raised(Alarm::Corrupt, None, 20), ["false-alarm"]);
     assert_eq!(raised(Alarm::Corrupt, None, 21), ["replica-divergence"]);
@@ -129,7 +137,11 @@ fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<(String, String)> {
     let mut script = replayed();
     corrupt(&mut script.internals);
     let report = check(&script.history, Some(&script.internals));
-    report.findings.into_iter().map(|finding| (finding.rule, finding.explanation)).collect()
+    report
+        .findings
+        .into_iter()
+        .map(|finding| (finding.rule.name().to_owned(), finding.explanation))
+        .collect()
 }
 
 #[test]

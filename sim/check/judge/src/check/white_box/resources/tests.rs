@@ -38,7 +38,7 @@ fn measurements(at: u64, applied: u64) -> ResourceSample {
 fn rules(history: &History, measured: Vec<ResourceSample>) -> Vec<String> {
     let internals = Internals { measured, ..Internals::default() };
     let report = check(history, Some(&internals), &Health::of(history, None, &[]));
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 fn logs(measured: impl IntoIterator<Item = (u64, LogStats)>) -> Vec<String> {

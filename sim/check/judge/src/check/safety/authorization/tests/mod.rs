@@ -49,7 +49,11 @@ fn with_anna() -> Script {
 }
 
 fn rules(script: &Script) -> Vec<String> {
-    check(&script.history).findings.into_iter().map(|finding| finding.rule).collect()
+    check(&script.history)
+        .findings
+        .into_iter()
+        .map(|finding| finding.rule.name().to_owned())
+        .collect()
 }
 
 fn range(key: &str, end: &str) -> Call {

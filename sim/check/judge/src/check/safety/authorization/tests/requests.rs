@@ -13,7 +13,7 @@ fn judged(script: &Script, gap: Gap) -> (Vec<String>, bool) {
     let report =
         all(&script.history, internals, &Selection::of(&[Checker::Authorization])).remove(0);
     let is_listed = report.not_checked.iter().any(|it| it.text == gap.note().1);
-    (report.findings.into_iter().map(|finding| finding.rule).collect(), is_listed)
+    (report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect(), is_listed)
 }
 
 /// The rules that are violated if the call is served, and if it is denied.

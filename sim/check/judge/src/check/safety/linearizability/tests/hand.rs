@@ -8,7 +8,7 @@ use crate::check::tests::script::{Script, found_one, get, kv, put};
 /// Rules found by search, then by witness if a log was written.
 fn rules(script: &Script) -> (Vec<String>, Vec<String>) {
     let by_rule = |report: CheckReport| -> Vec<String> {
-        report.findings.into_iter().map(|finding| finding.rule).collect()
+        report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
     };
     let alone = check(&script.history, None, 100_000);
     assert!(!alone.report.undecided);
@@ -220,7 +220,7 @@ fn a_read_of_a_refused_write_cites_that_write() {
     let read = script.get(30, 40, "a", Some(kv("a", "1", 2, 2, 1)), 2);
     let findings = check(&script.history, None, 1_000).report.findings;
     assert_eq!(
-        (findings[0].rule.as_str(), &findings[0].operations[..]),
+        (findings[0].rule.name(), &findings[0].operations[..]),
         ("aborted-read", &[refused, read][..])
     );
 }
@@ -243,7 +243,7 @@ fn an_anomaly_is_found_although_the_search_gives_up() {
     script.put(10, 20, "a", "1", 2);
     script.get(30, 40, "a", Some(kv("a", "never", 2, 2, 1)), 2);
     let report = check(&script.history, None, 0).report;
-    assert!(report.undecided && report.findings[0].rule == "unwritten-value", "{report:?}");
+    assert!(report.undecided && report.findings[0].rule.name() == "unwritten-value", "{report:?}");
 }
 
 #[test]

@@ -84,7 +84,7 @@ fn rules(internals: &Internals) -> Vec<String> {
     let members = ["n1", "n2"].map(|name| MemberName(name.to_owned())).to_vec();
     let history = History { members, ..History::default() };
     let report = check(&history, Some(internals));
-    report.findings.into_iter().map(|finding| finding.rule).collect()
+    report.findings.into_iter().map(|finding| finding.rule.name().to_owned()).collect()
 }
 
 fn broken(corrupt: impl FnOnce(&mut Internals)) -> Vec<String> {
@@ -178,7 +178,11 @@ fn a_promoted_learner_has_a_non_empty_log() {
 /// of its entry. The last membership change only updates a URL.
 fn with_syncs_of(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Vec<String> {
     let script = elected_with(helper, is_fourth_learner, late);
-    check(&script.history, Some(&script.internals)).findings.into_iter().map(|it| it.rule).collect()
+    check(&script.history, Some(&script.internals))
+        .findings
+        .into_iter()
+        .map(|it| it.rule.name().to_owned())
+        .collect()
 }
 
 pub(crate) fn elected_with(helper: usize, is_fourth_learner: bool, late: [u64; 2]) -> Script {
@@ -227,7 +231,7 @@ fn a_real_leader_has_the_last_committed_entry_in_its_log_or_its_snapshot() {
         script.internals.syncs.iter_mut().for_each(|sync| sync.commit = 5);
         script.internals.syncs[0] = WalSync { last, commit, ..script.internals.syncs[0] };
         let findings = check(&script.history, Some(&script.internals)).findings;
-        Vec::from_iter(findings.into_iter().map(|finding| finding.rule))
+        Vec::from_iter(findings.into_iter().map(|finding| finding.rule.name().to_owned()))
     };
     assert_eq!(violated((2, 5), 3), [""; 0]);
     assert!(!violated((1, 3), 5).contains(&"leader-completeness".to_owned()));
@@ -247,7 +251,7 @@ fn a_voter_that_has_run_on_two_hosts_counts_once() {
     let mut script = elected_with(1, true, [0, 0]);
     script.internals.raft[0].identity = script.internals.raft[1].identity;
     let findings = check(&script.history, Some(&script.internals)).findings;
-    assert!(findings.iter().any(|finding| finding.rule == "commit-quorum"), "{findings:?}");
+    assert!(findings.iter().any(|finding| finding.rule.name() == "commit-quorum"), "{findings:?}");
 }
 
 #[test]
@@ -279,7 +283,7 @@ fn only_a_power_loss_can_take_back_the_last_hard_state() {
         });
         let internals = Internals { syncs: syncs.into(), is_inferred: true, ..Default::default() };
         let findings = check(&script.history, Some(&internals)).findings;
-        Vec::from_iter(findings.into_iter().map(|finding| finding.rule))
+        Vec::from_iter(findings.into_iter().map(|finding| finding.rule.name().to_owned()))
     };
     assert_eq!(violated(&[Ended(member)]), ["term-monotone"]);
     assert_eq!(violated(&[Ended(member), PowerLost(member)]), [""; 0]);
@@ -294,7 +298,12 @@ fn the_hard_state_in_a_wal_only_advances() {
             WalSync { at: Time(1), cluster: 1, member, vote: (3, 10), last: (3, 9), commit: 7 };
         let syncs = vec![first, WalSync { at: Time(2), cluster: 1, member, vote, last, commit }];
         let internals = Internals { syncs, is_inferred: true, ..Internals::default() };
-        Vec::from_iter(check(&history, Some(&internals)).findings.into_iter().map(|it| it.rule))
+        Vec::from_iter(
+            check(&history, Some(&internals))
+                .findings
+                .into_iter()
+                .map(|it| it.rule.name().to_owned()),
+        )
     };
     assert_eq!(violated((4, 0), (4, 8), 7), [""; 0]);
     assert_eq!(violated((2, 10), (3, 9), 7), ["term-monotone"]);

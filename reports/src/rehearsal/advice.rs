@@ -39,6 +39,9 @@ pub fn sentence(advice: &Advice) -> String {
         UseOwnVolume => "Give each member a volume of its own.",
         UseClaimTemplates => "Give each member a volume of its own, with volumeClaimTemplates.",
         PersistData => "Move the data to a persistent volume. Restart no member before that.",
+        StopRemovingData => {
+            "Take the command that removes the data out of the unit. Restart no member before that."
+        }
         GuardEmptyDirectory => "Keep etcd from starting with an empty data directory.",
         UseStatefulSet => "Run the members as a StatefulSet.",
         UseServiceName => "Use the StatefulSet's serviceName and namespace in all peer URLs.",

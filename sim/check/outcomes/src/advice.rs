@@ -38,6 +38,7 @@ pub enum Advice {
     CorrectCommand,
     UseClaimTemplates,
     PersistData,
+    StopRemovingData,
     GuardEmptyDirectory,
     UseStatefulSet,
     UseServiceName,

@@ -126,7 +126,7 @@ pub fn slow_stop(history: &History, member: MemberIndex) -> Option<&'static str>
     }
     // The check is slow only while it waits for a peer that does not answer.
     let has_peer = history.processes.iter().any(|it| it.member != member);
-    let is_checking = process.is_nonzero("corrupt-check-time");
+    let is_checking = process.features.checks_corruption;
     (has_peer && is_checking).then_some("its periodic corruption check")
 }
 
@@ -234,9 +234,7 @@ impl Bounds {
             written_bytes: bytes + (rows + leases + compactions + 2) * COPIED_BYTES,
             bulk_bytes,
             round_trip: Duration::from_nanos(history.hardware.round_trip_ns),
-            is_profiled: history.processes.iter().any(|process| {
-                process.is_on("enable-pprof") || process.flag("log-level") == Some("debug")
-            }),
+            is_profiled: history.processes.iter().any(|process| process.features.serves_profiles),
             // A row is removed once, but each compaction visits the row that every key keeps.
             compacted_rows: rows + compactions * key_count,
             leases,
@@ -414,10 +412,10 @@ mod tests {
 
     #[test]
     fn only_unfinished_work_of_a_real_etcd_explains_a_slow_stop() {
-        let is_explained = |release, physical, member, period: &str| {
+        let is_explained = |release, physical, member, checks_corruption| {
             let mut history = History::default();
-            let flags = vec![("corrupt-check-time".to_owned(), period.to_owned())];
-            history.processes.push(ServerProcess { release, flags, ..Default::default() });
+            let features = detsim_record::Features { checks_corruption, ..Default::default() };
+            history.processes.push(ServerProcess { release, features, ..Default::default() });
             assert_eq!(slow_stop(&history, MemberIndex(0)), None);
             history.processes.push(ServerProcess { member: MemberIndex(1), ..Default::default() });
             let call = Call::Compact { revision: 2, physical };
@@ -425,9 +423,8 @@ mod tests {
             slow_stop(&history, MemberIndex(0)).is_some()
         };
         let etcd = Release::parse("3.7.5");
-        assert!(is_explained(etcd, true, 0, "0s") && is_explained(etcd, false, 0, "5m"));
-        assert!(!is_explained(etcd, false, 0, "0s") && !is_explained(etcd, true, 1, "0s"));
-        assert!(!is_explained(etcd, false, 0, "0m") && !is_explained(etcd, false, 0, "0ns"));
-        assert!(!is_explained(None, true, 0, "5m"));
+        assert!(is_explained(etcd, true, 0, false) && is_explained(etcd, false, 0, true));
+        assert!(!is_explained(etcd, false, 0, false) && !is_explained(etcd, true, 1, false));
+        assert!(!is_explained(None, true, 0, true));
     }
 }

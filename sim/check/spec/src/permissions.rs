@@ -59,7 +59,7 @@ impl Required {
             CHECKS_ALL_CALLERS.iter().all(|first| own.minor != first.minor || own >= *first)
         });
         // A certificate can stand for a login, and the record does not show which one was presented.
-        let has_certificates = process.is_some_and(|it| it.is_on("client-cert-auth"));
+        let has_certificates = process.is_some_and(|it| it.features.client_cert_auth);
         let login = || Vec::from_iter((!has_certificates).then_some(Need::Login));
         let exact = |needs, of_leases| Required { needs, of_leases, fit: Fit::Exact };
         let at_least = |needs| Required { needs, of_leases: None, fit: Fit::AtLeast };

@@ -135,6 +135,33 @@ fn a_container_without_a_volume_loses_its_data_and_two_on_one_volume_do_not_star
 }
 
 #[test]
+fn a_setting_is_not_patched_for_an_image_whose_tag_names_no_release() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("rehearse-floating");
+    let line = format!("rehearse c.yaml --only settings --server {}", detcd());
+    let misspelt =
+        fixture("compose/compose.yaml").replace("PRE_VOTE: true", "QUOTA_BACKEND_BYTE: 4000000");
+    write(&workdir, "c.yaml", misspelt.replace("${ETCD_TAG:-v3.6.5}", "latest"));
+    let done = Done::of(&workdir, &line);
+    done.assert(7, &["Rename ETCD_QUOTA_BACKEND_BYTE", "The image's tag names no release."]);
+    assert!(!workdir.0.join("detsim-out/rehearse/latest/advice.patch").exists());
+}
+
+#[test]
+fn a_unit_that_removes_its_data_is_told_to_stop_that() {
+    if !has_sandbox() {
+        return;
+    }
+    let workdir = Workdir::new("rehearse-removal");
+    let unit = "[Service]\nExecStartPre=/bin/rm -rf /d\nExecStart=/bin/etcd --data-dir /d\n";
+    write(&workdir, "e.service", unit);
+    Done::of(&workdir, &format!("rehearse e.service --only full-restart --server {}", detcd()))
+        .assert(1, &["writes were lost", "Take the command that removes the data out of the unit"]);
+}
+
+#[test]
 #[ignore = "needs etcd: .ci/full etcd-tests"]
 fn an_upgrade_shows_the_flags_that_stop_etcd_and_the_keys_that_it_ignores() {
     let [old, new] = ["3.6", "3.7"].map(|minor| scripts::peers::of_release("etcd", minor));

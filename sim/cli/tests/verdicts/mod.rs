@@ -163,6 +163,6 @@ fn a_setting_is_read_however_the_server_lets_it_be_written() {
         let line = format!("run it --seed 1 --shrink 0s --server {}", super::rehearsals::detcd());
         workdir.check(&line, 7, &["expected value=w"]);
         let run = RunRecord::from_json(&workdir.read("detsim-out/run/latest/it-1.json")).unwrap();
-        assert_eq!(run.history.processes[0].number("max-txn-ops"), Some(16), "{flags}");
+        assert_eq!(run.history.processes[0].settings.max_txn_ops, 16, "{flags}");
     }
 }

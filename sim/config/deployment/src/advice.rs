@@ -46,6 +46,19 @@ pub enum Topic {
     Host,
 }
 
+impl Topic {
+    /// What a flag of etcd affects.
+    pub fn of_flag(flag: &str) -> Topic {
+        match flag {
+            "initial-cluster" | "initial-cluster-state" | "initial-cluster-token" => {
+                Topic::Bootstrap
+            }
+            "data-dir" | "wal-dir" => Topic::Data,
+            _ => Topic::Settings,
+        }
+    }
+}
+
 /// Something that the files do not reveal, and that a verdict can depend on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Guess {
@@ -110,9 +123,9 @@ pub enum Edit {
     /// Removes one flag, variable or key.
     Remove(Setting),
     /// Replaces the first occurrence of `old` at or after the line `place`.
-    Replace { place: Place, old: String, new: String },
+    Replace { about: Topic, place: Place, old: String, new: String },
     /// Inserts `line` before the line that has the key `beside`, with the same indentation.
-    Insert { place: Place, beside: &'static str, line: String },
+    Insert { about: Topic, place: Place, beside: &'static str, line: String },
     /// Moves the data to a persistent disk. It changes no file, because only the operator can
     /// choose the disk.
     KeepData,
@@ -170,12 +183,12 @@ impl Place {
     }
 
     /// The edit that replaces the first occurrence of `old` at or after this line.
-    pub fn replace(&self, old: &str, new: &str) -> Edit {
-        Edit::Replace { place: self.clone(), old: old.to_owned(), new: new.to_owned() }
+    pub fn replace(&self, about: Topic, old: &str, new: &str) -> Edit {
+        Edit::Replace { about, place: self.clone(), old: old.to_owned(), new: new.to_owned() }
     }
 
     /// The edit that inserts `line` before this line, which must have the key `beside`.
-    pub fn insert(&self, beside: &'static str, line: &str) -> Edit {
-        Edit::Insert { place: self.clone(), beside, line: line.to_owned() }
+    pub fn insert(&self, about: Topic, beside: &'static str, line: &str) -> Edit {
+        Edit::Insert { about, place: self.clone(), beside, line: line.to_owned() }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::path::{Component, Path, PathBuf};
 
+use detsim_outcomes::advice::Advice;
+
 use crate::Place;
 use crate::access::{Access, ReadOnly};
 use crate::images::{Image, Shell};
@@ -86,10 +88,19 @@ impl Location {
         Some(clean(&source.join(within)))
     }
 
+    /// The path on the host. `None` if a volume holds the directory that is no directory of the host.
+    fn on_host(&self) -> Option<PathBuf> {
+        self.source().or(self.volume.is_none().then(|| self.path.clone()))
+    }
+
+    /// The path on the host, or else the path that etcd sees.
+    pub(crate) fn outer_path(&self) -> PathBuf {
+        self.on_host().unwrap_or_else(|| self.path.clone())
+    }
+
     /// Whether two locations are the same directory of one machine.
     pub(crate) fn is_same(&self, other: &Location) -> bool {
-        let on_host = |it: &Location| it.source().or(it.volume.is_none().then(|| it.path.clone()));
-        match (on_host(self), on_host(other)) {
+        match (self.on_host(), other.on_host()) {
             (None, None) => self
                 .volume
                 .iter()
@@ -158,6 +169,17 @@ pub struct Volatile {
     /// Whether the data is lost when the host loses power. If both flags are set, a crash loses it
     /// too.
     pub at_power_loss: bool,
+}
+
+impl Volatile {
+    /// The data is deleted by a command of the unit.
+    pub(crate) const REMOVED: Volatile =
+        Volatile { why: "is removed by its unit", at_restart: true, at_power_loss: true };
+
+    /// How to keep the data.
+    pub fn advice(&self) -> Advice {
+        if *self == Volatile::REMOVED { Advice::StopRemovingData } else { Advice::PersistData }
+    }
 }
 
 impl Container {

@@ -64,26 +64,17 @@ impl Member {
         let quote = &expression[directory.len()..];
         let directory = directory.trim_end_matches('/');
         let line = format!("ExecStartPre={prefixes}/usr/bin/test -d {directory}/member{quote}");
-        Some(before.insert("ExecStart", &line))
-    }
-
-    /// The path of a location on the host, or else the path that etcd sees.
-    fn on_host(location: &Location) -> PathBuf {
-        location.source().unwrap_or_else(|| location.path.clone())
+        Some(before.insert(Topic::EmptyDisk, "ExecStart", &line))
     }
 
     /// Says when the member loses a directory, because of its location or because its unit deletes
     /// it. Returns `None` if the directory is persistent.
     fn loses(&self, location: &Location) -> Option<Volatile> {
-        let content = Member::on_host(location).join("member");
+        let content = location.outer_path().join("member");
         let is_removed =
             |it: &Touched| it.how == Touch::Removes && content.starts_with(self.resolve(it));
         match &self.container {
-            _ if self.touched.iter().any(is_removed) => Some(Volatile {
-                why: "is removed by its unit",
-                at_restart: true,
-                at_power_loss: true,
-            }),
+            _ if self.touched.iter().any(is_removed) => Some(Volatile::REMOVED),
             Some(container) => container.volatile(location),
             None => container::on_host(&location.path),
         }
@@ -116,7 +107,7 @@ impl Deployment {
         self.check_mounts(member);
         // A path that the files have literally needs no expression.
         let is_on_host = member.container.is_none() || member.data.source().is_some();
-        let path = Member::on_host(&member.data).to_string_lossy().into_owned();
+        let path = member.data.outer_path().to_string_lossy().into_owned();
         let is_plain = path.starts_with('/')
             && !path.contains(|it: char| !it.is_ascii_alphanumeric() && !"/._-".contains(it));
         if let Some(guard) = &mut member.launcher.guard {
@@ -129,7 +120,7 @@ impl Deployment {
 
     /// Interprets the paths that the member's launcher tests, creates or removes.
     fn read_touched(&mut self, member: &mut Member) {
-        let data = Member::on_host(&member.data);
+        let data = member.data.outer_path();
         for touched in &member.touched {
             let path = member.resolve(touched);
             let place = &touched.place;

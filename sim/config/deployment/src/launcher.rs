@@ -32,6 +32,18 @@ pub enum LauncherKind {
     Rancher,
 }
 
+/// What happens to the members when their launcher gets new files.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Update {
+    /// The operator restarts each.
+    #[default]
+    Manual,
+    /// A StatefulSet restarts each after the previous one is ready.
+    WhenReady,
+    /// A StatefulSet restarts them without waiting for etcd, because no readiness probe asks it.
+    Hasty,
+}
+
 /// After which exits a launcher starts a member again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Restart {
@@ -128,6 +140,8 @@ pub struct Guard {
 pub struct Launcher {
     /// The program that launches the member.
     pub kind: LauncherKind,
+    /// How the members get new files.
+    pub update: Update,
     /// The restart policy, or `None` for no restarts.
     pub restart: Option<Restart>,
     /// The delay between an exit and the restart, if a systemd unit sets one.

@@ -52,7 +52,7 @@ use self::certificates::Authority;
 pub use self::container::{Location, Volatile, Volume};
 use self::files::Files;
 pub use self::formats::RUNNING;
-pub use self::launcher::{Launcher, LauncherKind, Probe, Restart};
+pub use self::launcher::{Launcher, LauncherKind, Probe, Restart, Update};
 pub use self::member::{Listed, Member};
 pub use self::setting::{CAUTION, Origin, Setting, Source, is_tuning};
 pub use self::stand_ins::Side;

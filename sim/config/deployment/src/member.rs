@@ -259,6 +259,11 @@ impl Member {
         self.get("initial-cluster-state").as_deref() == Some("existing")
     }
 
+    /// Whether the member runs in one of etcd's official images.
+    pub(crate) fn has_official_image(&self) -> bool {
+        self.container.iter().any(|container| container.image.facts().is_some())
+    }
+
     /// Whether the member serves only clients on its own host.
     pub fn is_local(&self) -> bool {
         let urls = [self.list("listen-client-urls"), self.list("advertise-client-urls")].concat();

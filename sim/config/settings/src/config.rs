@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use detsim_record::{Retention, Settings};
+use detsim_record::{Features, Retention, Settings};
 
 use crate::{Flags, go_bool, go_duration, go_integer, value_of};
 
@@ -66,7 +66,15 @@ pub struct Config {
     pub auth_token_ttl_s: u64,
     /// Whether `auth-token` is `simple`.
     pub has_simple_tokens: bool,
+    /// Whether `auth-token` is `jwt`.
+    pub signs_tokens: bool,
     pub snapshot_count: Option<u64>,
+    pub snapshot_catchup_entries: Option<u64>,
+    pub max_concurrent_streams: Option<u64>,
+    /// Zero turns the check off.
+    pub corrupt_check_time: Duration,
+    /// `log-level=debug` turns this on too.
+    pub enable_pprof: bool,
     pub pre_vote: Option<bool>,
     pub strict_reconfig_check: bool,
     pub force_new_cluster: bool,
@@ -106,7 +114,12 @@ impl Default for Config {
             progress_interval: Duration::from_secs(600),
             auth_token_ttl_s: recorded.auth_token_ttl_s,
             has_simple_tokens: true,
+            signs_tokens: false,
             snapshot_count: None,
+            snapshot_catchup_entries: None,
+            max_concurrent_streams: None,
+            corrupt_check_time: Duration::ZERO,
+            enable_pprof: false,
             pre_vote: None,
             strict_reconfig_check: true,
             force_new_cluster: false,
@@ -152,6 +165,7 @@ impl Config {
         let count = || u64::try_from(go_integer(value)?).ok();
         // For most flags, zero asks for the default, or keeps the member from starting.
         let above_zero = |default| count().map(|count| if count == 0 { default } else { count });
+        let unless_zero = || count().map(|count| (count > 0).then_some(count));
         let time =
             |default| go_duration(value).map(|time| if time.is_zero() { default } else { time });
         match flag {
@@ -179,8 +193,16 @@ impl Config {
                 self.progress_interval = time(self.progress_interval)?.max(MINIMUM);
             }
             "auth-token-ttl" => self.auth_token_ttl_s = above_zero(self.auth_token_ttl_s)?,
-            "auth-token" => self.has_simple_tokens = value == "simple",
-            "snapshot-count" => self.snapshot_count = Some(count()?).filter(|count| *count > 0),
+            "auth-token" => {
+                self.has_simple_tokens = value == "simple";
+                self.signs_tokens = value.split(',').next() == Some("jwt");
+            }
+            "snapshot-count" => self.snapshot_count = unless_zero()?,
+            "snapshot-catchup-entries" => self.snapshot_catchup_entries = unless_zero()?,
+            "max-concurrent-streams" => self.max_concurrent_streams = unless_zero()?,
+            "corrupt-check-time" => self.corrupt_check_time = go_duration(value)?,
+            "enable-pprof" => self.enable_pprof |= go_bool(value)?,
+            "log-level" => self.enable_pprof |= value == "debug",
             "pre-vote" => self.pre_vote = Some(go_bool(value)?),
             "strict-reconfig-check" => self.strict_reconfig_check = go_bool(value)?,
             "force-new-cluster" => self.force_new_cluster = go_bool(value)?,
@@ -197,6 +219,21 @@ impl Config {
             _ => {}
         }
         Some(())
+    }
+
+    /// What the checkers need to know besides limits and timeouts.
+    pub fn features(&self) -> Features {
+        Features {
+            signs_tokens: self.signs_tokens,
+            client_cert_auth: self.client_cert_auth,
+            compacts_automatically: self.retention != Retention::All,
+            checks_corruption: !self.corrupt_check_time.is_zero(),
+            serves_profiles: self.enable_pprof,
+            unsafe_no_fsync: self.unsafe_no_fsync,
+            streams_max: self.max_concurrent_streams,
+            snapshot_count: self.snapshot_count,
+            catch_up_entries: self.snapshot_catchup_entries,
+        }
     }
 
     /// The entries between two Raft snapshots in etcd 3.`minor`. Without a minor version, the
@@ -270,6 +307,18 @@ mod tests {
             ..Config::default()
         };
         assert_eq!(config, Ok(expected));
+    }
+
+    #[test]
+    fn the_features_follow_the_values_and_not_their_spelling() {
+        let off = "corrupt-check-time=0m auto-compaction-retention=0.0s snapshot-count=0x0";
+        assert_eq!(read(off).unwrap().features(), Features::default());
+        let on =
+            read("experimental-corrupt-check-time=5m max-concurrent-streams=0x10 log-level=debug");
+        let (checks_corruption, serves_profiles, streams_max) = (true, true, Some(16));
+        let expected =
+            Features { checks_corruption, serves_profiles, streams_max, ..Features::default() };
+        assert_eq!(on.unwrap().features(), expected);
     }
 
     #[test]

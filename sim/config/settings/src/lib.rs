@@ -4,11 +4,12 @@
 //! settings. [`Config::read`] gives those settings their types and etcd's defaults, or says which
 //! are malformed. The server itself gets all three as they were written.
 //!
-//! The syntax of YAML, numbers and durations is shared with detcd. The defaults and meanings are
+//! The names, and the syntax of YAML, numbers and durations, are shared with detcd. The defaults and meanings are
 //! not, so that a mistake of detcd is not repeated by what checks it. Their source is
 //! `docs/contracts/contract-cluster.md`, section 1.
 
 mod config;
+pub mod names;
 mod sources;
 mod types;
 pub mod url;

@@ -256,7 +256,8 @@ impl Subject<'_> {
         ));
         let unset = affected.iter().filter(|member| member.launcher.start_timeout.is_none());
         let starts = unset.filter_map(|member| member.launcher.exec_start.as_ref());
-        let edits = starts.map(|line| line.insert("ExecStart", "TimeoutStartSec=infinity"));
+        let edits =
+            starts.map(|line| line.insert(Topic::Starts, "ExecStart", "TimeoutStartSec=infinity"));
         Some(Concern::warning(why, Remedy::new(Advice::set("TimeoutStartSec", "infinity"), edits)))
     }
 
@@ -380,7 +381,7 @@ impl Subject<'_> {
                 .place_of(first.volatile_flag)
                 .locate(format!("The data of {names} {}.", loss.of(first)?)),
             is_fatal: true,
-            remedy: Remedy::new(Advice::PersistData, [Edit::KeepData]),
+            remedy: Remedy::new(first.volatile.as_ref()?.advice(), [Edit::KeepData]),
         })
     }
 
@@ -503,7 +504,7 @@ impl Subject<'_> {
         let edits = self
             .probes()
             .filter(|probe| !probe.is_command)
-            .map(|probe| probe.place.replace(&probe.path, path));
+            .map(|probe| probe.place.replace(Topic::Probes, &probe.path, path));
         let remedy = Remedy::new(
             Advice::ProbePath { probe: "livenessProbe".to_string(), path: path.to_string() },
             edits,
@@ -533,7 +534,7 @@ impl Subject<'_> {
             [probe.failures.into(), needed].map(|count| format!("failureThreshold: {count}"));
         let remedy = Remedy::new(
             Advice::RaiseFailureThreshold { needed: needed.to_string() },
-            probe.has_threshold.then(|| probe.place.replace(&old, &new)),
+            probe.has_threshold.then(|| probe.place.replace(Topic::Probes, &old, &new)),
         );
         (probe.tolerance().as_secs() < takes_s).then(|| Concern::warning(why, remedy))
     }

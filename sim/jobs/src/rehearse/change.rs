@@ -3,7 +3,7 @@
 //! Rolling restarts, upgrades, `--to` and the rollout of detsim's own patch are all such changes.
 //! Source: etcd's guides "Runtime reconfiguration" and "Upgrading etcd clusters".
 
-use detsim_deployment::{Deployment, LauncherKind, Member};
+use detsim_deployment::{Deployment, Member, Update};
 use detsim_record::words::and;
 
 /// How an operator adds a member, as the rest of a sentence.
@@ -161,16 +161,17 @@ impl Change {
     /// The instructions for an operator, in order.
     pub fn steps(&self) -> Vec<String> {
         let mut steps = Vec::new();
-        let mut old = self.main.iter().filter_map(|planned| planned.from.as_ref());
-        if self.has_further_steps()
-            && old.any(|setup| setup.member.launcher.kind == LauncherKind::Pod)
-        {
-            steps.push(
-                "First set the updateStrategy to OnDelete, so that Kubernetes restarts no \
-                member by itself."
-                    .to_owned(),
-            );
-        }
+        let old = self.main.iter().filter_map(|planned| planned.from.as_ref());
+        let why = old.map(|setup| setup.member.launcher.update).find_map(|update| match update {
+            Update::Hasty => Some(
+                " Without a readiness probe that asks etcd, it would not wait for the cluster.",
+            ),
+            Update::WhenReady if self.has_further_steps() => Some(""),
+            Update::WhenReady | Update::Manual => None,
+        });
+        steps.extend(why.map(|why| format!(
+            "First set the updateStrategy to OnDelete, so that Kubernetes restarts no member by itself.{why}"
+        )));
         if !self.before.is_empty() {
             steps.push(
                 "Keep the old URLs, and restart each member so that it also accepts the new \

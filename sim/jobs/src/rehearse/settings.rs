@@ -1,18 +1,17 @@
 //! Finds the settings that have no effect on a release, and what replaces them.
 //!
 //! detsim asks the binary itself which flags it has, so that the result is right for a patched
-//! binary too. No release of etcd lists the keys of its configuration file. Those come from detcd,
-//! whose tests compare them with each release.
+//! binary too.
 
-use detcd::config::CompatVersion;
-use detcd::config::flags::{Effect, TABLE, file_keys};
 use detsim::language::flags::{is_flag, meant_by};
 use detsim::language::nearest;
 use detsim::world::Launch;
-use detsim_deployment::{CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, is_tuning};
+use detsim_deployment::{
+    CAUTION, Deployment, Edit, Member, Remedy, Setting, Source, Topic, is_tuning,
+};
 use detsim_outcomes::advice::Advice;
 use detsim_servers::Server;
-use detsim_settings::go_bool;
+use detsim_settings::{go_bool, names};
 
 use super::concern::Concern;
 
@@ -135,26 +134,8 @@ fn has_flag(server: &Server, flag: &str, value: &str) -> bool {
 
 /// Whether a server acts on a key of its configuration file.
 fn knows_key(server: &Server, setting: &Setting) -> bool {
-    let keys = file_keys(match server.release.map(|release| release.minor) {
-        Some(..=5) => CompatVersion::V3_5,
-        Some(6) => CompatVersion::V3_6,
-        _ => CompatVersion::V3_7,
-    });
-    let detcd_has = |flag: &str| TABLE.iter().any(|known| known.name == flag);
-    // Go matches keys without regard to case, but prefers an exact match.
-    let alike = keys.iter().filter(|key| key.path.eq_ignore_ascii_case(&setting.name));
-    match alike.min_by_key(|key| key.path != setting.name).map(|key| key.effect) {
-        // An older patch release may lack the flag, so ask the binary.
-        Some(Effect::Sets(flag)) => !detcd_has(flag) || has_flag(server, flag, &setting.value),
-        Some(effect) => effect != Effect::Unused,
-        // detcd knows no such key. If the binary has a flag of this name that detcd lacks too, it
-        // is assumed to read that flag from a top-level key.
-        None => {
-            !detcd_has(&setting.name)
-                && !setting.name.contains('.')
-                && has_flag(server, &setting.name, "")
-        }
-    }
+    let minor = server.release.map(|release| release.minor);
+    names::knows_key(minor, &setting.name, |flag| has_flag(server, flag, &setting.value))
 }
 
 /// Says why a flag that the server knows has no effect with the member's other settings. `None` if
@@ -202,7 +183,7 @@ fn replacement_flag(server: &Server, name: &str, value: &str) -> Option<(String,
             _ => return None,
         }
     } else {
-        let similar = nearest(name, TABLE.iter().map(|flag| flag.name));
+        let similar = nearest(name, names::flags());
         let flag = similar.filter(|flag| !name.starts_with('.') && has_flag(server, flag, ""))?;
         (flag, value.to_owned())
     };
@@ -299,7 +280,22 @@ pub fn concerns(
     ] {
         concerns.extend(group.iter().map(|found| found.concern(&remedy, may_ignore)));
     }
+    if deployment.has_floating_tag() {
+        concerns.iter_mut().for_each(|concern| leave_to_user(deployment, &mut concern.remedy));
+    }
     concerns
+}
+
+/// Turns the edits of a remedy into instructions. They suit only the rehearsed release, and can make
+/// another one exit.
+fn leave_to_user(deployment: &Deployment, remedy: &mut Remedy) {
+    let edits = std::mem::take(&mut remedy.edits);
+    if !edits.is_empty() {
+        let caution =
+            "The image's tag names no release. Change nothing unless it has the rehearsed one.";
+        let instructions = edits.iter().filter_map(|edit| edit.words(deployment));
+        remedy.procedure.splice(..0, std::iter::once(caution.into()).chain(instructions));
+    }
 }
 
 /// The remedy for a misspelling of `flag`. It replaces only the name, which also works if detsim
@@ -308,7 +304,7 @@ fn renaming(Setting { place, name, source, .. }: &Setting, flag: &str) -> Remedy
     let correct = source.name_of(flag);
     Remedy::new(
         Advice::Rename { name: name.to_string(), correct: correct.to_string() },
-        [place.replace(name, &correct)],
+        [place.replace(Topic::of_flag(flag), name, &correct)],
     )
 }
 

@@ -12,6 +12,7 @@
 pub mod archive;
 pub mod baseline;
 mod deep;
+mod features;
 mod names;
 mod notes;
 mod record;

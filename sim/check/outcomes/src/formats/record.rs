@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::{Value, from_value};
 
 use super::deep::read_deep;
-use super::{has_former_names, names, notes, script};
+use super::{features, has_former_names, names, notes, script};
 
 /// The JSON form of a record.
 pub trait Json: Sized {
@@ -35,7 +35,9 @@ impl Json for RunRecord {
 
 /// Reads a history as it stands in a record. The error names line and column.
 pub fn read_history(text: &str) -> serde_json::Result<History> {
-    read_deep(text)
+    let mut history = read_deep(text)?;
+    features::upgrade(&mut history);
+    Ok(history)
 }
 
 /// A record of any format, with the fields of [`RunRecord`] and [`Observed`] side by side. A field
@@ -145,6 +147,7 @@ impl Stored {
 fn upgrade(RunRecord { observed, is_vacuous, .. }: &mut RunRecord) {
     let Observed { recorded_by, plan, policy, history, .. } = observed;
     history.append_served();
+    features::upgrade(history);
     if !has_former_names(recorded_by.as_ref()) {
         return;
     }

@@ -49,10 +49,44 @@ pub struct ServerProcess {
     /// The settings derived from the flags.
     #[serde(default)]
     pub settings: Settings,
+    /// What its flags turn on.
+    #[serde(default, skip_serializing_if = "Features::is_default")]
+    pub features: Features,
     /// The flags, as `name=value`, that the checkers need but detsim could not read. `settings` has
     /// etcd's defaults in their place.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unread: Vec<String>,
+}
+
+/// What the flags of one process turn on. The default is a process without flags.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Features {
+    /// It issues JSON web tokens, which are signed instead of stored.
+    pub signs_tokens: bool,
+    /// It takes a client's user from its certificate.
+    pub client_cert_auth: bool,
+    /// It compacts the history of keys by itself when it leads.
+    pub compacts_automatically: bool,
+    /// It regularly compares its data with that of its peers.
+    pub checks_corruption: bool,
+    /// It serves Go's profiler.
+    pub serves_profiles: bool,
+    /// It does not sync its files.
+    pub unsafe_no_fsync: bool,
+    /// `--max-concurrent-streams`, if that is set.
+    pub streams_max: Option<u64>,
+    /// `--snapshot-count`, if that is set.
+    pub snapshot_count: Option<u64>,
+    /// `--snapshot-catchup-entries`, if that is set.
+    pub catch_up_entries: Option<u64>,
+}
+
+impl Features {
+    /// Whether no flag turns anything on.
+    pub fn is_default(&self) -> bool {
+        *self == Features::default()
+    }
 }
 
 impl ServerProcess {
@@ -81,32 +115,6 @@ impl ServerProcess {
         let is_meant =
             |known: &str| known == name || known.strip_prefix("experimental-") == Some(name);
         self.flags.iter().find(|(known, _)| is_meant(known)).map(|(_, value)| value.as_str())
-    }
-
-    /// Whether a Boolean flag was given and is on.
-    pub fn is_on(&self, name: &str) -> bool {
-        self.flag(name).is_some_and(means_true)
-    }
-
-    /// The value of a flag, if it is a number other than 0, which stands for etcd's default.
-    pub fn number(&self, name: &str) -> Option<u64> {
-        self.flag(name)?.parse().ok().filter(|number| *number > 0)
-    }
-
-    /// Whether it issues JSON web tokens, which are signed instead of stored.
-    pub fn signs_tokens(&self) -> bool {
-        self.flag("auth-token").is_some_and(|kind| kind.starts_with("jwt"))
-    }
-
-    /// Whether it compacts the history of keys by itself when it leads.
-    pub fn compacts_automatically(&self) -> bool {
-        self.is_nonzero("auto-compaction-retention")
-    }
-
-    /// Whether a flag that takes a number or a duration was given, and is no form of zero such as
-    /// `0m` or `0.0s`.
-    pub fn is_nonzero(&self, name: &str) -> bool {
-        self.flag(name).is_some_and(|value| value.contains(|digit| matches!(digit, '1'..='9')))
     }
 }
 
@@ -188,7 +196,7 @@ impl History {
         if self.external.is_some() {
             return Some(Time::ZERO);
         }
-        Some(self.processes.iter().find(|process| process.compacts_automatically())?.started)
+        Some(self.processes.iter().find(|process| process.features.compacts_automatically)?.started)
     }
 }
 

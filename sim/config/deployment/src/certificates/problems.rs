@@ -36,7 +36,7 @@ impl Deployment {
         // A negative number of days is in the past.
         if let Some((file, ..0)) = self.first_expiry() {
             let remedy = reissue(&file);
-            problems.push(Place { file, line: 0 }.warn(sentence("has expired"), remedy));
+            problems.push(Place { file, line: 0 }.reject(sentence("has expired"), remedy));
         }
         problems.sort();
         problems

@@ -10,7 +10,7 @@ use super::tree::Node;
 use super::variables::Variables;
 use crate::files::Text;
 use crate::launcher::Process;
-use crate::{Member, Unreadable};
+use crate::{Member, Topic, Unreadable};
 
 /// The common long options that take no value. Any other option is assumed to take one.
 const SWITCHES: [&str; 13] = [
@@ -180,7 +180,8 @@ impl Reader<'_> {
         let may_restart = !run.service.contains_key("restart") && !run.is_removed;
         let old = format!(" {} ", run.subcommand);
         let new = format!("{old}--restart unless-stopped ");
-        member.launcher.enable_restart = may_restart.then(|| text.at(line).replace(&old, &new));
+        member.launcher.enable_restart =
+            may_restart.then(|| text.at(line).replace(Topic::Restarts, &old, &new));
         member.launcher.process = if run.is_detached { Process::Detached } else { Process::Child };
         member.launcher.keeps_name = run.service.contains_key("container_name") && !run.is_removed;
         if run.is_removed {

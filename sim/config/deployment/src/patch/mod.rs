@@ -268,10 +268,10 @@ impl Edit {
                 }
             }
             Edit::Remove(setting) => setting.place.locate(format!("Remove {}.", setting.spelled())),
-            Edit::Replace { place, old, new } if new.is_empty() => {
+            Edit::Replace { place, old, new, .. } if new.is_empty() => {
                 place.locate(format!("Remove `{}`.", old.trim()))
             }
-            Edit::Replace { place, old, new } => {
+            Edit::Replace { place, old, new, .. } => {
                 place.locate(format!("Replace `{}` by `{}`.", old.trim(), new.trim()))
             }
             Edit::Insert { place, line, .. } => {

@@ -8,19 +8,17 @@ use crate::{Deployment, Edit, Member, Origin, Setting, Topic, url};
 
 /// Whether a guess about this topic could make an edit wrong.
 fn bears_on(topic: Topic, edit: &Edit) -> bool {
-    let subject = match edit {
-        Edit::Set { flag, .. } => flag.clone(),
-        Edit::Remove(setting) => setting.flag(),
-        Edit::Replace { new: text, .. } | Edit::Insert { line: text, .. } => text.to_lowercase(),
+    use Topic::{Bootstrap, Data, EmptyDisk, Everything, Probes, Restarts, Starts};
+    let about = match edit {
+        Edit::Set { flag, .. } => Topic::of_flag(flag),
+        Edit::Remove(setting) => Topic::of_flag(&setting.flag()),
+        Edit::Replace { about, .. } | Edit::Insert { about, .. } => *about,
         Edit::KeepData => return false,
     };
-    let is_about = |words: &[&str]| words.iter().any(|word| subject.contains(word));
     match topic {
-        Topic::Everything => true,
-        Topic::Starts | Topic::Bootstrap | Topic::EmptyDisk | Topic::Data => {
-            is_about(&["initial-cluster", "-dir", "execstartpre"])
-        }
-        Topic::Restarts => is_about(&["restart", "on-failure"]),
+        Everything => true,
+        Starts | Bootstrap | EmptyDisk | Data => matches!(about, Bootstrap | EmptyDisk | Data),
+        Restarts | Probes => about == topic,
         _ => false,
     }
 }
@@ -51,6 +49,11 @@ impl Deployment {
             );
             self.changes.push(what);
         }
+    }
+
+    /// Whether an image has a tag such as `latest`, so that its release may not be the rehearsed one.
+    pub fn has_floating_tag(&self) -> bool {
+        self.understood.iter().any(|member| member.container.is_some() && member.release.is_none())
     }
 
     pub(super) fn gets_no_patch(&self) -> bool {

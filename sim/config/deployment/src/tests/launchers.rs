@@ -473,3 +473,16 @@ fn an_empty_condition_discards_the_earlier_ones() {
         assert_eq!(found, expected, "{later}");
     }
 }
+
+#[test]
+fn a_stateful_set_waits_for_etcd_only_if_a_readiness_probe_asks_it() {
+    let update = |text: &str| {
+        with_files(1, &[("e", text)], |request| {
+            format!("{:?}", Deployment::read(request).unwrap().understood[0].launcher.update)
+        })
+    };
+    assert_eq!(update(&text_of("../rehearsals/sound/statefulset.yaml")), "WhenReady");
+    let unprobed = set_with_nested_claim("{name: outer, emptyDir: {}}", "");
+    assert_eq!(update(&unprobed), "Hasty");
+    assert_eq!(update(&format!("{unprobed}  updateStrategy: {{type: OnDelete}}\n")), "Manual");
+}

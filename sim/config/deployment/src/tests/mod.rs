@@ -105,7 +105,11 @@ fn the_manifest_and_the_certificates_of_kubeadm_are_read() {
         ],
     );
     let late = Request { now_s: NOW_S + 51 * 365 * 86_400, ..request };
-    assert_has(&printed(&late), &["server.crt: This certificate has expired", "expires=0s"]);
+    let late = printed(&late);
+    assert_has(&late, &["expires=0s"]);
+    let problem =
+        late.lines().find(|line| line.contains("server.crt: This certificate has expired"));
+    assert!(problem.is_some_and(|line| line.ends_with("fatal=true")), "{late}");
 }
 
 #[test]

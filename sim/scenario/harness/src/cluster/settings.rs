@@ -3,7 +3,7 @@
 
 use detsim_language::flags::SERVER;
 use detsim_record::{History, MemberIndex, ProcessFlags, Ready, ServerProcess, Settings};
-use detsim_settings::{Config, Type, go_integer};
+use detsim_settings::{Config, go_integer};
 use detsim_world::{Launch, World};
 
 /// Records that a server starts now, and widens the history's settings to cover its flags.
@@ -11,8 +11,9 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     let started = world.now();
     let flags = launch.settings().to_vec();
     let mut process = ServerProcess { member, started, flags, ..ServerProcess::default() };
-    // The servers of a run are numbered from 1, and `number` treats 0 as absent.
-    let server = process.number(SERVER).unwrap_or(1) as usize;
+    // The servers of a run are numbered from 1.
+    let server =
+        process.flag(SERVER).and_then(go_integer).map_or(1, |number| number.max(1) as usize);
     process.release = world.releases().get(server - 1).copied().flatten();
     // A detcd in a cluster with a real etcd is told to behave as that etcd's version.
     if process.minor().is_none()
@@ -22,6 +23,7 @@ pub fn record(history: &mut History, world: &dyn World, member: MemberIndex, lau
     }
     let config = read_flags(&mut process);
     process.unread.extend(launch.unread_file.iter().map(|path| format!("config-file={path}")));
+    process.features = config.features();
     process.settings = settings(&config, &history.settings);
     history.settings = if history.processes.is_empty() {
         process.settings.clone()
@@ -49,17 +51,8 @@ fn settings(config: &Config, of_run: &Settings) -> Settings {
     }
 }
 
-/// Reads a process's flags, and records those that are malformed. Go's other spellings of numbers,
-/// such as `0x10`, become decimal ones, because the checkers read only those.
+/// Reads a process's flags, and records those that are malformed.
 fn read_flags(process: &mut ServerProcess) -> Config {
-    for (name, value) in &mut process.flags {
-        if value.starts_with(|first: char| first.is_ascii_digit() || "+-".contains(first))
-            && Type::of(name) == Type::Number
-            && let Some(number) = go_integer(value)
-        {
-            *value = number.to_string();
-        }
-    }
     Config::read(&process.flags).unwrap_or_else(|malformed| {
         let settings = malformed.settings.iter();
         process.unread.extend(settings.map(|(name, value)| format!("{name}={value}")));

@@ -104,7 +104,7 @@ fn losses(history: &History) -> Vec<(Time, MemberIndex)> {
     let unsynced = processes.power_losses.iter().copied().filter(|(at, host)| {
         let earlier = history.processes.iter().filter(|process| process.started < *at);
         let mut own = earlier.filter(|process| process.member == *host);
-        own.any(|process| process.is_on("unsafe-no-fsync"))
+        own.any(|process| process.features.unsafe_no_fsync)
     });
     let damages = faults.all().filter(|(_, fault)| fault.kind.is_damage());
     let damaged = damages.flat_map(|(at, fault)| fault.members.iter().map(move |host| (at, *host)));

@@ -84,7 +84,7 @@ impl Health<'_> {
         self.full_streams.get_or_init(|| {
             let mut windows = Vec::new();
             for process in &history.processes {
-                let Some(limit) = process.number("max-concurrent-streams") else { continue };
+                let Some(limit) = process.features.streams_max else { continue };
                 let calls =
                     history.operations.iter().filter(|op| history.process_of(op) == Some(process));
                 let scope = Scope::Member(process.member);

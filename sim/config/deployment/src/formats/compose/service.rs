@@ -178,7 +178,8 @@ impl Reader<'_> {
         Launcher {
             kind: LauncherKind::Container,
             restart: restart.or(is_limited.then_some(Restart::OnFailure)),
-            enable_restart: (!has_policy).then(|| image.insert("image", "restart: unless-stopped")),
+            enable_restart: (!has_policy)
+                .then(|| image.insert(Topic::Restarts, "image", "restart: unless-stopped")),
             stop_timeout: service.get("stop_grace_period").parse(go_duration),
             ..read.clone()
         }
@@ -191,7 +192,7 @@ impl Reader<'_> {
         self.check_memory(text, deploy.peek("resources").peek("limits").peek("memory"));
         let user = service.peek("user");
         let is_root = ["", "0", "root"].contains(&user.to_string().split(':').next().unwrap_or(""));
-        let is_official = member.container.iter().any(|it| it.image.facts().is_some());
+        let is_official = member.has_official_image();
         if !is_root && is_official && member.mounted_from("data-dir").is_none() {
             let what = "This user may not be able to write to the data directory, because a new \
                 volume belongs to root.";

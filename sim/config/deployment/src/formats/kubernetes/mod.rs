@@ -239,8 +239,11 @@ impl Reader<'_> {
         let wanted = members[0].listed().len();
         let place = owner.at(owner.spec().peek("replicas"));
         if owner.is("StatefulSet") && wanted > replicas {
-            let edit =
-                place.replace(&format!("replicas: {replicas}"), &format!("replicas: {wanted}"));
+            let edit = place.replace(
+                Topic::Bootstrap,
+                &format!("replicas: {replicas}"),
+                &format!("replicas: {wanted}"),
+            );
             let what = format!(
                 "initial-cluster lists {wanted} members, but the StatefulSet runs {replicas}."
             );

@@ -79,6 +79,27 @@ fn is_harmless_command(words: &[String]) -> bool {
 }
 
 impl Pod<'_> {
+    fn update(&self) -> crate::Update {
+        let strategy = self.owner.spec().peek("updateStrategy").peek("type");
+        let readiness = self.container.peek("readinessProbe");
+        if !self.owner.is("StatefulSet") || strategy.raw() == Some("OnDelete") {
+            crate::Update::Manual
+        } else if readiness.is_null() || !readiness.peek("tcpSocket").is_null() {
+            crate::Update::Hasty
+        } else {
+            crate::Update::WhenReady
+        }
+    }
+
+    /// Whether the manifest has parts in which a secret cannot be told from other text.
+    fn may_hide_secrets(&self) -> bool {
+        let all = self.owner.node.to_string().replace("cluster-token", "");
+        self.spec().peek("containers").items().count() > 1
+            || ["initContainers", "lifecycle", "httpHeaders", "token", "last-applied"]
+                .iter()
+                .any(|it| all.contains(it))
+    }
+
     pub fn spec(&self) -> &Node {
         self.owner.pod().get("spec")
     }
@@ -206,11 +227,8 @@ impl Reader<'_> {
         };
         launcher.stop_timeout =
             pod.spec().get("terminationGracePeriodSeconds").count().map(Duration::from_secs);
-        let all = pod.owner.node.to_string();
-        launcher.may_hide_secrets = pod.spec().peek("containers").items().count() > 1
-            || ["initContainers", "lifecycle", "httpHeaders", "token", "last-applied"]
-                .iter()
-                .any(|it| all.replace("cluster-token", "").contains(it));
+        launcher.update = pod.update();
+        launcher.may_hide_secrets = pod.may_hide_secrets();
         member.launcher.probes = ["livenessProbe", "startupProbe"]
             .into_iter()
             .filter_map(|key| self.check_probe(pod, key, member))
@@ -335,7 +353,7 @@ impl Reader<'_> {
     fn check_security(&mut self, pod: &Pod<'_>, member: &Member) {
         let contexts = [pod.container, pod.spec()].map(|it| it.peek("securityContext"));
         let inherited = |key| contexts.iter().map(|it| it.peek(key)).find(|it| !it.is_null());
-        let is_official = member.container.iter().any(|it| it.image.facts().is_some());
+        let is_official = member.has_official_image();
         let is_root = inherited("runAsUser").map_or(is_official, |user| user.count() == Some(0));
         if let Some(demand) =
             inherited("runAsNonRoot").filter(|it| is_root && it.flag() == Some(true))

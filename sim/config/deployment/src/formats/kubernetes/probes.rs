@@ -89,10 +89,13 @@ impl Reader<'_> {
             let suitable = if key == "livenessProbe" { "/livez" } else { "/readyz" };
             let remedy = Remedy::new(
                 Advice::ProbePath { probe: key.to_string(), path: suitable.to_string() },
-                request.has("path").then(|| place.replace(path, suitable)),
+                request.has("path").then(|| place.replace(Topic::Probes, path, suitable)),
             );
             self.reject(place, format!("etcd has no endpoint {path}."), remedy);
         } else {
+            if probe.is_command && key != "readinessProbe" {
+                self.change(place, &format!("The {key} asks /health in place of its command."));
+            }
             return Some(probe);
         }
         None

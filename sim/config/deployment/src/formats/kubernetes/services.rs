@@ -11,10 +11,12 @@ use detsim_outcomes::advice::Advice;
 /// `beside`.
 fn set(object: &Object, key: &str, value: &str, beside: &'static str) -> Edit {
     match object.spec().peek(key) {
-        old if old.is_null() => {
-            object.at(object.spec().peek(beside)).insert(beside, &format!("{key}: {value}"))
-        }
-        old => object.at(old).replace(&old.to_string(), value),
+        old if old.is_null() => object.at(object.spec().peek(beside)).insert(
+            Topic::FirstStart,
+            beside,
+            &format!("{key}: {value}"),
+        ),
+        old => object.at(old).replace(Topic::FirstStart, &old.to_string(), value),
     }
 }
 

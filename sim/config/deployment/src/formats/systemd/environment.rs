@@ -16,7 +16,7 @@ fn ignored_line(file: &Text, number: usize, key: &str) -> Option<Problem> {
     let place = file.at(number);
     let (what, remedy) = if let Some(name) = key.strip_prefix("export ETCD_") {
         let is_safe = is_tuning(&Setting::variable(place.clone(), name, "").flag());
-        let edit = is_safe.then(|| place.replace("export ", ""));
+        let edit = is_safe.then(|| place.replace(Topic::Settings, "export ", ""));
         (
             "systemd ignores a line that begins with `export`.",
             Remedy::new(Advice::RemoveExport, edit),

@@ -8,7 +8,7 @@ use super::syntax::{Directive, Unit, boolean};
 use crate::access::{Access, ReadOnly};
 use crate::formats::Reader;
 use crate::launcher::{Touch, Touched};
-use crate::{Member, Problem, Remedy};
+use crate::{Member, Problem, Remedy, Topic};
 
 const HOMES: &[&str] = &["/home", "/root"];
 const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
@@ -126,7 +126,7 @@ fn isolation(unit: &Unit) -> Option<Problem> {
     let place = directive.place();
     let remedy = Remedy::new(
         Advice::Remove { name: key.to_string() },
-        [place.replace(key, &format!("#{key}"))],
+        [place.replace(Topic::FirstStart, key, &format!("#{key}"))],
     );
     Some(place.reject(format!("With this {key}, no peer and no client can reach etcd."), remedy))
 }

@@ -47,8 +47,14 @@ impl Reader<'_> {
         launcher.restart_delay = unit.last("RestartSec", time_span).map(|(delay, _)| delay);
         launcher.restart = policy.and_then(|(restart, _)| restart);
         launcher.enable_restart = Some(match policy {
-            Some((_, directive)) => directive.place().replace(&directive.value, "on-failure"),
-            None => start.place().insert("ExecStart", "Restart=on-failure\nRestartSec=5"),
+            Some((_, directive)) => {
+                directive.place().replace(Topic::Restarts, &directive.value, "on-failure")
+            }
+            None => start.place().insert(
+                Topic::Restarts,
+                "ExecStart",
+                "Restart=on-failure\nRestartSec=5",
+            ),
         });
         // The limit has moved to `[Unit]`, and only its old names still work in `[Service]`.
         for directive in &unit.directives {
@@ -147,7 +153,7 @@ impl Reader<'_> {
 
     fn reject_value(&mut self, directive: &Directive, what: &str, right: &str) {
         let place = directive.place();
-        let edit = place.replace(&directive.value, right);
+        let edit = place.replace(Topic::FirstStart, &directive.value, right);
         self.reject(&place, what, Remedy::new(Advice::set(&directive.key, right), [edit]));
     }
 }

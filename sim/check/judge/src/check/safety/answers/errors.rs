@@ -150,7 +150,7 @@ fn check_invalid_token(known: &Known<'_>, operation: &Operation) -> Fit {
     // Each of the following explains an invalid token. The lifetime of a JSON web token is not
     // checked.
     let is_etcd = health.is_served_by_etcd(operation);
-    let is_signed = history.process_of(operation).is_some_and(|it| it.signs_tokens());
+    let is_signed = history.process_of(operation).is_some_and(|it| it.features.signs_tokens);
     // A member waits until it has applied the login that issued a token. If that wait times out,
     // the member reports the token as invalid.
     let Operation { member, invoked, completed, .. } = *operation;

@@ -32,7 +32,7 @@ impl<'a> Authorization<'a> {
     /// When the operation's token was issued, if it is a JSON web token. Such a token keeps the
     /// revision of the auth store that it was issued at.
     pub(super) fn signed_at(&self, operation: &Operation) -> Option<Time> {
-        if !self.history.process_at(operation.member, operation.invoked)?.signs_tokens() {
+        if !self.history.process_at(operation.member, operation.invoked)?.features.signs_tokens {
             return None;
         }
         let shared = self.logins[..self.logins_before(operation)].last().copied();

@@ -128,8 +128,8 @@ fn readers(log: &Progress<'_>, entry: &Committed) -> u64 {
     let sent = || history.operations.iter().filter(|it| it.invoked <= entry.at);
     let backups = sent().filter(|it| matches!(it.call, Call::Snapshot { .. }));
     let has_compacted_log = |process: &ServerProcess| {
-        let flags = ["snapshot-count", "snapshot-catchup-entries"];
-        flags.iter().any(|flag| process.number(flag).unwrap_or(KEPT_ENTRIES) <= entry.index)
+        let counts = [process.features.snapshot_count, process.features.catch_up_entries];
+        counts.iter().any(|count| count.unwrap_or(KEPT_ENTRIES) <= entry.index)
     };
     // A leader sends a snapshot to a new member, or to a peer that needs compacted entries. It may
     // then send one to each peer at once.

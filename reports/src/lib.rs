@@ -14,6 +14,7 @@ mod obligations;
 pub mod rehearsal;
 mod render;
 pub mod run_report;
+pub mod shrinking;
 pub mod story;
 pub mod summary;
 pub mod sweep;

@@ -255,8 +255,7 @@ fn describe_failure(group: &Group<'_>, directory: &str) -> String {
             text += &format!("  {}: {}\n", run.scenario, run.explanation);
         }
     }
-    let consequences =
-        first.small.as_ref().map_or(&first.consequences, |small| &small.consequences);
+    let consequences = first.confirmed().map_or(&first.consequences, |small| &small.consequences);
     if !consequences.is_empty() {
         text += &format!(
             "  consequences: {}\n",
@@ -279,7 +278,7 @@ fn describe_failure(group: &Group<'_>, directory: &str) -> String {
 fn files_and_command(run: &RunSummary, directory: &str) -> String {
     let mut text = String::new();
     if let Some(html_report) =
-        run.small.as_ref().map(|small| &small.html_report).or(run.html_report.as_ref())
+        run.confirmed().map(|small| &small.html_report).or(run.html_report.as_ref())
     {
         text += &format!("  {directory}/{html_report}\n");
     }
@@ -287,6 +286,8 @@ fn files_and_command(run: &RunSummary, directory: &str) -> String {
     if let Some(small) = &run.small {
         let file = format!("{directory}/{}", small.scenario);
         text += &format!("  {} {}: {file}\n", small.verb(), small.needs);
+        text += &format!("  {}\n", crate::shrinking::confirmation(&small.confirmation));
+        text += &crate::shrinking::suspects_text(&small.suspects, "  ");
         if small.is_unfinished {
             let command = detsim_outcomes::command::line(["detsim", "shrink", &file]);
             text += &format!("  shrinking is unfinished; to continue: {command}\n");

@@ -170,7 +170,7 @@ impl<'a> Report<'a> {
             0 => " Tonight it occurred only in a retry or a measurement.".to_owned(),
             failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
         };
-        if !history.failure.needs.is_empty() {
+        if history.failure.is_confirmed && !history.failure.needs.is_empty() {
             text += &format!(" It needs {}.", history.failure.needs);
         }
         if !history.is_red

@@ -138,7 +138,9 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
             @if let Some(why) = why_not_failed(run) { p.reason { (why) } }
             @if let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) {
                 p.sentence { (diagnosis.sentence) }
+                @if !diagnosis.facts.is_empty() { p.reason { (diagnosis.facts.join(" ")) } }
             }
+            (crate::shrinking::suspects_html(&run.evidence.suspects))
             @if !run.reason.is_empty() { p.reason { (run.reason) } }
             (notes("sentence", "more known bugs", &defect_lines(run)))
             // Caveats qualify a pass, and must not displace a failure.

@@ -43,6 +43,7 @@ pub fn render(run: &RunRecord, detail: Detail) -> String {
     }
     text += &findings(run, detail);
     text.extend(defect_lines(run).into_iter().map(|line| line + "\n"));
+    text += &crate::shrinking::suspects_text(&run.evidence.suspects, "");
     text += &format!("\nwhat happened\n{}", Story::of(run).text());
     text += &format!(" {:>9} s  the end\n\n", seconds(run.history.ended.0, 3));
     text += &checks(run, detail);
@@ -58,10 +59,11 @@ pub fn findings(run: &RunRecord, detail: Detail) -> String {
     let Some(diagnosis) = Diagnosis::of(run).or_else(|| Diagnosis::expected(run)) else {
         return String::new();
     };
-    let Diagnosis { finding, signature, sentence, evidence, consequences, also } = diagnosis;
+    let headline = diagnosis.headline();
+    let Diagnosis { finding, signature, evidence, consequences, also, .. } = diagnosis;
     let label = if run.findings.is_empty() { "expected" } else { "found" };
     let why = why_not_failed(run).map_or_else(String::new, |why| format!("{why}\n"));
-    let mut text = format!("{why}{sentence}\n\n{label} {signature}{}\n", when(run, finding));
+    let mut text = format!("{why}{headline}\n\n{label} {signature}{}\n", when(run, finding));
     let names = Names::of(run);
     let evidence = evidence.lines().take(detail.limit(EVIDENCE_LINES_MAX)).map(str::to_owned);
     let shown = detail.limit(OPERATIONS_MAX);

@@ -141,6 +141,8 @@ fn failure(group: &Group<'_>) -> Markup {
                         code { (command::line(["detsim", "shrink", small.scenario.as_str()])) }
                     }
                 }
+                p.explanation { (prose(&crate::shrinking::confirmation(&small.confirmation))) }
+                (crate::shrinking::suspects_html(&small.suspects))
             }
             (html::command(&example.command.to_string()))
             (failed_runs(listed))
@@ -305,6 +307,8 @@ mod tests {
             has_untested: true,
             is_unfinished: true,
             failing_seeds: 0,
+            confirmation: Default::default(),
+            suspects: Vec::new(),
             explanation: String::new(),
             consequences: Vec::new(),
             scenario: "my test-7-small.scenario".to_owned(),

@@ -4,15 +4,17 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::engine::base::Base;
 use crate::engine::files::write;
-use crate::engine::shrink::{scenario_text, shrink_run};
+use crate::engine::shrink::{Task, Tested, scenario_text};
 use crate::engine::{Artifact, Campaign, Case, Choice, Context, Loaded, Named, Usage, interrupt};
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
 use detsim_outcomes::command::Command;
+use detsim_outcomes::confirmation::Confirmation;
 use detsim_outcomes::groups::groups;
 use detsim_outcomes::run_summary::{self, RunSummary, ShrunkRun};
-use detsim_record::{RunRecord, Verdict};
+use detsim_record::{RunRecord, Suspect, Verdict};
 
 use crate::source::{Source, find};
 
@@ -30,6 +32,11 @@ pub struct Options {
     pub budget: Duration,
     /// The lines that contain one of these texts stay as they are.
     pub pin: Vec<String>,
+    /// A server that does not have the failure: `etcd=PATH`. The result must pass on it. If it is
+    /// another build of the same etcd, the result also names the most suspicious functions.
+    pub base: Option<String>,
+    /// The unified diff from the base to the failing server. It makes their lines more exact.
+    pub diff: Option<PathBuf>,
     /// Where the result is saved. `None` means a new directory.
     pub file: Option<PathBuf>,
 }
@@ -43,6 +50,10 @@ pub struct Shrunk {
     pub file: PathBuf,
     /// Whether time ran out, so that a smaller scenario may fail too.
     pub is_unfinished: bool,
+    /// Whether the result is known to show the original's bug.
+    pub confirmation: Confirmation,
+    /// The changed functions that most probably cause the failure, if there was a base.
+    pub suspects: Vec<Suspect>,
 }
 
 /// Shrinks the shortest run of each kind of failure, with `budget` for each. It reads the run's
@@ -52,7 +63,7 @@ pub(crate) fn shrink_failures(
     context: &Context,
     runs: &mut [RunSummary],
     campaign: &Campaign,
-    choice: &Choice,
+    (choice, base): (&Choice, Option<&Base>),
     budget: Duration,
 ) {
     if budget.is_zero() {
@@ -70,7 +81,7 @@ pub(crate) fn shrink_failures(
         }
         let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
         context.monitor.note(&format!("shrinking {what}"));
-        let small = match shrink_one(context, run, campaign, choice, budget) {
+        let small = match shrink_one(context, run, campaign, (choice, base), budget) {
             Ok(small) => small,
             Err(_) if interrupt::is_requested() => return,
             Err(Usage(why)) => {
@@ -88,7 +99,7 @@ fn shrink_one(
     context: &Context,
     run: &RunSummary,
     campaign: &Campaign,
-    choice: &Choice,
+    (choice, base): (&Choice, Option<&Base>),
     budget: Duration,
 ) -> Result<ShrunkRun, Usage> {
     let directory = &campaign.directory;
@@ -101,20 +112,23 @@ fn shrink_one(
     if run_summary::signature(&record) != run.signature {
         return Err(Usage("replaying the run did not reproduce the failure".to_owned()));
     }
-    let shrunk = shrink_run(&loaded, record, choice, budget, campaign.workers)?;
+    let tested = Task { loaded: &loaded, choice, base, budget }.shrink(context, record)?;
+    let shrunk = &tested.shrunk;
     let RunSummary { explanation, consequences, .. } = RunSummary::of(&shrunk.record);
     let small = ShrunkRun {
         needs: shrunk.ingredients.clone(),
         has_untested: !shrunk.is_minimal,
         is_unfinished: shrunk.is_unfinished,
         failing_seeds: shrunk.failing_seeds.unwrap_or(0),
+        confirmation: tested.confirmation.clone(),
+        suspects: shrunk.record.evidence.suspects.clone(),
         explanation,
         consequences,
         scenario: Artifact::Scenario.of_shrunk(report),
         html_report: Artifact::Report.of_shrunk(report),
     };
     let command = Command::new(["detsim", "replay", &small.scenario]);
-    directory.put(&small.scenario, scenario_text(&loaded, &shrunk))?;
+    directory.put(&small.scenario, scenario_text(&loaded, &tested))?;
     directory.put_run(&small.html_report, &shrunk.record, &command)?;
     Ok(small)
 }
@@ -128,6 +142,7 @@ fn shrink_one(
 pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     let (Named { mut loaded, seed, choice }, _) = find(context, &options.source)?;
     choice.require_deterministic("shrink")?;
+    let base = Base::named(context, options.base.as_deref(), options.diff.as_deref(), &choice)?;
     for text in &options.pin {
         pin(&mut loaded, text)?;
     }
@@ -136,8 +151,9 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
     context.monitor.note(&format!("{} with seed {seed}: {signature}", loaded.name));
     interrupt::defer();
     let budget = options.budget.saturating_sub(Duration::from_nanos(record.cpu_ns));
-    let shrunk = shrink_run(&loaded, record, &choice, budget, context.workers())?;
-    let text = scenario_text(&loaded, &shrunk);
+    let task = Task { loaded: &loaded, choice: &choice, base: base.as_ref(), budget };
+    let tested = task.shrink(context, record)?;
+    let text = scenario_text(&loaded, &tested);
     let file = match &options.file {
         Some(file) => {
             write(file, &text)?;
@@ -149,7 +165,9 @@ pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
             directory.put(&Artifact::Scenario.of(&name), &text)?
         }
     };
-    Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished })
+    let Tested { shrunk, confirmation } = tested;
+    let suspects = shrunk.record.observed.evidence.suspects;
+    Ok(Shrunk { text, file, is_unfinished: shrunk.is_unfinished, confirmation, suspects })
 }
 
 /// The named run, or the scenario's first failing run.

@@ -7,6 +7,7 @@
 pub mod advice;
 pub mod code;
 pub mod command;
+pub mod confirmation;
 pub mod formats;
 pub mod groups;
 pub mod nights;

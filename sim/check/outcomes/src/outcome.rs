@@ -96,7 +96,7 @@ impl Outcome {
     pub fn details(&self) -> Details {
         let obligations = self.record.obligations().into_iter();
         Details {
-            sentence: Diagnosis::of(&self.record).map(|found| found.sentence),
+            sentence: Diagnosis::of(&self.record).map(|found| found.headline()),
             checked: self.record.checked.clone(),
             obligations: obligations.map(|(rule, counts)| (rule, counts.clone())).collect(),
             not_checked: self.record.not_checked.clone(),

@@ -5,10 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use detsim_record::diagnosis::{self, Diagnosis};
-use detsim_record::{Observed, Reason, Remark, Rule, RunRecord, ServerBinary, Situation, Verdict};
+use detsim_record::{
+    Observed, Reason, Remark, Rule, RunRecord, ServerBinary, Situation, Suspect, Verdict,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::command::Command;
+use crate::confirmation::Confirmation;
 
 /// A run without its history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -214,7 +217,7 @@ pub fn defect_lines(run: &RunRecord) -> Vec<String> {
     DefectMet::all(run).into_iter().map(line).collect()
 }
 
-/// A shrunk run with the same failure as the original.
+/// The result of shrinking a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShrunkRun {
     /// What the failure requires: `3 members, one network fault for 1.2 s, 4 operations`.
@@ -229,7 +232,13 @@ pub struct ShrunkRun {
     /// How many of eight other seeds also fail, among those that were tried.
     #[serde(default)]
     pub failing_seeds: u64,
-    /// The shrunk run's failure in one sentence.
+    /// Whether it is known to show the original's bug.
+    #[serde(default)]
+    pub confirmation: Confirmation,
+    /// The functions that most probably cause the failure, if there was a base to compare with.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspects: Vec<Suspect>,
+    /// The shrunk run's headline.
     #[serde(default)]
     pub explanation: String,
     /// The other rules that the shrunk run violates, each with its number of findings.
@@ -262,7 +271,7 @@ impl RunSummary {
     /// Summarizes a run as the judge has left it, without `html_report`, `small` and `unmet`.
     pub fn of(run: &RunRecord) -> RunSummary {
         let (mut explanation, consequences, also) = match Diagnosis::of(run) {
-            Some(diagnosis) => (diagnosis.sentence, diagnosis.consequences, diagnosis.also),
+            Some(diagnosis) => (diagnosis.headline(), diagnosis.consequences, diagnosis.also),
             None => (run.reason.clone(), Vec::new(), Vec::new()),
         };
         let labels = run.labels.iter().filter(|label| Some(&label.finding) == run.primary());
@@ -317,10 +326,15 @@ impl RunSummary {
         RunSummary { explanation, command: Command::default(), ..empty }
     }
 
-    /// The failure in one sentence. The shrunk run's sentence is preferred, because it names the
-    /// causes.
+    /// The shrunk run, if it is known to show this run's bug.
+    pub fn confirmed(&self) -> Option<&ShrunkRun> {
+        self.small.as_ref().filter(|small| small.confirmation.is_confirmed())
+    }
+
+    /// The failure in a few sentences. Those of a confirmed shrunk run are preferred, because they
+    /// have fewer accidental facts.
     pub fn headline(&self) -> &str {
-        self.small.as_ref().map_or(&self.explanation, |small| &small.explanation)
+        self.confirmed().map_or(&self.explanation, |small| &small.explanation)
     }
 
     /// The servers that the run tested, whether real or simulated. An imported history names none.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{MemberIndex, MemberName, RaftState, Time};
+use super::{MemberIndex, MemberName, RaftState, Suspect, Time};
 
 /// The most lines of one member that a record holds; the oldest are dropped.
 pub const LOG_LINES_MAX: usize = 20_000;
@@ -28,6 +28,9 @@ pub struct Evidence {
     /// The stalls of threads in etcd's own code, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub stalls: Vec<ThreadStall>,
+    /// The functions that most probably cause the failure, if it was compared with a base.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub suspects: Vec<Suspect>,
     /// The goroutines of sandboxed programs at the time of the primary finding, if that is a
     /// violation of liveness. They are ordered by host.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -62,6 +65,9 @@ pub struct ThreadStall {
     pub until: Time,
     /// The nearest line of etcd's source: `mvcc/kvstore.go:212`.
     pub place: String,
+    /// The function that has the line's code: `mvcc.(*store).Compact`.
+    #[serde(default)]
+    pub function: String,
 }
 
 /// The goroutines of one process that have the same state and the same stack.

@@ -31,6 +31,15 @@ pub struct Shrink {
     /// The comment `# pin` on a line does the same.
     #[arg(long, value_name = "TEXT")]
     pin: Vec<String>,
+    /// A server without the failure, such as the build before your patch: `etcd=PATH`.
+    ///
+    /// The result must pass on it. For two builds of etcd, detsim also lists the five most
+    /// suspicious of the functions that differ. Build both with the same Go version and settings.
+    #[arg(long, value_name = "NAME=PATH")]
+    base: Option<String>,
+    /// The unified diff from `--base` to the failing server. It makes the listed lines more exact.
+    #[arg(long, value_name = "FILE", requires = "base")]
+    diff: Option<PathBuf>,
     /// Write the result to this file.
     ///
     /// Default: a new directory in `detsim-out/shrink` (`reports/out/shrink` inside detsim's
@@ -50,11 +59,22 @@ pub struct Shrink {
 
 pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
     let context = &configured(context, &[&command.world, &command.workers, &command.criteria])?;
-    let Shrink { run: name, seed, budget, pin, scenario_file: file, yes: is_trusted, .. } = command;
+    let Shrink {
+        run: name,
+        seed,
+        budget,
+        pin,
+        base,
+        diff,
+        scenario_file: file,
+        yes: is_trusted,
+        ..
+    } = command;
     let source = Source { name, seed, is_trusted, ..Source::default() };
-    let shrunk = shrink::shrink(context, &Options { source, budget, pin, file })?;
+    let shrunk = shrink::shrink(context, &Options { source, budget, pin, base, diff, file })?;
     let on_result = |name| context.command(&[name, &shown(&shrunk.file)], &[]);
     println!("{}", shrunk.text);
+    print!("{}", detsim_reports::shrinking::suspects_text(&shrunk.suspects, ""));
     if shrunk.is_unfinished && !interrupt::is_requested() {
         let budget = show_duration(budget);
         println!(

@@ -162,7 +162,8 @@ struct SuiteArgs {
     diff: Option<PathBuf>,
     /// The server without your patch: `etcd=PATH`. A known bug then fails a run if only the patched
     /// server shows it. Without `--diff`, all functions that differ between the two binaries count
-    /// as changed, so build both with the same Go version and settings.
+    /// as changed, so build both with the same Go version and settings. Shrinking confirms each
+    /// failure against it, and lists the most suspicious functions.
     #[arg(long, value_name = "NAME=PATH")]
     base: Option<String>,
     /// Do not measure which lines of a sandboxed etcd are executed. The runs stay the same.

@@ -108,8 +108,8 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
         .unwrap();
     let file = |name: &str| std::fs::read_to_string(workdir.0.join(name)).unwrap();
     let name = "linearizability/lost-write";
-    let sentence = "8 acknowledged writes were lost: the revision fell from 9 to 2 after the disks \
-                    of n1 and n2 were wiped.";
+    let sentence = "8 acknowledged writes were lost: the revision fell from 9 to 2. The disks \
+                    of n1 and n2 had been wiped.";
     let run = ["run", "x.scenario", "--seed=1", "--shrink=0s", "--out=out", "--junit=junit.xml"];
     let replay = ["replay", "x.scenario", "--seed=1"];
     let json = text(&workdir.run(&[&replay[..], &["--json"]].concat()).stdout);

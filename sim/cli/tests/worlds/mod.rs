@@ -2,6 +2,7 @@
 
 mod bisect;
 mod bundles;
+mod causes;
 mod checkpoints;
 mod code;
 mod inferred;

@@ -91,7 +91,12 @@ impl Image {
     pub fn facts(&self) -> Option<Facts> {
         let is_of_kubernetes = OF_KUBERNETES.contains(&&*self.repository);
         let numbers = self.numbers();
-        if !is_of_kubernetes && !OF_ETCD.contains(&&*self.repository) || numbers == Some((0, 2)) {
+        // The images before etcd 3 were built in other ways, and some have an entry point.
+        let is_early = self.tag.trim_start_matches('v').starts_with(['0', '2']);
+        if !is_of_kubernetes && !OF_ETCD.contains(&&*self.repository)
+            || is_early
+            || numbers == Some((0, 2))
+        {
             return None;
         }
         // Kubernetes has stopped building its own images, and copies those of etcd.
@@ -135,5 +140,6 @@ mod tests {
             assert_eq!((facts.working_dir, facts.shell), (working_dir, shell), "{name}");
         }
         assert_eq!(Image::named("localhost:5000/coreos/etcd:v3.6.5").facts(), None);
+        assert_eq!(Image::named("quay.io/coreos/etcd:v2.2.0").facts(), None);
     }
 }

@@ -177,7 +177,9 @@ fn may_match(entry: &str, advertised: &str) -> bool {
 fn named_listeners(member: &Member) -> Vec<Problem> {
     let problem = |flag: &str| {
         let is_named = |address: &&String| {
+            // etcd refuses a URL without a port, whatever its host is.
             address.starts_with("http")
+                && url::port(address).is_some()
                 && url::has_routable_host(address)
                 && url::host(address).parse::<IpAddr>().is_err()
         };

@@ -167,6 +167,9 @@ impl<'a> Case<'a> {
         self.add_circumstances(&mut observed, evidence.files.as_deref());
         let mut record = self.judge(&setup, observed);
         record.evidence = evidence;
+        if record.primary().is_some() {
+            record.evidence.suspects = header::suspects(&self.scenario.story, choice.environment());
+        }
         let mut guest_cpu_time = Duration::ZERO;
         if let Some(world) = world {
             if record.history.members.is_empty() {

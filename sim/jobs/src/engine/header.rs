@@ -1,28 +1,32 @@
 //! Reads and writes the header comments of a plan, which is a script that replays one run.
 //!
 //! The header names the world and the server binaries, except in the default `loop` world. For a
-//! run with sandboxed applications, it also has a checksum of the files that they read. Its last
-//! line names the build of detsim. Another comment marks the end of the file, so that a truncated
+//! run with sandboxed applications, it also has a checksum of the files that they read. A shrunk
+//! scenario also lists the functions that are suspected in that build of the server. The last line names the build of detsim. Another comment marks the end of the file, so that a truncated
 //! plan is not mistaken for a shorter one.
 //!
 //! ```text
 //! # World: sandbox cpu=fixed-1
 //! # Server: etcd 3.5.0 sha256=9f86d081884c7d65 origin=official path=/opt/etcd 3.5/etcd
 //! # Files read: 12 sha256=9f86d081884c7d65
+//! # Suspect: lease.(*lessor).Grant go.etcd.io/etcd/server/v3/lease/lessor.go:280,283 diverges
 //! # Recorded by detsim 0.3.0 format=3 simulation=3 commit=0123456789ab
 //! ```
 
 use detsim::language::Script;
 use detsim_outcomes::formats::{END, INHERITED, RECORDER, build_in, caveat_comment};
-use detsim_record::{Environment, RunRecord, ServerBinary};
+use detsim_record::{Environment, RunRecord, ServerBinary, Suspect};
+use serde_json::json;
 
 const WORLD: &str = "World: ";
 const SERVER: &str = "Server: ";
 const FILES: &str = "Files read: ";
+const SUSPECT: &str = "Suspect: ";
 
 /// Whether a comment is one of the header lines that this module writes.
 pub(crate) fn is_header_line(comment: &str) -> bool {
     [WORLD, SERVER, FILES, INHERITED].iter().any(|prefix| comment.starts_with(prefix))
+        || parse_suspect(comment).is_some()
         || build_in(comment).is_some()
 }
 
@@ -38,14 +42,41 @@ pub(crate) fn files(story: &[String]) -> Option<&str> {
     story.iter().find_map(|line| line.strip_prefix(FILES))
 }
 
+/// The suspects that a script's first comment block lists, if they are about these servers.
+pub(crate) fn suspects(story: &[String], now: Option<&Environment>) -> Vec<Suspect> {
+    let digests = |environment: &Environment| {
+        Vec::from_iter(environment.servers.iter().map(|server| server.sha256.clone()))
+    };
+    let then = read(story).ok().flatten();
+    let is_same_build = then.as_ref().map(digests) == now.map(digests);
+    story.iter().filter(|_| is_same_build).filter_map(|line| parse_suspect(line)).collect()
+}
+
+fn suspect_line(Suspect { function, file, lines, signs }: &Suspect) -> String {
+    let lines = Vec::from_iter(lines.iter().map(u32::to_string)).join(",");
+    let names = signs.iter().filter_map(|sign| Some(format!(" {}", json!(sign).as_str()?)));
+    format!("{SUSPECT}{function} {file}:{lines}{}", String::from_iter(names))
+}
+
+fn parse_suspect(comment: &str) -> Option<Suspect> {
+    let mut words = comment.strip_prefix(SUSPECT)?.split(' ');
+    let function = words.next()?.to_owned();
+    let (file, lines) = words.next()?.rsplit_once(':')?;
+    let lines = lines.split(',').map(|line| line.parse().ok()).collect::<Option<_>>()?;
+    let signs =
+        words.map(|sign| serde_json::from_value(json!(sign)).ok()).collect::<Option<_>>()?;
+    Some(Suspect { function, file: file.to_owned(), lines, signs })
+}
+
 /// Like [`write()`], for a script that repeats exactly this run. It also adds the files that were
 /// read, the build of detsim, and the end marker.
 pub fn of_run(script: &str, run: &RunRecord) -> String {
     let files = run.evidence.files.iter().map(|files| format!("{FILES}{files}"));
     let recorder = run.recorded_by.iter().map(|build| format!("{RECORDER}{build}"));
     let caveat = run.policy.caveat.iter().map(caveat_comment);
-    let header =
-        run.environment.iter().flat_map(header_lines).chain(files).chain(caveat).chain(recorder);
+    let suspects = run.evidence.suspects.iter().map(suspect_line);
+    let header = run.environment.iter().flat_map(header_lines).chain(files).chain(suspects);
+    let header = header.chain(caveat).chain(recorder);
     let mut text = with_comments(script, header);
     if run.recorded_by.is_some() {
         text += &format!("{END}\n");

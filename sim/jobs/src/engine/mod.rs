@@ -33,11 +33,13 @@
 //! ```
 
 mod acceptable;
+pub mod base;
 pub mod binary;
 mod campaign;
 pub mod case;
 mod context;
 pub mod criteria;
+pub(crate) mod diff;
 mod error;
 pub mod header;
 pub mod interrupt;

@@ -3,6 +3,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::engine::shrink::Task;
 use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library};
 use detsim_outcomes::nights::{
     Failure, FailureHistory, FailureStatus, Night, Warning, failure_histories, failure_name,
@@ -39,16 +40,17 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
         if tonight.contains_key(known.name) || known.failure.is_regression {
             continue;
         }
-        let Ok(scripts) = scripts(context, suite, known.failure, recorder) else {
+        let Ok(retry) = Retry::of(sweep, known.failure, recorder) else {
             night.remarks.push(Warning::NotRetried { failure: known.name.to_owned() });
             continue;
         };
-        let Some(last) = scripts.last() else { continue };
+        let scripts = Vec::from_iter(retry.original.iter().chain(&retry.small));
+        let Some(&last) = scripts.last() else { continue };
 
         let is_deterministic = suite.choice.of(&last.name).is_deterministic();
         let original_runs = scripts
             .iter()
-            .map(|script| (script, script.planned_seed().unwrap_or(known.failure.seed)));
+            .map(|script| (*script, script.planned_seed().unwrap_or(known.failure.seed)));
         let other_runs = (1..=other_seeds(last, is_deterministic))
             .map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));
@@ -68,7 +70,7 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
         if was_tested
             && !has_recurred
             && !interrupt::is_requested()
-            && would_recur(&known, earlier, &scripts, is_deterministic)
+            && retry.would_recur(&known, earlier, is_deterministic)
         {
             night.refuted.insert(known.name.to_owned());
         }
@@ -86,74 +88,101 @@ fn other_seeds(script: &Loaded, is_deterministic: bool) -> u64 {
     }
 }
 
-/// Whether retrying these [`scripts()`] would very likely show the failure if its bug remained.
-/// Only then do passing retries refute the failure.
-fn would_recur(
-    known: &FailureHistory<'_>,
-    earlier: &[Night],
-    scripts: &[Loaded],
-    is_deterministic: bool,
-) -> bool {
-    match scripts {
-        // A script that names its own seed repeats exactly, unless it runs in real time.
-        [first, ..] if first.own_seed().is_some() => is_deterministic,
-        // There is no saved plan, so the failure rate of earlier nightly runs decides. That rate
-        // says nothing about a script that only one seed of the scenario has generated.
-        [only] if only.name != sweep::NAME => {
-            !only.is_drawn()
-                && known
-                    .runs_to_resolve(earlier)
-                    .is_some_and(|needed| needed <= other_seeds(only, is_deterministic))
+/// The scripts with which a failure is retried. The last one is also run with further seeds. There
+/// is none if the failure is an undecided run, or its test is no longer in the suite.
+#[derive(Default)]
+struct Retry {
+    /// The scenario that has failed.
+    original: Option<Loaded>,
+    /// Its shrunk form, if that is confirmed.
+    small: Option<Loaded>,
+}
+
+impl Retry {
+    /// # Errors
+    ///
+    /// If the failure is one of a generated scenario, and has no script that can be used.
+    fn of(sweep: &Sweep<'_>, failure: &Failure, recorder: &SweepRecorder) -> Result<Retry, Usage> {
+        let Sweep { context, suite, .. } = *sweep;
+        if failure.verdict == Verdict::Undecided {
+            return Ok(Retry::default());
         }
-        // The last script is the saved plan, whose failure rate was measured by shrinking.
-        _ => known.failure.failing_seeds >= RELIABLE,
+        let is_same_test = |name: &str| suite.choice.test_name(name) == failure.test;
+        let parse = |text: &str| {
+            let parsed = library::parse(&failure.test, &failure.test, text, context.registry);
+            parsed.map(|(loaded, _)| loaded.script)
+        };
+        // A failed expectation is valid only in the script for which it was written.
+        let has_small = !failure.small.is_empty() && is_server_bug(failure.verdict);
+        let small = parse(&failure.small).ok().filter(|_| has_small);
+        if let Some(scenario) = suite.scenarios.iter().find(|it| is_same_test(&it.name)) {
+            let original = if scenario.is_generator() {
+                scenario.drawn(suite.draw(scenario, failure.seed).script)
+            } else {
+                scenario.clone()
+            };
+            // A change of the user's file may be the fix.
+            let is_unchanged = failure.source == recorder.head.digest(&scenario.name);
+            let small = small.filter(|_| failure.is_confirmed && is_unchanged);
+            return Ok(Retry {
+                original: Some(original),
+                small: small.map(|it| scenario.drawn(it)),
+            });
+        }
+        let has_script = !failure.plan.is_empty() || !failure.small.is_empty();
+        if !has_script || !suite.generates || !is_same_test(sweep::NAME) {
+            return Ok(Retry::default());
+        }
+        let generated = |script| Loaded::generated(script, context.registry);
+        let original =
+            parse(&failure.plan).ok().filter(|_| !failure.plan.is_empty()).map(generated);
+        // An older archive has only the shrunk scenario, so that gets a chance to be confirmed now.
+        let small = small.map(generated).filter(|small| {
+            failure.is_confirmed || (original.is_none() && is_sound(sweep, small, failure.seed))
+        });
+        if original.is_none() && small.is_none() {
+            return Err(Usage("no script of the failure can be used".to_owned()));
+        }
+        Ok(Retry { original, small })
+    }
+
+    /// Whether the retries would very likely show the failure if its bug remained. Only then do
+    /// passing retries refute the failure.
+    fn would_recur(
+        &self,
+        known: &FailureHistory<'_>,
+        earlier: &[Night],
+        is_deterministic: bool,
+    ) -> bool {
+        match (&self.original, &self.small) {
+            // A script that names its own seed repeats exactly, unless it runs in real time.
+            (Some(original), _) if original.own_seed().is_some() => is_deterministic,
+            (_, Some(_)) => known.failure.failing_seeds >= RELIABLE,
+            // The failure rate of earlier nightly runs decides. That rate says nothing about a
+            // script that only one seed of the scenario has generated.
+            (Some(original), None) => {
+                let needed = known.runs_to_resolve(earlier);
+                !original.is_drawn()
+                    && needed
+                        .is_some_and(|needed| needed <= other_seeds(original, is_deterministic))
+            }
+            (None, None) => false,
+        }
     }
 }
 
-/// The scripts with which a failure is retried. The last one is also run with further seeds. A
-/// second script is always the failure's saved plan. The list is empty if the failure is an
-/// undecided run, or its test is no longer in the suite.
-///
-/// # Errors
-///
-/// If the failure's only script is its saved plan, and this build cannot parse that.
-fn scripts(
-    context: &Context,
-    suite: &Suite,
-    failure: &Failure,
-    recorder: &SweepRecorder,
-) -> Result<Vec<Loaded>, Usage> {
-    if failure.verdict == Verdict::Undecided {
-        return Ok(Vec::new());
-    }
-    let is_same_test = |name: &str| suite.choice.test_name(name) == failure.test;
-    let has_plan = !failure.plan.is_empty();
-    let plan = library::parse(&failure.test, &failure.test, &failure.plan, context.registry)
-        .map(|(plan, _)| plan);
-    let Some(scenario) = suite.scenarios.iter().find(|scenario| is_same_test(&scenario.name))
-    else {
-        if has_plan && suite.generates && is_same_test(sweep::NAME) {
-            return Ok(vec![Loaded::generated(plan?.script, context.registry)]);
-        }
-        return Ok(Vec::new());
+/// Whether an unconfirmed shrunk scenario can be retried. It can if it passes now, because then it
+/// does not fail on every server. Otherwise a correct server must confirm it.
+fn is_sound(sweep: &Sweep<'_>, small: &Loaded, seed: u64) -> bool {
+    let Sweep { context, suite, options, .. } = *sweep;
+    let record = suite.case(small, small.planned_seed().unwrap_or(seed)).run();
+    let task = Task {
+        loaded: small,
+        choice: &suite.choice,
+        base: suite.base.as_ref(),
+        budget: options.shrink,
     };
-    let mut scripts = vec![if scenario.is_generator() {
-        scenario.drawn(suite.draw(scenario, failure.seed).script)
-    } else {
-        scenario.clone()
-    }];
-    // The saved scenario is a shrunk copy of the user's file. It is retried only if that file is
-    // unchanged, because the change may be the fix. It is not retried for a failed expectation,
-    // which is valid only in the script for which it was written.
-    let is_unchanged = failure.source == recorder.head.digest(&scenario.name);
-    if has_plan
-        && is_unchanged
-        && is_server_bug(failure.verdict)
-        && let Ok(plan) = plan
-    {
-        scripts.push(scenario.drawn(plan.script));
-    }
-    Ok(scripts)
+    record.verdict.is_green() || task.confirm(context, record).is_ok_and(|it| it.is_confirmed())
 }
 
 /// Does the runs until one shows the known failure. Returns those that showed it or another bug of
@@ -199,11 +228,13 @@ fn is_server_bug(verdict: Verdict) -> bool {
     matches!(verdict, Verdict::Liveness | Verdict::Crash | Verdict::Safety)
 }
 
-/// Combines a known failure with the run that has shown it again. The known seed and plan are kept,
+/// Combines a known failure with the run that has shown it again. The known seed and scripts are kept,
 /// so that later nightly runs can retry it in the same way.
 fn recurred(known: &Failure, again: Failure) -> Failure {
-    let Failure { seed, needs, plan, source, failing_seeds, expectations, .. } = known.clone();
+    let Failure {
+        seed, needs, plan, small, is_confirmed, source, failing_seeds, expectations, ..
+    } = known.clone();
     let expectations =
         if again.expectations.is_empty() { expectations } else { again.expectations };
-    Failure { seed, needs, plan, source, failing_seeds, expectations, ..again }
+    Failure { seed, needs, plan, small, is_confirmed, source, failing_seeds, expectations, ..again }
 }

@@ -180,16 +180,11 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
     let beside_report = |artifact: Artifact| Some(artifact.beside(run.html_report.as_ref()?));
-    // Later nightly runs retry this script. A scenario of the user's needs none, because it has a
-    // file.
-    let script_file = match &run.small {
-        Some(small) => Some(small.scenario.clone()),
-        None if run.scenario == sweep::NAME => beside_report(Artifact::Plan),
-        None => None,
+    // If a file cannot be read, the command fails at its end.
+    let read = |file: Option<String>| {
+        let directory = &recorder.directory;
+        file.and_then(|file| directory.defer_error(directory.read(&file))).unwrap_or_default()
     };
-    // If the file cannot be read, the command fails at its end.
-    let plan =
-        script_file.and_then(|file| recorder.directory.defer_error(recorder.directory.read(&file)));
     // The worst result of each expectation that belongs to this failure.
     let mut expectations = BTreeMap::new();
     for unmet in
@@ -208,7 +203,10 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
         html_report: run.html_report.clone(),
         bundle: beside_report(Artifact::Bundle)
             .filter(|file| recorder.directory.path().join(file).is_file()),
-        plan: plan.unwrap_or_default(),
+        // A scenario of the user's is retried from its file.
+        plan: read(beside_report(Artifact::Plan).filter(|_| run.scenario == sweep::NAME)),
+        small: read(run.small.as_ref().map(|small| small.scenario.clone())),
+        is_confirmed: run.confirmed().is_some(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),
         expectations,

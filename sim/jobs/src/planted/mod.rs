@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::Case;
 use crate::engine::library::parse;
-use crate::engine::shrink::shrink_run;
+use crate::engine::shrink::Task;
 use crate::engine::{Choice, Context, Loaded, Usage};
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim::run::Options;
@@ -141,7 +141,8 @@ pub fn shrink(
             continue;
         };
         let began = Instant::now();
-        let small = shrink_run(scenario, record, &Choice::default(), each, context.workers())?;
+        let task = Task { loaded: scenario, choice: &Choice::default(), base: None, budget: each };
+        let small = task.shrink(context, record)?.shrunk;
         let took = began.elapsed().as_secs();
         seconds.push(took);
         let Shrunk { script, record, ingredients, .. } = small;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use detsim::run::measure;
-use detsim_record::diagnosis::{Diagnosis, faults_before};
+use detsim_record::diagnosis::Diagnosis;
 use detsim_record::words::{and, counted, cut, seconds};
 use detsim_record::{
     Blob, Body, Call, Finding, LogEvent, LogLevel, MemberIndex, NewData, OutageSummary, Outcome,
@@ -151,7 +151,7 @@ fn describe_failure(run: &RunRecord) -> Option<String> {
         Some(Rule::ExpectReady) => {
             Some(format!("{} did not begin to serve clients.", failed_members(run)))
         }
-        _ => Some(cut(&without_faults(run, Diagnosis::of(run)?), 2 * QUOTED_MAX)),
+        _ => Some(cut(&Diagnosis::of(run)?.sentence, 2 * QUOTED_MAX)),
     }
 }
 
@@ -297,15 +297,4 @@ fn lost(run: &RunRecord) -> Option<Lost> {
         return Some(Lost::SinceBackup(later));
     }
     writes.next().map(|_| Lost::Nothing)
-}
-
-/// Removes the list of preceding faults from a diagnosis. The list includes the faults of the step
-/// `ageing`, and the step's own description says more.
-fn without_faults(run: &RunRecord, Diagnosis { finding, sentence, .. }: Diagnosis<'_>) -> String {
-    let clause = faults_before(run, finding);
-    if !clause.starts_with(" after ") {
-        return sentence;
-    }
-    // Some sentences put a comma before the clause.
-    sentence.replace(&format!(",{clause}"), "").replace(&clause, "")
 }

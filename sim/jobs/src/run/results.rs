@@ -9,7 +9,6 @@ use detsim_outcomes::run_summary::RunSummary;
 use detsim_outcomes::sweep::reached::Reached;
 use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
-use detsim_record::diagnosis::Diagnosis;
 use detsim_reports::summary;
 use detsim_reports::sweep::catalog::{self, Catalog, Entry, Found};
 use detsim_reports::sweep::index;
@@ -104,10 +103,10 @@ impl<'a> Collector<'a> {
         // Runs end in any order, so a lower seed replaces the demonstration of a higher one.
         if let Some(html_report) = summary.html_report.clone()
             && self.done.demonstrations.get(&scenario.name).is_none_or(|shown| seed < shown.seed)
-            && let Some(Diagnosis { signature, sentence, .. }) =
-                violation(scenario, outcome.record())
+            && let Some(diagnosis) = violation(scenario, outcome.record())
         {
             let command = command.clone();
+            let (sentence, signature) = (diagnosis.headline(), diagnosis.signature);
             let demonstration = Demonstration { seed, signature, sentence, html_report, command };
             self.done.demonstrations.insert(scenario.name.clone(), demonstration);
         }
@@ -128,7 +127,7 @@ impl<'a> Collector<'a> {
     pub fn conclude(self) -> Runs {
         let Collector { context, options, campaign, choice, mut done, mut catalog, .. } = self;
         let directory = &campaign.directory;
-        shrink_failures(context, &mut done.runs, campaign, choice, options.shrink);
+        shrink_failures(context, &mut done.runs, campaign, (choice, None), options.shrink);
         // Runs arrived in completion order.
         done.runs
             .sort_by(|one, other| (&one.scenario, one.seed).cmp(&(&other.scenario, other.seed)));

@@ -4,7 +4,6 @@
 //! signal, and can be resumed.
 
 mod apps;
-mod base;
 mod code;
 mod recorder;
 mod state;
@@ -143,7 +142,13 @@ pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
     let sweep = Sweep { context, options, suite: &suite, campaign: &campaign, left_out: 0..0 };
     sweep.execute(&mut recorder, |_| {});
     let mut warned = save_warnings(&sweep, &recorder);
-    shrink_failures(context, &mut warned, &campaign, &suite.choice, options.shrink);
+    shrink_failures(
+        context,
+        &mut warned,
+        &campaign,
+        (&suite.choice, suite.base.as_ref()),
+        options.shrink,
+    );
     recorder.results.warned = warned;
     Ok(recorder.conclude(&campaign))
 }
@@ -267,7 +272,13 @@ impl Sweep<'_> {
         // A signal during shrinking leaves no seed undone, so this is decided before it.
         let is_finished = !interrupt::is_requested();
         let runs = &mut recorder.results.runs;
-        shrink_failures(context, runs, campaign, &suite.choice, options.shrink);
+        shrink_failures(
+            context,
+            runs,
+            campaign,
+            (&suite.choice, suite.base.as_ref()),
+            options.shrink,
+        );
         recorder.log_shrunk_runs();
         if is_finished {
             recorder.finish();

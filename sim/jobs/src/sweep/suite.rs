@@ -13,9 +13,9 @@ use detsim_outcomes::nights::Warning;
 use detsim_outcomes::policy::UserPolicy;
 use detsim_record::{Policy, Verdict};
 
-use super::base::Base;
 use super::code::Meter;
 use super::{NAME, Options};
+use crate::engine::base::Base;
 
 /// A scenario that was skipped with this many seeds, and ran with none, gets no more seeds. A skip
 /// takes almost no time, so logging skips for hours would fill the disk.
@@ -38,7 +38,7 @@ pub struct Suite {
     /// The line coverage of the server, if that is measured.
     pub(super) meter: Option<Meter>,
     /// The server without its patch, if that is given.
-    pub(super) base: Option<Base>,
+    pub(crate) base: Option<Base>,
     /// The generator for each named profile, in that profile's world.
     swarms: BTreeMap<String, Swarm>,
     /// What has become of each scenario's runs so far.
@@ -91,8 +91,8 @@ impl Suite {
         }
         let targets = target_functions(&scenarios, generates.then_some(&swarm));
         let meter = Meter::new(&options.code, &choice, &targets)?;
-        let base =
-            options.code.base.as_ref().map(|base| Base::new(context, base, &choice)).transpose()?;
+        let base = options.code.base.as_deref();
+        let base = Base::named(context, base, options.code.diff.as_deref(), &choice)?;
         let ignored = cluster::ignored(&named);
         for warning in &ignored {
             context.monitor.note(&detsim_reports::notes::warning(warning));

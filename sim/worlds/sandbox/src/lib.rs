@@ -25,10 +25,13 @@ use litemap::LiteMap;
 pub use self::apps::WithApps;
 pub use self::checkpoints::Checkpoints;
 pub use self::child::{Cpu, Unavailable, probe};
+pub use self::code::changes::{Change, Changes, Side};
 pub use self::code::coverage::{Coverage, RunCoverage};
+pub use self::code::graft::{Graft, Reverted};
+pub use self::code::source::Effect;
 pub use self::code::{Code, Function, Line};
 pub use self::inputs::{Input, Inputs};
-pub use self::symbols::has_variable;
+pub use self::symbols::{has_variable, source_name};
 pub use self::world::{CAPABILITIES, SandboxWorld};
 
 /// The world's name in records and messages.

@@ -41,10 +41,20 @@ const HEADER: [u8; 8] = [0xf1, 0xff, 0xff, 0xff, 0, 0, 1, 8];
 /// The offset of `text` in the runtime's `moduledata`.
 const TEXT_OFFSET: usize = 22 * 8;
 
-/// The offsets of `pcfile`, `pcln` and `cuOffset` in a function's record, after its address.
+/// The offsets of `args`, `pcfile`, `pcln` and `cuOffset` in a function's record, after its address.
+const ARGUMENTS: u64 = 4;
 const PC_FILE: u64 = 16;
 const PC_LINE: u64 = 20;
 const UNIT: u64 = 28;
+/// From Go 1.20 on, the offsets of `npcdata` and `nfuncdata`, and of the lists that they count.
+const PC_DATA_COUNT: u64 = 24;
+const FUNCTION_DATA_COUNT: u64 = 39;
+const DATA_LISTS: u64 = 40;
+/// The indices of `PCDATA_InlTreeIndex` and `FUNCDATA_InlTree` in those lists.
+const INLINE_INDEX: u64 = 2;
+const INLINE_TREE: u64 = 3;
+/// The size of the runtime's `inlinedCall`.
+const INLINED_CALL_BYTES: usize = 16;
 
 /// A function, at the addresses for which it was linked.
 pub struct Function<'a> {
@@ -52,6 +62,14 @@ pub struct Function<'a> {
     pub addresses: Range<u64>,
     /// Where the fields of its record begin, after its address.
     fields: u64,
+}
+
+/// A call that the compiler has replaced with the code of its callee.
+#[derive(Clone, Copy)]
+pub struct InlinedCall<'a> {
+    pub callee: &'a str,
+    /// The address of an instruction that has the source position of the call.
+    pub site: u64,
 }
 
 /// A value for each range of addresses, as pairs of the range's end and the value, in ascending
@@ -146,9 +164,43 @@ impl<'a> Table<'a> {
         Some(spans.map(|(end, file)| (end, name(file).unwrap_or("?"))).collect())
     }
 
+    /// The size of a function's arguments and results.
+    pub fn argument_bytes(&self, function: &Function<'_>) -> Option<u64> {
+        self.number(function.fields + ARGUMENTS, 4)
+    }
+
     /// The lines of a function's code in those files.
     pub fn lines(&self, function: &Function<'_>) -> Option<Spans<u32>> {
         self.values(function, PC_LINE)
+    }
+
+    /// For each part of a function's code, the innermost inlined call that it belongs to. `None` if
+    /// it has no such calls, or if the program has no symbols or is older than Go 1.20.
+    ///
+    /// `function_data` are the program's bytes from the symbol `go:func.*` on.
+    pub fn inlined_calls(
+        &self,
+        function: &Function<'_>,
+        function_data: &[u8],
+    ) -> Option<Spans<Option<InlinedCall<'a>>>> {
+        let field = |offset: u64, width: u64| self.number(function.fields + offset, width);
+        let tables = field(PC_DATA_COUNT, 4)?;
+        if !self.bytes.starts_with(&HEADER)
+            || tables <= INLINE_INDEX
+            || field(FUNCTION_DATA_COUNT, 1)? <= INLINE_TREE
+        {
+            return None;
+        }
+        let tree =
+            function_data.get(field(DATA_LISTS + 4 * (tables + INLINE_TREE), 4)? as usize..)?;
+        let call = |index: u32| {
+            let (words, _) = tree.chunks(INLINED_CALL_BYTES).nth(index as usize)?.as_chunks();
+            let word = |nth: usize| Some(u64::from(u32::from_le_bytes(*words.get(nth)?)));
+            let callee = self.string(self.names + word(1)?)?;
+            Some(InlinedCall { callee, site: function.addresses.start + word(2)? })
+        };
+        let spans = self.values(function, DATA_LISTS + 4 * INLINE_INDEX)?.into_iter();
+        Some(spans.map(|(end, index)| (end, call(index))).collect())
     }
 
     /// Decodes the table of values to which a field of a function's record points. It consists of

@@ -86,6 +86,21 @@ pub fn short(name: &str) -> &str {
     &name[path.rfind('/').map_or(0, |slash| slash + 1)..]
 }
 
+/// The [`short`] name of the function in whose source a Go function is written. Closures and
+/// wrappers, such as `f.func1.2`, `f.deferwrap1` and `f-fm`, belong to `f`.
+pub fn source_name(name: &str) -> &str {
+    let is_generated = |part: &str| {
+        let stem = part.trim_end_matches(|character: char| character.is_ascii_digit());
+        stem.len() < part.len() && ["", "func", "gowrap", "deferwrap", "range"].contains(&stem)
+    };
+    let mut name = short(name).trim_end_matches("-fm");
+    while let Some((outer, _)) = name.rsplit_once(['.', '-']).filter(|(_, last)| is_generated(last))
+    {
+        name = outer;
+    }
+    name
+}
+
 /// Whether a function is etcd's own, or that of its raft or bbolt libraries, and is not generated.
 pub fn is_etcds(name: &str) -> bool {
     // The names of generated protobuf packages end with `pb`. A method such as

@@ -20,7 +20,7 @@ use thiserror::Error;
 
 pub use self::checksum::sha256;
 pub use self::flags::{Flags, Place, add_defaults, arguments};
-pub use self::obtain::{is_release, obtain, obtain_tools};
+pub use self::obtain::{installed, is_release, obtain, obtain_tools};
 pub use self::server::{Server, choose, identify};
 
 /// Removes from a world's capabilities those that these servers or their tools lack.

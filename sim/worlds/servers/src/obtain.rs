@@ -47,6 +47,11 @@ pub fn obtain(release: &str) -> Result<PathBuf, ServerError> {
     })
 }
 
+/// The server of a release, if the cache has it. Nothing is built or downloaded.
+pub fn installed(release: &str) -> Option<PathBuf> {
+    script(release, "--no-build", Stdio::null()).ok()?.server
+}
+
 /// Builds or downloads `etcdctl` and `etcdutl` of a release, unless the cache has them.
 ///
 /// # Errors

@@ -36,8 +36,21 @@ pub fn read_night(json: &[u8]) -> serde_json::Result<Night> {
     // Up to format 2, only the name marks a regression.
     for (name, failure) in night.failures.iter_mut().chain(&mut night.superseded.failures) {
         failure.is_regression |= name.starts_with(REGRESSION);
+        // Up to format 2, a shrunk scenario is stored in place of the plan. No control confirmed it.
+        if failure.small.is_empty() && is_shrunk(&failure.plan) {
+            failure.small = std::mem::take(&mut failure.plan);
+        }
     }
     Ok(night)
+}
+
+/// Whether a script's opening comments are those that shrinking writes.
+fn is_shrunk(script: &str) -> bool {
+    let mut comments = script.lines().map_while(|line| line.strip_prefix("# "));
+    // A plan repeats the comments of its scenario, which may be a shrunk one.
+    !script.starts_with("# Plan of ")
+        && comments
+            .any(|comment| comment.starts_with("Needs ") || comment.starts_with("Shrunk to "))
 }
 
 /// The beginning of the keys of all runs with this seed.
@@ -111,6 +124,21 @@ mod tests {
             let owner = Owner::of(&key, &value);
             assert!(owner.is(&third) && !owner.is(&fourth));
         }
+    }
+
+    #[test]
+    fn an_old_shrunk_scenario_is_kept_but_is_not_taken_for_the_plan() {
+        let small = "# a/b, from swarm.\n# It failed.\n# Needs 1 member.\ncluster n1\n";
+        let plan = "# Plan of swarm with seed 1.\ncluster n1\n";
+        let stored =
+            |text: &str| (text.to_owned(), Failure { plan: text.to_owned(), ..Failure::default() });
+        let failures = [small, plan].map(stored).into();
+        let night = read_night(&write_night(&Night { failures, ..Night::default() })).unwrap();
+        let read = |text: &str| {
+            let failure = &night.failures[text];
+            (failure.plan.as_str(), failure.small.as_str(), failure.is_confirmed)
+        };
+        assert_eq!([small, plan].map(read), [("", small, false), (plan, "", false)]);
     }
 
     #[test]

@@ -66,7 +66,8 @@ impl Failure {
     /// Adds another occurrence in the same nightly run. The worse one serves as the example, or
     /// else the one with a plan that later nightly runs can retry.
     fn absorb(&mut self, mut other: Failure) {
-        let weight = |failure: &Failure| (failure.verdict, !failure.plan.is_empty());
+        let weight =
+            |failure: &Failure| (failure.verdict, failure.is_confirmed, !failure.plan.is_empty());
         if weight(&other) > weight(self) {
             swap(self, &mut other);
         }

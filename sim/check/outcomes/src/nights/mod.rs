@@ -158,7 +158,7 @@ pub struct Failure {
     pub seed: u64,
     /// The failure in one sentence.
     pub explanation: String,
-    /// What the failure requires, if it was shrunk.
+    /// What the shrunk scenario requires.
     pub needs: String,
     /// The replay command.
     pub command: Command,
@@ -168,11 +168,17 @@ pub struct Failure {
     /// The path of the run's bundle, relative to the nightly report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
-    /// The shrunk scenario or, failing that, the plan of a generated scenario. It is stored because
-    /// another build may generate a different scenario from the same seed.
+    /// The plan of the run, if a sweep has generated its scenario. It is stored because another
+    /// build may generate a different scenario from the same seed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub plan: String,
-    /// How many of eight other seeds also failed with that scenario.
+    /// The shrunk scenario, if any.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub small: String,
+    /// Whether the shrunk scenario is known to show the same bug.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_confirmed: bool,
+    /// How many of eight other seeds also failed with the shrunk scenario.
     #[serde(default)]
     pub failing_seeds: u64,
     /// A digest of the user's scenario, which shows whether that has changed since.

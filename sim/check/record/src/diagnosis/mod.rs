@@ -1,7 +1,7 @@
 //! Summarizes a failed run. One bug usually violates many rules, so `rank` picks one finding as the
 //! primary one. A `Diagnosis` gives it the name and the one-sentence description that reports use.
 
-mod faults;
+mod facts;
 mod loss;
 mod sentence;
 mod signature;
@@ -12,7 +12,6 @@ mod waivers;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-pub use self::faults::before as faults_before;
 pub use self::loss::is_change;
 pub use self::signature::signature;
 use crate::names::Names;
@@ -25,8 +24,11 @@ pub struct Diagnosis<'a> {
     pub finding: &'a Finding,
     /// The failure's name: `checker/rule`, for some rules with more in parentheses.
     pub signature: String,
-    /// What happened to the user's data, and after which faults: one sentence on one line.
+    /// The earliest wrong event, as one sentence on one line. It names no cause.
     pub sentence: String,
+    /// A sentence on the primary finding if that came later, and one on each recorded fact that
+    /// may bear on the failure.
+    pub facts: Vec<String>,
     /// The checker's explanation; empty if the sentence already has all of it.
     pub evidence: String,
     /// The other violated rules with their numbers of findings, in order of precedence.
@@ -62,12 +64,40 @@ impl<'a> Diagnosis<'a> {
             }
         }
         let names = Names::of(run);
-        let sentence = names.replace_ids(&sentence::of(run, finding, others)).into_owned();
+        let first = earliest(run, finding, others);
+        let describe =
+            |one: &Finding| names.replace_ids(&sentence::of(run, one, findings)).into_owned();
+        let sentence = describe(first);
+        let mut facts =
+            Vec::from_iter((first != finding).then(|| format!("Later: {}", describe(finding))));
+        facts.extend(facts::of(run, finding, &names));
         let evidence = names.replace_ids(&finding.explanation).into_owned();
         let evidence = if sentence.contains(&evidence) { String::new() } else { evidence };
         let signature = signature(run, finding);
-        Some(Diagnosis { finding, signature, sentence, evidence, consequences, also })
+        Some(Diagnosis { finding, signature, sentence, facts, evidence, consequences, also })
     }
+
+    /// The sentence and the facts, on one line.
+    pub fn headline(&self) -> String {
+        self.facts.iter().fold(self.sentence.clone(), |text, fact| text + " " + fact)
+    }
+}
+
+/// The earliest finding that is as severe as the primary one, which may be only its effect on a
+/// healthy member. Independent failures do not count. Nor does anything before writes were lost
+/// with a majority's disks, because Raft promises nothing then.
+fn earliest<'a>(run: &RunRecord, primary: &'a Finding, others: &'a [Finding]) -> &'a Finding {
+    let is_independent = |finding: &Finding| finding.is_expectation() || finding.is_assertion();
+    if is_independent(primary) || loss::lost_writes(&run.history, primary).is_some() {
+        return primary;
+    }
+    let earlier = others.iter().filter(|other| {
+        other.severity == primary.severity
+            && other.at < primary.at
+            && other.rule != primary.rule
+            && !is_independent(other)
+    });
+    earlier.min_by_key(|other| other.at).unwrap_or(primary)
 }
 
 /// Puts a run's primary finding first, and likewise among the expected ones. Sets the signature,

@@ -1,14 +1,16 @@
 //! Fills a rule's template with what the record says about a finding. `Entry::sentence` documents
 //! the placeholders.
 
-use super::{faults, loss};
+use std::collections::BTreeSet;
+
+use super::loss;
 use crate::words;
-use crate::{Finding, Operation, Rule, RunRecord};
+use crate::{Finding, History, MemberIndex, Operation, PerMember, Rule, RunRecord};
 
 /// The sentence for writes that were lost with disks, whichever rule showed it.
 const LOST: &str = "[An acknowledged write was|# acknowledged writes were] lost: {revisions}";
 /// The sentence for a rule that is not built in.
-const UNKNOWN: &str = "A check failed{after}: {why}";
+const UNKNOWN: &str = "A check failed: {why}";
 /// Rules that show actual harm, the most serious first. If a run also violates one of these, a
 /// sentence that begins with `Acknowledged writes are at risk:` names the harm instead, as in
 /// `An acknowledged write was lost:`.
@@ -18,20 +20,16 @@ pub(super) const CALL_CHARS_MAX: usize = 40;
 /// Maximum number of characters shown of an explanation or a process's last words.
 const QUOTE_CHARS_MAX: usize = 240;
 
-/// The sentence for a finding, given the other findings of its run.
-pub fn of(run: &RunRecord, finding: &Finding, others: &[Finding]) -> String {
+/// The sentence for a finding, given all findings of its run.
+pub fn of(run: &RunRecord, finding: &Finding, all: &[Finding]) -> String {
     let mut template = template_for(run, finding);
     // A template of the form `RISK at risk: CAUSE` becomes `HARM: CAUSE` if harm was done.
-    let harm = HARMS.iter().find_map(|rule| others.iter().find(|other| other.is(*rule)));
+    let harm = HARMS.iter().find_map(|rule| all.iter().find(|other| other.is(*rule)));
     if let Some((_, cause)) = template.split_once(" at risk:")
         && let Some(harm) = harm
     {
         let harm_template = template_for(run, harm);
         template = format!("{}:{cause}", harm_template.split(':').next().unwrap_or_default());
-    }
-    if !template.contains("{after}") {
-        // Without a comma, the faults would seem to belong to the last clause.
-        template.push_str(if template.ends_with("{revisions}") { "{after}" } else { "{, after}" });
     }
     // Replace all placeholders in one pass, because keys and messages may contain braces too.
     let mut parts = template.split('{');
@@ -101,9 +99,8 @@ fn revision_change(run: &RunRecord, finding: &Finding) -> String {
 fn expand(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
     let history = &run.history;
     let [first, last] = loss::first_and_last(history, finding);
-    let quote = |text: &str| words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX);
     match placeholder {
-        "who" => faults::member_names(history, finding.members.iter().copied()),
+        "who" => member_names(history, finding.members.iter().copied()),
         "first" => call(first),
         "last" => call(last),
         "revisions" => revision_change(run, finding),
@@ -114,9 +111,19 @@ fn expand(run: &RunRecord, finding: &Finding, placeholder: &str) -> String {
             }
         }
         "why" => quote(&finding.explanation),
-        "after" => faults::before(run, finding),
-        // Only `of` adds this placeholder. The table of rules does not use it.
-        ", after" => faults::before(run, finding).replacen(" after ", ", after ", 1),
         other => unreachable!("sentences have no placeholder {other}"),
     }
+}
+
+/// The first line of a text, cut to fit a sentence.
+pub fn quote(text: &str) -> String {
+    words::cut(text.lines().next().unwrap_or_default(), QUOTE_CHARS_MAX)
+}
+
+/// Members by name: `n1, n2 and n3`.
+pub fn member_names(history: &History, members: impl IntoIterator<Item = MemberIndex>) -> String {
+    let members = BTreeSet::from_iter(members);
+    let names = members.iter().filter_map(|member| Some(history.members.at(*member)?.0.clone()));
+    let names: Vec<String> = names.filter(|name| !name.is_empty()).collect();
+    if names.is_empty() { "a member".to_owned() } else { words::and(names) }
 }

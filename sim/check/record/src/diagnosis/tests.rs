@@ -3,8 +3,8 @@
 use super::*;
 use crate::samples::{RecordBuilder, ms, stale_read};
 use crate::{
-    Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, ProcessExit, Restored,
-    Severity,
+    Body, Call, CheckReport, FaultEvent, FaultKind, MemberIndex, OpId, RaftRole, RaftState,
+    Restored, Severity,
 };
 
 fn finding(signature: &str, at: u64, operations: &[OpId]) -> Finding {
@@ -27,7 +27,7 @@ fn ranked(mut run: RunRecord, findings: Vec<Finding>) -> RunRecord {
 }
 
 fn sentence(run: &RunRecord) -> String {
-    Diagnosis::of(run).unwrap().sentence
+    Diagnosis::of(run).unwrap().headline()
 }
 
 /// Three writes are acknowledged, some disks are wiped, and the next write gets revision 2.
@@ -59,8 +59,8 @@ fn writes_that_are_lost_with_a_majority_of_disks_are_primary_and_counted() {
     assert_eq!(run.signature, "linearizability/lost-write");
     assert_eq!(
         sentence(&run),
-        "3 acknowledged writes were lost: the revision fell from 4 to 2 after the disks of n1 and \
-         n2 were wiped."
+        "3 acknowledged writes were lost: the revision fell from 4 to 2. The disks of n1 and \
+         n2 had been wiped."
     );
     assert_eq!(Diagnosis::of(&run).unwrap().consequences, [("raft/log-matching".to_owned(), 1)]);
 }
@@ -71,8 +71,8 @@ fn one_wiped_disk_of_three_excuses_no_broken_invariant() {
     assert_eq!(run.signature, "raft/log-matching");
     assert_eq!(
         sentence(&run),
-        "An acknowledged write was lost: the log of n1 broke Raft's log matching property, \
-         after the disk of n1 was wiped."
+        "An acknowledged write was lost: the log of n1 broke Raft's log matching property. \
+         The disk of n1 had been wiped."
     );
 }
 
@@ -99,8 +99,8 @@ fn a_restore_loses_the_writes_after_its_snapshot() {
     let fell = finding("restores/revision-decreased", 2_110, &[puts[3], puts[5]]);
     assert_eq!(
         sentence(&ranked(history.run, vec![fell])),
-        "3 acknowledged writes were lost: the revision fell from 5 to 4 after n1 was restored from \
-         a snapshot."
+        "3 acknowledged writes were lost: the revision fell from 5 to 4. n1 had been restored \
+         from a snapshot."
     );
 }
 
@@ -137,55 +137,66 @@ fn counts_include_the_findings_that_were_not_kept() {
     assert!(text.starts_with("24 linearizable reads returned stale data: the revision"), "{text}");
 }
 
-#[test]
-fn a_member_that_is_killed_at_the_instant_of_its_start_has_not_restarted() {
-    let mut history = RecordBuilder::new(1);
-    history.starts(100, &[0], "start n1");
-    history.stops(100, &[0], "kill n1");
-    history.starts(300, &[0], "start n1");
-    let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
-    assert_eq!([200, 400].map(before), [" after n1 went down", " after n1 restarted"]);
+fn facts_at(run: &RunRecord, finding: Finding) -> Vec<String> {
+    facts::of(run, &finding, &Names::of(run))
 }
 
 #[test]
-fn only_earlier_faults_are_named() {
+fn a_fault_that_nobody_has_tested_is_not_named() {
     let mut history = RecordBuilder::new(3);
     history.starts(0, &[0, 1, 2], "start n1 n2 n3");
     history.begins(1_000, (0, FaultKind::Pause), &[1], "pause n2");
-    history.stops(2_000, &[0, 2], "kill n1 n3");
-    history.fault_events(
-        3_000,
-        &[0],
-        "start n1 wipe",
-        vec![FaultEvent::Wiped(MemberIndex(0)), FaultEvent::Started(MemberIndex(0))],
-    );
-    history.begins(4_000, (1, FaultKind::Hang), &[1], "disk n2 hang");
-    // An exit is not a fault.
-    history.stops(4_100, &[2], "n3 exits");
-    let exit = ProcessExit { at: ms(4_100), member: MemberIndex(2), code: 1, ..Default::default() };
-    history.run.history.exits.push(exit);
-    let before = |at| faults::before(&history.run, &finding("watch/reliable", at, &[]));
+    history.stops(2_000, &[2], "kill n3");
+    let wipe = |member| {
+        vec![FaultEvent::Wiped(MemberIndex(member)), FaultEvent::Started(MemberIndex(member))]
+    };
+    history.fault_events(3_000, &[2], "start n3 wipe", wipe(2));
+    history.stops(4_000, &[0], "kill n1");
+    history.fault_events(4_100, &[0], "start n1 wipe", wipe(0));
+    let facts = |at| facts_at(&history.run, finding("watch/reliable", at, &[])).join(" ");
+    // The finding concerns n1, so the one wiped disk of n3 does not bear on it.
     assert_eq!(
-        [500, 1_500, 2_500, 3_500, 4_500].map(before),
-        [
-            ", without any fault",
-            " after n2 was paused",
-            " after n1 and n3 went down (the last of 2 faults)",
-            " after the disk of n1 was wiped",
-            " after the disk of n1 was wiped and the disk of n2 hung"
-        ]
+        [500, 2_500, 3_500, 4_500].map(facts),
+        ["There had been no fault.", "", "", "The disks of n1 and n3 had been wiped."]
     );
-    history.run.is_shrunk = true;
-    history.run.history.invoke(
-        crate::ClientId(0),
-        MemberIndex(0),
-        crate::Call::Defragment,
-        ms(1_200),
-    );
-    assert_eq!(
-        faults::before(&history.run, &finding("watch/reliable", 2_500, &[])),
-        " after n2 was paused, a defragmentation was requested and n1 and n3 went down"
-    );
+}
+
+#[test]
+fn the_headline_begins_with_the_earliest_wrong_event() {
+    let findings = vec![finding("watch/reliable", 100, &[]), finding("raft/vote-once", 200, &[])];
+    let run = ranked(stale_read(), findings);
+    let Diagnosis { signature, sentence, facts, .. } = Diagnosis::of(&run).unwrap();
+    assert_eq!(signature, "raft/vote-once");
+    assert!(sentence.starts_with("A watcher missed an event"), "{sentence}");
+    assert_eq!(facts[0], "Later: Acknowledged writes are at risk: n1 voted twice in one term.");
+}
+
+#[test]
+fn a_learner_that_leads_is_named_until_it_may_be_promoted() {
+    let mut history = RecordBuilder::new(2);
+    history.starts(0, &[0, 1], "start n1 n2");
+    let add =
+        history.invoke(0, 0, 100, Call::MemberAdd { peer_urls: Vec::new(), is_learner: true });
+    history.answer(add, 110, 1, Body::Members { added: Some(7), members: Vec::new() });
+    history.run.internals.raft.push(RaftState {
+        at: ms(200),
+        cluster: 1,
+        member: MemberIndex(1),
+        identity: 7,
+        incarnation: 0,
+        term: 3,
+        vote: 7,
+        role: RaftRole::Leader,
+        leader: 7,
+        commit: 0,
+        last_index: 0,
+    });
+    history.invoke(0, 0, 400, Call::MemberPromote { id: 7 });
+    let is_named = |at| {
+        let facts = facts_at(&history.run, finding("watch/reliable", at, &[]));
+        facts.contains(&"The leader, n2, was a learner.".to_owned())
+    };
+    assert_eq!([150, 300, 500].map(is_named), [false, true, false]);
 }
 
 #[test]

@@ -58,8 +58,6 @@ pub struct Entry {
     /// * `{revisions}`: how the revision changed from the first to the last.
     /// * `{exit}`: the error message with which the process exited.
     /// * `{why}`: the checker's explanation.
-    /// * `{after}`: the faults that preceded the finding. If a sentence lacks this placeholder, the
-    ///   faults are appended to it.
     ///
     /// If the run also shows actual harm, such as a lost write, that replaces the words up to
     /// `at risk:`.

@@ -57,11 +57,11 @@ rules! {
 
     /// A member serves although its log is damaged.
     DamageAccepted "disk" / "damage-accepted", Safety, Cluster("6.3");
-    => "Clients may have been served corrupt data{after}: {why}"
+    => "Clients may have been served corrupt data: {why}"
 
     /// The retry of an interrupted restore fails, and leftover files are not the reason.
     RestoreRefusal "restore" / "refusal", Safety, Cluster("7.5");
-    => "An interrupted restore could not be repeated{after}: {why}"
+    => "An interrupted restore could not be repeated: {why}"
 
     /// A saved snapshot does not contain the state at the log index that it records.
     WrongSnapshot "restores" / "wrong-snapshot", Safety, Cluster("7.1");
@@ -258,7 +258,7 @@ rules! {
 
     /// A member raises CORRUPT without a cause, or NOSPACE although it has room.
     FalseAlarm "replicas" / "false-alarm", Safety, Cluster("8");
-    => "Writes were blocked for no reason{after}: {why}"
+    => "Writes were blocked for no reason: {why}"
 
     // Permissions and flags
 
@@ -295,7 +295,7 @@ rules! {
     /// The leader compacts revisions within `--auto-compaction-retention`.
     CompactedEarly "flags" / "compacted-early", Safety, Cluster("8.5"),
         unless [ClockDrift];
-    => "Automatic compaction removed revisions that were still within the retention{after}: \
+    => "Automatic compaction removed revisions that were still within the retention: \
         {why}"
 
     /// Despite `--strict-reconfig-check`, a member is added or removed although the running voters
@@ -490,7 +490,7 @@ rules! {
 
     /// The log has a change of members, users, alarms or versions that no request or flag explains.
     UnowedEntry "log" / "unowed-entry", Safety, Cluster("4.6");
-    => "The cluster changed its own state without a reason{after}: {why}"
+    => "The cluster changed its own state without a reason: {why}"
 
     /// A list of alarms, a health check or a refusal for corruption contradicts the active alarms.
     WrongAlarms "log" / "wrong-alarms", Safety, Api("5.3");
@@ -503,7 +503,7 @@ rules! {
     /// A member reports a wrong revision, compact revision, auth status, cluster version or
     /// downgrade.
     WrongStatus "log" / "wrong-status", Safety, Api("5.2");
-    => "A client got a wrong status from {who}{after}: {why}"
+    => "A client got a wrong status from {who}: {why}"
 
     // Watches, and what is built on them
 
@@ -586,11 +586,11 @@ rules! {
 
     /// A field of a response matches no possible state of its member.
     WrongField "answers" / "wrong-field", Safety, Api("2.2");
-    => "A client got a wrong response from {who}{after}: {why}"
+    => "A client got a wrong response from {who}: {why}"
 
     /// An error or a cancellation gives a reason that is not true.
     FalseError "answers" | "log" | "membership" / "false-error", Safety, Api("7");
-    => "A client got an untrue error message from {who}{after}: {why}"
+    => "A client got an untrue error message from {who}: {why}"
 
     // Crash enumeration and resources
 
@@ -615,7 +615,7 @@ rules! {
     /// After recovery, a member still holds a pinned database, a partly received one or a temporary
     /// file.
     LeftBehind "resources" / "left-behind", Safety, Detsim;
-    => "The disk or the memory of {who} will fill up{after}: {why}"
+    => "The disk or the memory of {who} will fill up: {why}"
 
     /// A member keeps entries in memory that its database includes and no peer needs.
     LogKept "resources" / "log-kept", Safety, Cluster("4.5");
@@ -623,7 +623,7 @@ rules! {
 
     /// A member keeps streams, watchers, requests or timers that are no longer needed.
     StateKept "resources" / "state-kept", Safety, Detsim;
-    => "The memory of {who} will fill up: it kept state that nothing needs{after}: {why}"
+    => "The memory of {who} will fill up: it kept state that nothing needs: {why}"
 
     /// A member ignores a client's flow-control window, has over 512 appends in flight to a peer,
     /// or accepts writes with over 5000 entries unapplied.
@@ -634,18 +634,18 @@ rules! {
 
     /// A member without a leader passes a health check that needs a quorum.
     HealthyWithoutLeader "monitoring" / "healthy-without-leader", Safety, Api("8.3");
-    => "A load balancer would send clients to {who}, which could not serve them{after}: {why}"
+    => "A load balancer would send clients to {who}, which could not serve them: {why}"
 
     /// A health check fails for an excluded alarm, or its body contradicts its status.
     WrongPage "monitoring" / "wrong-page", Safety, Api("8.3");
-    => "A health check of {who} gave a wrong answer{after}: {why}"
+    => "A health check of {who} gave a wrong answer: {why}"
 
     /// A gauge is negative, or contradicts another gauge, the Raft state or the member's responses.
     WrongGauge "monitoring" / "wrong-gauge", Safety, Api("8.5");
     /// A counter of calls, bytes, events or leases contradicts what clients saw, or decreases while
     /// its process runs.
     CallsMiscounted "monitoring" / "calls-miscounted", Safety, Api("8.5");
-    => "The metrics of {who} were wrong{after}: {why}"
+    => "The metrics of {who} were wrong: {why}"
 
     // Applications. What the cluster did wrong comes first, since it may be the cause.
 
@@ -655,45 +655,45 @@ rules! {
     /// Two applications claim the same exclusive resource at once, and the first one has no live
     /// lease.
     AppTwoHolders "app" / "two-holders", Safety, User;
-    => "An exclusive resource had two holders at once{after}: {why}"
+    => "An exclusive resource had two holders at once: {why}"
 
     /// An assertion that must always hold is false.
     Always "app" / "always", Safety, User;
     /// An application reaches code that it has marked as unreachable.
     Unreachable "app" / "unreachable", Safety, User;
-    => "An assertion of the application was violated{after}: {why}"
+    => "An assertion of the application was violated: {why}"
 
     /// An application resumes a broken watch past a change, and never reads the changed key.
     SkippedEvents "app" / "skipped-events", Safety, User;
-    => "The application missed a change{after}: {why}"
+    => "The application missed a change: {why}"
 
     /// After a long pause, an application briefly claims a resource that it has lost. Only a
     /// fencing token makes this harmless.
     PausedHolder "app" / "paused-holder", Safety, User;
-    => "A paused application held a resource too long{after}: {why}"
+    => "A paused application held a resource too long: {why}"
 
     /// An application resumes a broken watch at a later revision without reading the keys again, so
     /// it could miss a change.
     WatchGap "app" / "watch-gap", Safety, User;
-    => "The application can miss changes{after}: {why}"
+    => "The application can miss changes: {why}"
 
     /// A Kubernetes controller still writes long after another copy has taken over its Lease.
     DeposedLeader "app" / "deposed-leader", Safety, User;
-    => "A controller acted as the leader without its Lease{after}: {why}"
+    => "A controller acted as the leader without its Lease: {why}"
 
     /// An application fails, and the scenario does not expect that.
     AppExit "app" / "exit", Crash, User;
-    => "The application failed{after}: {why}"
+    => "The application failed: {why}"
 
     /// An application of Go or Rust panics, even if it recovers or is restarted.
     AppPanic "app" / "panic", Crash, User;
-    => "The application panicked{after}: {why}"
+    => "The application panicked: {why}"
 
     // Liveness
 
     /// A process still runs when the time for a graceful stop has passed.
     DoesNotStop "process" / "does-not-stop", Liveness, Cluster("9.2");
-    => "A graceful shutdown hung{after}: {why}"
+    => "A graceful shutdown hung: {why}"
 
     /// After the faults, an application does not register its key with a live lease again.
     NotRegistered "app" / "not-registered", Liveness, User;
@@ -703,19 +703,19 @@ rules! {
     NotWatching "app" / "not-watching", Liveness, User;
     /// After the faults, an application does not read or write as it did before.
     NotCalling "app" / "not-calling", Liveness, User;
-    => "The application did not recover{after}: {why}"
+    => "The application did not recover: {why}"
 
     /// After the faults, the objects in Kubernetes differ from those of a run without faults.
     Objects "app" / "objects", Liveness, User;
-    => "The controller's objects differ from those of a run without faults{after}: {why}"
+    => "The controller's objects differ from those of a run without faults: {why}"
 
     /// An application repeats a failing call 200 times within two seconds.
     RetryStorm "app" / "retry-storm", Liveness, User;
-    => "The application retries without a pause{after}: {why}"
+    => "The application retries without a pause: {why}"
 
     /// The cluster does not recover in time, although a quorum is intact and connected.
     Stuck "converge" / "stuck", Liveness, Raft("section 2");
-    => "The cluster did not recover{after}, though a quorum was intact and connected"
+    => "The cluster did not recover, though a quorum was intact and connected"
 
     /// No surviving member has a leader after the recovery deadline.
     NoLeader "recovery" / "no-leader", Liveness, Raft("section 2"),
@@ -804,11 +804,11 @@ rules! {
 
     /// The test of an application on turmoil or madsim fails.
     ApplicationFailed "application" / "failed", Safety, User;
-    => "The application's test failed{after}: {why}"
+    => "The application's test failed: {why}"
 
     /// The test of an application on turmoil or madsim does not finish.
     ApplicationUnfinished "application" / "unfinished", Unmet, User;
-    => "The application's test did not finish{after}: {why}"
+    => "The application's test did not finish: {why}"
 
     // Crashes, expectations and the harness
 
@@ -817,7 +817,7 @@ rules! {
     /// A member exits, and no injected fault or removal explains its error message.
     UnexpectedExit "process" / "unexpected-exit", Crash, Cluster("9.3"),
         unless [DiskError, DamagedFiles, Removed, FailedJoin];
-    => "{who} crashed{after}: {exit}"
+    => "{who} crashed: {exit}"
 
     /// A response does not meet its `; expect`, or a request without `; expect` fails.
     ExpectAnswer "expect" / "answer", Unmet, User;
@@ -877,7 +877,7 @@ rules! {
     ExpectFinding "expect" / "finding", Unmet, User;
     /// No checker has checked the expected item.
     ExpectChecked "expect" / "checked", Unmet, User;
-    => "The scenario's expectation was not met{after}: {why}"
+    => "The scenario's expectation was not met: {why}"
 
     /// The harness fails while it runs the scenario.
     HarnessScript "harness" / "script", Harness, Detsim;

@@ -31,8 +31,8 @@ pub struct Observed {
     /// Sentences that say which requests the run avoided, and because of which known bug.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub avoided: Vec<String>,
-    /// Whether the run is the result of shrinking, so that its faults and maintenance requests are
-    /// likely causes.
+    /// Whether the run is the result of shrinking, so that its maintenance requests are worth
+    /// listing.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_shrunk: bool,
     /// The difficult situations that the run's applications were in.

@@ -81,6 +81,7 @@ pub static WORLDS: [WorldKind; 5] = [
             world.inputs = choice.inputs.clone();
             world.checkpoints = choice.checkpoints.clone();
             world.coverage = choice.coverage.clone();
+            world.reverted = choice.reverted.clone();
             Ok(with_apps(world, scenario, choice))
         },
     },

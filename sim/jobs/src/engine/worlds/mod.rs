@@ -18,7 +18,7 @@ pub use detsim_process::Audience;
 use detsim_process::external::{self, ExternalWorld};
 use detsim_record::{Environment, Remark, ServerBinary, WorldAndServers};
 use detsim_reports::notes;
-use detsim_sandbox::{Checkpoints, Inputs, RunCoverage};
+use detsim_sandbox::{Checkpoints, Inputs, Reverted, RunCoverage};
 use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
@@ -100,6 +100,7 @@ pub struct Choice {
     pub(crate) inputs: Arc<Inputs>,
     checkpoints: Option<Arc<Checkpoints>>,
     coverage: Option<Arc<RunCoverage>>,
+    reverted: Option<Reverted>,
     external: Option<external::Cluster>,
     /// The choices of the scenarios that name their own worlds, by scenario name.
     by_scenario: BTreeMap<String, Choice>,
@@ -395,6 +396,15 @@ impl Choice {
         let first = Server::identify(&named(option, given)?).about(option)?;
         let servers =
             Vec::from_iter([first].into_iter().chain(self.servers.iter().skip(1).cloned()));
+        if !self.kind.has_servers() {
+            // Only the sandbox runs a binary as deterministically as this world runs detcd.
+            let criteria = self.criteria.clone();
+            return Choice::new(&Context {
+                server: vec![given.to_owned()],
+                criteria,
+                ..Context::default()
+            });
+        }
         let mut environment = self.environment.clone();
         if let Some(environment) = &mut environment {
             environment.servers =
@@ -415,6 +425,12 @@ impl Choice {
     #[must_use]
     pub fn covering(&self, coverage: Arc<RunCoverage>) -> Choice {
         self.changed(&|choice| choice.coverage = Some(Arc::clone(&coverage)))
+    }
+
+    /// Returns the same world, in which some functions of a sandboxed server run as in its base.
+    #[must_use]
+    pub(crate) fn reverting(&self, reverted: &Reverted) -> Choice {
+        self.changed(&|choice| choice.reverted = Some(reverted.clone()))
     }
 
     /// Returns the same world for `detsim serve`, where a user watches the run in real time.

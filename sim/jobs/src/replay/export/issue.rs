@@ -1,21 +1,26 @@
 //! Writes `issue.md`, with the sections that etcd's template for bug reports asks for.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use detsim::language::ast::Statement;
 use detsim_outcomes::run_summary::{defect_lines, tested};
-use detsim_record::{Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, words};
-use detsim_reports::markdown;
+use detsim_record::diagnosis::Diagnosis;
+use detsim_record::{
+    Authority, LogEvent, LogLevel, MemberLog, PerMember, RunRecord, Severity, words,
+};
 use detsim_reports::story::{self, Detail, Story, Topic};
+use detsim_reports::{markdown, shrinking};
 
 use super::Report;
 
 /// If a run has more steps, the report lists only the most relevant faults, and the operations that
 /// the finding cites.
 const STEPS_MAX: usize = 40;
-/// The most lines that are shown from a member's log, for each of these: warnings, stalls, and the
-/// end of the log.
+/// The most lines that are shown from a member's log, and the most of its stalls.
 const LOG_LINES: usize = 8;
+/// If a finding cites no operation, the log is shown from this long before it.
+const LOG_LEAD: Duration = Duration::from_secs(5);
 /// A longer line is cut, so that a large value cannot fill the report.
 const LINE_MAX: usize = 400;
 /// The beginning of the line that the sandbox writes into a member's log when it stalls a thread.
@@ -27,11 +32,11 @@ pub fn write(report: &Report<'_>, reproduction: &str) -> String {
     let known =
         String::from_iter(defect_lines(record).iter().map(|line| format!("* The run {line}.\n")));
     format!(
-        "# {sentence}
+        "# {title}
 
 ### What happened?
 
-{sentence}{proof}
+{headline}{proof}{suspects}
 
 ### What did you expect to happen?
 
@@ -59,19 +64,32 @@ from the scenario below. It adds a few requests of its own, such as reads of `de
 
 ### Relevant log output
 
-These lines are from the simulated run, where `ts` counts seconds from its start.
-
 {logs}
 ",
-        sentence = markdown::prose(&diagnosis.sentence),
+        title = markdown::prose(&title(report)),
+        headline = markdown::prose(&diagnosis.headline()),
+        suspects = shrinking::suspects_markdown(&record.evidence.suspects),
         proof = proof(record),
         guarantee = guarantee(report),
         steps = steps(report),
         scenario = markdown::block(&scenario(report)),
         version = tested(record).join(" and "),
         flags = markdown::block(&flags(report)),
-        logs = markdown::block(&logs(report)),
+        logs = logs(report),
     )
+}
+
+/// The description of the known bug that explains the failure, or else what was observed.
+fn title(Report { record, diagnosis, .. }: &Report<'_>) -> String {
+    let Some(label) = record.labels.iter().find(|label| label.finding == *diagnosis.finding) else {
+        return diagnosis.sentence.clone();
+    };
+    let mut letters = label.what.chars();
+    // The name of etcd is never capitalized.
+    let first = letters
+        .next()
+        .map(|it| if label.what.starts_with("etcd") { it } else { it.to_ascii_uppercase() });
+    first.into_iter().chain(letters).collect()
 }
 
 /// The checker's explanation and the operations that it cites, if it has any.
@@ -182,32 +200,39 @@ fn flags(report: &Report<'_>) -> String {
     String::from_iter(BTreeSet::from_iter(lines))
 }
 
-/// The last warnings and the last lines of the members that the finding concerns.
+/// The warnings and errors that the finding's members have logged while its operations ran, or else
+/// shortly before it. For a crash, the member's last lines are shown too.
 fn logs(report: &Report<'_>) -> String {
-    let Report { record, diagnosis, end, .. } = report;
+    let Report { record, diagnosis: Diagnosis { finding, .. }, end, .. } = report;
+    let cited = finding.operations.iter().filter_map(|id| record.history.find_operation(*id));
     // etcd logs some warnings at every start, so those before the first request are left out.
-    let began = record.history.operations.first().map_or(*end, |first| first.invoked);
-    let concerned = &diagnosis.finding.members;
+    let serving = record.history.operations.first().map_or(*end, |first| first.invoked);
+    let began =
+        cited.map(|operation| operation.invoked).min().unwrap_or(end.before(LOG_LEAD).max(serving));
     let mut text = String::new();
     for (member, log) in record.history.members.indices().zip(&record.evidence.logs) {
-        if !concerned.is_empty() && !concerned.contains(&member) {
+        if !finding.members.is_empty() && !finding.members.contains(&member) {
             continue;
         }
-        let earlier = log
-            .lines
-            .iter()
-            .rev()
-            .filter(|line| line.at <= *end && !line.message.starts_with(STALL));
-        let warnings = earlier
-            .clone()
-            .skip(LOG_LINES)
-            .filter(|line| line.level >= LogLevel::Warn && line.at > began);
-        let mut lines: Vec<LogEvent> =
-            earlier.take(LOG_LINES).chain(warnings.take(LOG_LINES)).cloned().collect();
+        let bears_on_it = |line: &&LogEvent| {
+            let is_warning = line.level >= LogLevel::Warn && line.at >= began;
+            line.at <= *end
+                && !line.message.starts_with(STALL)
+                && (is_warning || finding.severity == Severity::Crash)
+        };
+        let mut lines =
+            Vec::from_iter(log.lines.iter().rev().filter(bears_on_it).take(LOG_LINES).cloned());
         lines.reverse();
-        text += &format!("# {}\n", record.history.members[member].0);
+        if !lines.is_empty() {
+            text += &format!("# {}\n", record.history.members[member].0);
+        }
         let shown = MemberLog { lines, ..MemberLog::default() }.to_json_lines();
         text.extend(shown.lines().map(|line| words::cut(line, LINE_MAX) + "\n"));
     }
-    text
+    if text.is_empty() {
+        return "The members concerned logged no warning and no error at that time.".to_owned();
+    }
+    let origin =
+        "These lines are from the simulated run, where `ts` counts seconds from its start.";
+    format!("{origin}\n\n{}", markdown::block(&text))
 }

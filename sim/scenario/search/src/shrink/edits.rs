@@ -51,7 +51,7 @@ const NOT_AMOUNTS: [&str; 5] = ["lease=", "rev=", "ttl=", "timeout=", "longest="
 const TIMING: [&str; 2] = ["heartbeat-interval=", "election-timeout="];
 
 /// The keywords of the lines that most failures need. `coarse` treats workloads separately.
-const FRAME: [&str; 6] = ["cluster", "option", "app", "expect", "run", "check"];
+pub const FRAME: [&str; 6] = ["cluster", "option", "app", "expect", "run", "check"];
 
 /// The keywords of the lines whose settings hold for the whole run.
 const SETUP: [&str; 3] = ["option", "cluster", "member"];
@@ -120,7 +120,8 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
     }
     let first_start = lines.all.iter().position(|line| line.keyword() == "start");
     let mut edits = Vec::new();
-    for (index, line) in changeable(lines) {
+    // A result without its checks would not be a regression test.
+    for (index, line) in changeable(lines).filter(|(_, line)| line.keyword() != "check") {
         let is_frame = FRAME.contains(&line.keyword()) || Some(index) == first_start;
         // A failure is assumed to need about five lines, however long the script is. They are
         // spread evenly over the keywords, and then over the lines of each keyword. So one `put`
@@ -142,11 +143,21 @@ pub fn coarse(lines: &Lines, pass: Pass) -> Edits {
             }
         }
     }
+    edits.extend(member_edits(lines).map(|removal| edit(removal, 0.6, 3.0)));
+    edits
+}
+
+/// The removal of each member and application.
+fn member_edits(lines: &Lines) -> impl Iterator<Item = Edit> {
     let declared = changeable(lines)
         .filter(|(_, line)| ["cluster", "member", "app"].contains(&line.keyword()));
     let names = declared.flat_map(|(_, line)| &line.words[1..]).filter(|word| !word.contains('='));
-    edits.extend(names.map(|name| edit(Edit::Member(name.clone()), 0.6, 3.0)));
-    edits
+    names.map(|name| Edit::Member(name.clone()))
+}
+
+/// A copy with only the first member.
+pub fn with_one_member(lines: &Lines) -> Lines {
+    apply(lines, &Vec::from_iter(&Vec::from_iter(member_edits(lines).skip(1))))
 }
 
 /// The edits of options, flags and the items of lists.

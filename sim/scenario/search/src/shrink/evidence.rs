@@ -13,9 +13,10 @@ use std::time::Duration;
 use detsim_harness::run::is_for_judge;
 use detsim_language::Vocabulary;
 use detsim_language::ast::{self, Action, Answer, Request, Statement, Target};
+use detsim_language::fault::Stall;
 use detsim_record::{
-    Blob, Call, FaultKind, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity, Time,
-    TxnOp,
+    Blob, Call, FaultKind, MemberIndex, OpId, Operation, PerMember, RunRecord, Severity,
+    ThreadStall, Time, TxnOp,
 };
 
 use super::lines::{Lines, Role, digest};
@@ -35,6 +36,7 @@ const MOMENT: Duration = Duration::from_millis(20);
 const PLACES: usize = 8;
 
 /// A script that may fail as the run did.
+#[derive(Clone)]
 pub struct Guess {
     pub lines: Lines,
     /// An estimate of the guess' CPU time, in units of one request.
@@ -45,11 +47,11 @@ pub struct Guess {
 
 /// What a failed run says about its failure.
 pub struct Evidence<'a> {
-    record: &'a RunRecord,
+    pub record: &'a RunRecord,
     vocabulary: Vocabulary,
     steps: Vec<Step>,
     /// The operations that prove the primary finding and the earliest one.
-    cited: Vec<&'a Operation>,
+    pub cited: Vec<&'a Operation>,
     /// When the last evidence for the failure had occurred.
     end: Time,
 }
@@ -82,6 +84,28 @@ impl<'a> Evidence<'a> {
             Guess { cost: self.cost(&lines, from) + load, lines, is_concurrent: true }
         };
         self.beginnings().into_iter().map(guess).collect()
+    }
+
+    /// The workloads that were running at the finding, for as long as `length`, with a `stall` of all
+    /// members throughout. If `has_faults`, the last `length` of the run's other faults is replayed.
+    pub fn under_stall(&self, stall: Stall, length: Duration, has_faults: bool) -> Lines {
+        let from = self.end.before(length);
+        let mut steps = self.steps_from(if has_faults { from } else { self.end });
+        let is_start = |step: &Step| matches!(step.statement, Statement::Do(Action::Start(_)));
+        let start = steps.iter().find(|(step, _)| is_start(step)).map_or(from, |(step, _)| step.at);
+        steps.retain(|(step, _)| {
+            let is_stall = matches!(step.statement, Statement::Do(Action::Stall(..)));
+            !is_stall && (has_faults || !is_fault(step) || step.at == start)
+        });
+        for (step, _) in steps.iter_mut().filter(|(step, _)| !has_faults && step.at == self.end) {
+            (step.at, step.until) = (from, from);
+        }
+        let stall = Statement::Do(Action::Stall(vec![Target::All], Some(stall)));
+        let ready =
+            steps.iter().filter(|(step, _)| matches!(step.statement, Statement::Workload(_)));
+        let at = ready.map(|(step, _)| step.at).min().unwrap_or(from);
+        steps.push((Step { is_scheduled: false, ..Step::scheduled(at, stall) }, Role::Cited));
+        self.timed_script(if has_faults { self.with_leaders(steps, from) } else { steps }, from)
     }
 
     /// Guesses with explicit requests in place of the workloads. Each sample of the operations
@@ -452,9 +476,16 @@ pub fn latest_places(record: &RunRecord) -> Vec<String> {
     stalls.sort_by_key(|stall| stall.until);
     let mut places = Vec::new();
     for stall in stalls.into_iter().rev() {
-        if !places.contains(&stall.place) {
-            places.push(stall.place.clone());
+        let place = place_of(stall);
+        if !places.contains(&place) {
+            places.push(place);
         }
     }
     places
+}
+
+/// A stall's line as `places=` takes it. With its function, it also suits another build.
+pub fn place_of(stall: &ThreadStall) -> String {
+    let ThreadStall { place, function, .. } = stall;
+    if function.is_empty() { place.clone() } else { format!("{function}@{place}") }
 }

@@ -20,6 +20,8 @@ pub enum Role {
     Cited,
     /// The failed expectation may depend on the line, so it is not changed.
     Needed,
+    /// The line is part of a set-up that is valid only as a whole, and so is not changed.
+    Setup,
     /// The user has marked the line with `# pin`.
     Pinned,
 }
@@ -69,7 +71,7 @@ impl Line {
 
     /// Whether the line must not be changed or removed.
     pub fn is_fixed(&self) -> bool {
-        matches!(self.role, Role::Needed | Role::Pinned)
+        matches!(self.role, Role::Needed | Role::Setup | Role::Pinned)
     }
 
     /// The name that the line gives to the revision of its response, with `as=`.
@@ -134,7 +136,44 @@ impl Lines {
             };
             Some(Line::new(&statement.to_string(), role))
         });
-        Lines { all: lines.collect(), vocabulary }
+        let mut lines = Lines { all: lines.collect(), vocabulary };
+        lines.fix_exact_setup();
+        lines.fix_logins();
+        lines
+    }
+
+    /// Fixes the lines about users if there is an application, which has its password in its own
+    /// files. A program that cannot log in fails whether or not it has a bug.
+    fn fix_logins(&mut self) {
+        let has_app = self.has("app");
+        for line in self.all.iter_mut().filter(|line| has_app && !line.is_fixed()) {
+            if ["user", "role", "auth"].contains(&line.words[0].as_str()) {
+                line.role = Role::Setup;
+            }
+        }
+    }
+
+    /// With exact flags, nothing fills in what a line has lost, and members without their flags
+    /// form clusters of their own. So this fixes that option, the hosts, their first flags and
+    /// their start.
+    fn fix_exact_setup(&mut self) {
+        const EXACT: &str = "exact-flags";
+        let has_option =
+            |line: &Line| line.keyword() == "option" && line.words.contains(&EXACT.into());
+        let Some(at) = self.all.iter().position(has_option) else { return };
+        // The option gets its own line, so that the others can be removed.
+        if self.all[at].words.len() > 2 && !self.all[at].is_fixed() {
+            self.all[at].words.retain(|word| word != EXACT);
+            self.all.insert(at, Line::new(&format!("option {EXACT}"), Role::Ordinary));
+        }
+        let before_start = self.all.iter().take_while(|line| line.keyword() != "start").count();
+        for line in self.all.iter_mut().take(before_start + 1) {
+            let is_setup =
+                ["cluster", "member", "host", "flags", "start"].contains(&line.keyword());
+            if (is_setup || has_option(line)) && line.role != Role::Pinned {
+                line.role = Role::Setup;
+            }
+        }
     }
 
     /// Whether these lines have all the fixed ones of `other`, word for word.
@@ -229,11 +268,57 @@ impl Lines {
 
     /// A copy in which threads stall for four times as long, so that a race has a wider window.
     pub fn with_longer_stalls(&self) -> Lines {
+        self.with_stall_length(|longest| longest * 4)
+    }
+
+    /// A copy in which threads stall for a quarter of the time. A line then stalls more often,
+    /// because its rest after a stall is shorter too.
+    pub fn with_shorter_stalls(&self) -> Lines {
+        self.with_stall_length(|longest| (longest / 4).max(Duration::from_millis(1)))
+    }
+
+    fn with_stall_length(&self, change: fn(Duration) -> Duration) -> Lines {
         let mut lines = self.clone();
         for word in lines.stalls().flatten() {
             if let Some(longest) = word.strip_prefix("longest=").and_then(duration) {
-                *word = format!("longest={}", show_duration(longest * 4));
+                *word = format!("longest={}", show_duration(change(longest)));
             }
+        }
+        lines
+    }
+
+    /// A copy whose last `run` takes three times as long.
+    pub fn with_longer_run(&self) -> Lines {
+        let mut lines = self.clone();
+        if let Some(line) =
+            lines.all.iter_mut().rfind(|line| line.keyword() == "run" && !line.is_fixed())
+            && let Some(length) = line.time()
+        {
+            line.words[1] = show_duration(length * 3);
+        }
+        lines
+    }
+
+    /// The source lines at which threads stall.
+    pub fn places(&self) -> BTreeSet<&str> {
+        let stalls = self.all.iter().filter(|line| line.keyword() == "stall");
+        let lists =
+            stalls.flat_map(|line| &line.words).filter_map(|word| word.strip_prefix("places="));
+        lists.flat_map(|list| list.trim_matches('"').split(',')).collect()
+    }
+
+    /// A copy whose stalls at source lines apply to the whole functions of those lines.
+    pub fn stalling_in_whole_functions(&self) -> Lines {
+        let mut lines = self.clone();
+        for word in lines.stalls().flatten() {
+            let Some(list) = word.strip_prefix("places=") else { continue };
+            // No function has a line 0.
+            let whole = |place: &str| match place.rsplit_once(':') {
+                Some((file, _)) if place.contains('@') => format!("{file}:0"),
+                _ => place.to_owned(),
+            };
+            let places = BTreeSet::from_iter(list.trim_matches('"').split(',').map(whole));
+            *word = format!("places=\"{}\"", Vec::from_iter(places).join(","));
         }
         lines
     }

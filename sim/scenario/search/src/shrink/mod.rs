@@ -11,32 +11,37 @@
 //! This module runs nothing: a `Judge` decides whether an attempt reproduces the failure. The same
 //! rule can often be violated for a trivial reason, such as a wipe of the only disk. So a `Judge`
 //! also asks `Cause` whether the attempt is any harder on the cluster than the original.
+//!
+//! No such rule is complete, so the result must also pass the judge's control experiments. They
+//! cost as much as the attempts, and most results pass. So only if the first result does not,
+//! shrinking goes back to the last version that does, and tests every later one.
 
 mod beliefs;
+mod cause;
 mod edits;
 mod evidence;
 mod lines;
 mod loss;
 mod needs;
+mod race;
 mod requests;
 #[cfg(test)]
 mod tests;
 mod unmet;
+pub mod variants;
 
 use std::collections::BTreeSet;
 
 use beliefs::Beliefs;
+pub use cause::Cause;
 use detsim_language::{Script, Vocabulary};
 use detsim_record::Observed;
 use detsim_record::{RunRecord, Verdict};
 use edits::{Deadlines, Edits, Pass};
 use evidence::{Evidence, Guess};
-use lines::{Line, Lines, digest};
+use lines::{Lines, Role, digest};
 pub use loss::Loss;
 pub use needs::needs;
-use unmet::Unmet;
-
-use crate::timeline::plan_of;
 
 /// The number of other seeds with which the result is run, to say how often it fails.
 pub const SAMPLE: u64 = 8;
@@ -87,6 +92,8 @@ pub enum Wanted {
     First,
     /// Every attempt must be run, as far as time allows.
     All,
+    /// Like `All`, but the attempts may use the time that is reserved for testing the result.
+    Required,
 }
 
 /// Runs attempts and decides whether they reproduce the failure.
@@ -95,53 +102,21 @@ pub trait Judge {
     fn has_time(&self) -> bool;
     /// The index and record of each attempt that reproduces the failure, in order.
     fn failing(&mut self, attempts: &[Attempt], wanted: Wanted) -> Vec<(usize, RunRecord)>;
+    /// Whether a script passes under each control under which the original passes, such as a
+    /// correct server.
+    fn passes_controls(&mut self, script: &Script, seed: u64) -> bool;
+    /// The places at which threads can stall in a function of the server.
+    fn places_in(&self, function: &str) -> Vec<String>;
+    /// Those places for each function that differs from a correct build's.
+    fn changed_places(&self) -> Vec<Vec<String>>;
+    /// Reports a script that still fails, after each stage that makes its runs much cheaper.
+    fn has_progressed(&mut self, script: &Script, record: &RunRecord);
+    /// The places in the function that most probably has the bug, if one is known.
+    fn likeliest_places(&self) -> Vec<String>;
+    /// Ends the search. The time that was reserved for testing its result becomes available.
+    fn end_search(&mut self);
     /// Reports the current line count, for progress display.
     fn now_has(&mut self, lines: usize);
-}
-
-/// The circumstances of a failure. A smaller run fails for the same reason only if it shares these,
-/// as well as the violated rule.
-#[derive(Clone, Debug)]
-pub struct Cause {
-    loss: Loss,
-    unmet: Option<Unmet>,
-    /// Whether an application has failed to recover from a fault. Without any fault, the same
-    /// finding could mean that the application merely lacks its input.
-    is_lapse_after_fault: bool,
-    vocabulary: Vocabulary,
-}
-
-impl Cause {
-    /// The circumstances of a run's failure.
-    pub fn of(record: &RunRecord, vocabulary: Vocabulary) -> Cause {
-        let plan = plan_of(record, vocabulary);
-        let is_lapse_after_fault = record.verdict == Verdict::Liveness
-            && !record.situations.is_empty()
-            && record.primary().is_some_and(|finding| finding.is_of(detsim_record::Checker::App));
-        Cause {
-            loss: Loss::of(record, &plan),
-            is_lapse_after_fault,
-            unmet: Unmet::of(record, &plan),
-            vocabulary,
-        }
-    }
-
-    /// How much of the acknowledged data the faults have destroyed.
-    pub fn loss(&self) -> Loss {
-        self.loss
-    }
-
-    /// Whether another run that violates the same rule is at most as hard on the cluster, and so
-    /// has the same cause.
-    pub fn is_kept_by(&self, record: &RunRecord) -> bool {
-        let other = Cause::of(record, self.vocabulary);
-        let keeps_unmet = match (&self.unmet, &other.unmet) {
-            (Some(own), Some(other)) => own.is_kept_by(other),
-            (own, _) => own.is_none(),
-        };
-        let keeps_fault = other.is_lapse_after_fault || !self.is_lapse_after_fault;
-        other.loss <= self.loss && keeps_fault && keeps_unmet
-    }
 }
 
 /// The result of shrinking.
@@ -175,19 +150,30 @@ pub fn shrink(
     let deadlines =
         if record.verdict == Verdict::Safety { Deadlines::Shrinkable } else { Deadlines::Kept };
     let original = lines.clone();
-    let mut shrinker = Shrinker { judge, original, deadlines, passed: BTreeSet::new() };
-    let small = shrinker.smallest(Version { lines, record, fails: Vec::new() });
-    let is_unfinished = !shrinker.judge.has_time();
-    let ingredients = needs(&small.record, vocabulary);
-
-    // A guess runs only the checkers that found something, so the original checks are put back.
-    let checked = small.lines.with_checks_of(&shrinker.original);
-    let small = match shrinker.reproduce(checked, small.record.seed) {
-        Some(checked) => Version { fails: small.fails, ..checked },
-        None => small,
+    let mut shrinker = Shrinker {
+        judge,
+        original,
+        deadlines,
+        passed: BTreeSet::new(),
+        trail: Vec::new(),
+        is_guarded: false,
     };
-    let small = shrinker.amplified(small, Lines::with_longer_stalls);
-    let Version { lines, record, .. } = shrinker.amplified(small, |lines| lines.repeated(ROUNDS));
+    let whole = Version { lines, record, fails: Vec::new() };
+    let small = shrinker.smallest(whole.clone());
+    let mut is_unfinished = !shrinker.judge.has_time();
+    let mut result = shrinker.finished(small);
+    if result.is_none() {
+        let sound = shrinker.last_sound().unwrap_or(whole);
+        shrinker.is_guarded = true;
+        let small = shrinker.reduce(sound.clone());
+        is_unfinished = !shrinker.judge.has_time();
+        result = shrinker.finished(small).or_else(|| {
+            is_unfinished = true;
+            Some((needs(&sound.record, vocabulary), sound))
+        });
+    }
+    let (ingredients, Version { lines, record, .. }) = result.expect("it has a fallback");
+    shrinker.judge.end_search();
 
     // The script and its own seed are now final, so the seeds that measure the failure rate cannot
     // influence either of them.
@@ -201,7 +187,8 @@ pub fn shrink(
             ..record
         },
         ingredients,
-        is_minimal: !is_unfinished && !lines.all.iter().any(Line::is_fixed),
+        is_minimal: !is_unfinished
+            && !lines.all.iter().any(|line| matches!(line.role, Role::Needed | Role::Pinned)),
         failing_seeds: shrinker.judge.has_time().then_some(failing_seeds),
         is_unfinished,
     }
@@ -276,9 +263,63 @@ struct Shrinker<'a> {
     /// The attempts that did not reproduce the failure, each as the digest of its text and its
     /// seed.
     passed: BTreeSet<(u64, u64)>,
+    /// The lines and the seed of each attempt that has reproduced the failure, in order.
+    trail: Vec<(Lines, u64)>,
+    /// Whether an attempt counts only if it passes the controls.
+    is_guarded: bool,
 }
 
 impl Shrinker<'_> {
+    /// Gives a version its final form, and says what it needs. `None` if it then no longer fails, or
+    /// does not pass the controls.
+    fn finished(&mut self, small: Version) -> Option<(String, Version)> {
+        let ingredients = needs(&small.record, small.lines.vocabulary);
+        let small = self.checked(small)?;
+        let small = self.amplified(small, Lines::with_longer_stalls);
+        let small = self.amplified(small, |lines| lines.repeated(ROUNDS));
+        self.passes_controls(&small.lines, small.record.seed).then_some((ingredients, small))
+    }
+
+    /// Puts back the original checks, because a guess runs only the checkers that found something.
+    fn checked(&mut self, version: Version) -> Option<Version> {
+        let lines = version.lines.with_checks_of(&self.original);
+        if lines.all == version.lines.all {
+            return Some(version);
+        }
+        let mut seeds = [version.record.seed].into_iter().chain(SEEDS);
+        let record = seeds.find_map(|seed| self.repeat(&lines, seed))?;
+        Some(Version { lines, record, fails: version.fails })
+    }
+
+    /// The record of a run that is needed even if the search has no time left, if it fails.
+    fn repeat(&mut self, lines: &Lines, seed: u64) -> Option<RunRecord> {
+        let attempt = self.attempt(lines, seed)?;
+        self.judge.failing(&[attempt], Wanted::Required).pop().map(|(_, record)| record)
+    }
+
+    fn passes_controls(&mut self, lines: &Lines, seed: u64) -> bool {
+        lines.script(seed).is_some_and(|script| self.judge.passes_controls(&script, seed))
+    }
+
+    /// Finds the last version of the trail that passes the controls, by bisection.
+    fn last_sound(&mut self) -> Option<Version> {
+        let trail = std::mem::take(&mut self.trail);
+        let mut sound = None;
+        let mut open = 0..trail.len();
+        while !open.is_empty() {
+            let middle = open.start.midpoint(open.end);
+            let (lines, seed) = (trail[middle].0.with_checks_of(&self.original), trail[middle].1);
+            match self.repeat(&lines, seed).filter(|_| self.passes_controls(&lines, seed)) {
+                Some(record) => {
+                    sound = Some(Version { lines, record, fails: Vec::new() });
+                    open.start = middle + 1;
+                }
+                None => open.end = middle,
+            }
+        }
+        sound
+    }
+
     /// Reduces the first guess that fails, and then looks for a better form of the result.
     fn smallest(&mut self, whole: Version) -> Version {
         let record = whole.record.clone();
@@ -292,7 +333,7 @@ impl Shrinker<'_> {
         if has_guesses {
             guesses.extend(evidence.with_requests().into_iter().chain(evidence.with_workloads()));
         }
-        let first = self.best_guess(guesses, record.seed);
+        let first = self.first_version(&evidence, guesses);
         let first = first.or_else(|| self.reproduce(evidence.until_finding(), record.seed));
         let small = self.reduce(first.unwrap_or(whole));
         if !has_guesses {
@@ -307,6 +348,26 @@ impl Shrinker<'_> {
         std::cmp::min_by_key(other, small, |version| {
             (version.is_rare() && has_time, version.length())
         })
+    }
+
+    /// The cheapest script that fails often, or else one that fails at all. A race is rare, so
+    /// guesses that only replay its run fail by luck, and cheap attempts to provoke it come first.
+    fn first_version(&mut self, evidence: &Evidence<'_>, guesses: Vec<Guess>) -> Option<Version> {
+        let seed = evidence.record.seed;
+        let windows = race::Window::all(evidence, &self.judge.changed_places());
+        if windows.is_empty() {
+            return self.best_guess(guesses, seed);
+        }
+        let (at_once, in_turn) = guesses.into_iter().partition(|guess| guess.is_concurrent);
+        let is_promising = |version: &Version| version.rate() > PROMISING;
+        let first = self.best_guess(in_turn, seed).filter(is_promising);
+        if let Some(first) = first.or_else(|| self.provoke(&windows, race::ALONE)) {
+            return Some(first);
+        }
+        match self.best_guess(at_once, seed) {
+            Some(version) if is_promising(&version) => Some(version),
+            rare => self.provoke(&windows, race::TOGETHER).or(rare),
+        }
     }
 
     /// The version with these lines, if they fail with this seed.
@@ -343,12 +404,15 @@ impl Shrinker<'_> {
 
     /// Applies edits until none is left that keeps the failure, or time runs out.
     fn reduce(&mut self, mut version: Version) -> Version {
+        self.report(&version);
         version = self.sampled(version);
         version = self.amplified(version, Lines::with_longer_stalls);
         let mut first = edits::settings(&version.lines, Pass::First, self.deadlines);
         first.extend(edits::coarse(&version.lines, Pass::First));
         version = self.apply_edits(version, first);
+        self.report(&version);
         version = self.narrow_stalls(version);
+        version = self.at_best_line(version);
         while self.judge.has_time() {
             let mut fine = edits::settings(&version.lines, Pass::Later, self.deadlines);
             fine.extend(edits::fine(&version.lines, self.deadlines));
@@ -361,6 +425,12 @@ impl Shrinker<'_> {
             }
         }
         version
+    }
+
+    fn report(&mut self, version: &Version) {
+        if let Some(script) = version.lines.script(version.record.seed) {
+            self.judge.has_progressed(&script, &version.record);
+        }
     }
 
     /// Replaces random samples of stall locations with the source lines at which threads stalled
@@ -512,7 +582,17 @@ impl Shrinker<'_> {
             .take(found.as_ref().map_or(usize::MAX, |(index, _)| *index));
         self.passed.extend(passed.map(|(attempt, lines)| (digest(&lines.text()), attempt.seed)));
         let (index, record) = found?;
-        Some((index, Version { lines: lines.swap_remove(index), record, fails: Vec::new() }))
+        let later_lines = lines.split_off(index + 1);
+        let lines = lines.swap_remove(index);
+        if self.is_guarded && !self.passes_controls(&lines, record.seed) {
+            self.passed.insert((digest(&lines.text()), record.seed));
+            // The later attempts assume that this one does not count, as is the case.
+            let later = attempts.into_iter().skip(index + 1).zip(later_lines);
+            let (at, version) = self.first_failing(later.collect())?;
+            return Some((index + 1 + at, version));
+        }
+        self.trail.push((lines.clone(), record.seed));
+        Some((index, Version { lines, record, fails: Vec::new() }))
     }
 
     /// Runs a version with the `SEEDS`, unless that was done before.

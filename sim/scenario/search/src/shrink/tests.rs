@@ -6,6 +6,7 @@ use detsim_language::parse;
 use detsim_record::{Evidence, ThreadStall, Time};
 
 use super::edits::Edit;
+use super::lines::Line;
 use super::*;
 
 /// A script fails if it contains all `needed` words, or one of their alternatives: `a|b`.
@@ -14,6 +15,8 @@ struct Words {
     needed: &'static [&'static str],
     /// Without this word, the script fails only with the original seed.
     for_other_seeds: &'static str,
+    /// Without this word, the script fails on a correct server too.
+    for_controls: &'static str,
     /// If this is not 0, the script passes by chance in one of this many runs.
     passes_one_in: u64,
     runs: u64,
@@ -50,6 +53,26 @@ impl Judge for Words {
             .collect()
     }
 
+    fn passes_controls(&mut self, script: &Script, _: u64) -> bool {
+        script.to_string().contains(self.for_controls)
+    }
+
+    fn places_in(&self, _: &str) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn changed_places(&self) -> Vec<Vec<String>> {
+        Vec::new()
+    }
+
+    fn has_progressed(&mut self, _: &Script, _: &RunRecord) {}
+
+    fn likeliest_places(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    fn end_search(&mut self) {}
+
     fn now_has(&mut self, _: usize) {}
 }
 
@@ -66,6 +89,7 @@ fn record() -> RunRecord {
         at: Time::ZERO,
         until: Time::ZERO,
         place: format!("wal/wal.go:{line}"),
+        function: String::new(),
     };
     let evidence = Evidence { stalls: (10..20).map(stall).collect(), ..Evidence::default() };
     let plan = "cluster n1\n".to_owned();
@@ -207,4 +231,31 @@ fn lists_keep_only_the_items_and_stalls_only_the_places_that_matter() {
     let text = shrunk.script.to_string().replace('"', "");
     assert!(text.contains("go-variables=a.c=2\noption lenient\ncluster n1\n"), "{text}");
     assert!(text.contains("stall n1 places=wal/wal.go:13 longest"), "{text}");
+}
+
+#[test]
+fn a_line_stays_if_a_correct_server_would_fail_without_it() {
+    let judge = &mut Words { for_controls: "k150", ..needing(&["start all", "k260"]) };
+    let shrunk = shrunk(&many_writes(), judge);
+    assert!(shrunk.script.to_string().ends_with("all\nput k150 v\nput k260 v\n"), "{shrunk:?}");
+    assert!(shrunk.is_minimal);
+}
+
+#[test]
+fn exact_flags_and_checks_stay() {
+    let text = "option exact-flags latency=1ms..2ms\ncluster n1 n2\nflags n1 name=a\nflags n2 name=b\n\
+                start all\nput k v\nput l v\ncheck all\n";
+    assert_eq!(
+        shrunk(text, &mut needing(&["start all", "put k"])).script.to_string(),
+        "seed 7\noption exact-flags\noption lenient\ncluster n1 n2\nflags n1 name=a\nflags n2 name=b\n\
+         start all\nput k v\ncheck all\n"
+    );
+}
+
+#[test]
+fn an_application_keeps_its_user() {
+    let text =
+        "cluster n1\napp a1 cmd=reader\nstart all\nuser add reader password=x\nput k v\nstart a1\n";
+    let small = shrunk(text, &mut needing(&["start all", "start a1"])).script.to_string();
+    assert!(small.contains("user add reader") && !small.contains("put k"), "{small}");
 }

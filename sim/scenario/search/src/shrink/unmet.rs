@@ -153,7 +153,7 @@ pub struct Unmet {
 
 /// The faults that a cluster has to cope with at one moment.
 #[derive(Clone, Debug)]
-struct Strain {
+pub struct Strain {
     members: usize,
     /// The active faults, each with its member or link. The kind is `None` for a member that is
     /// down. Members are given by name, because their indices change when an edit removes one.
@@ -204,7 +204,7 @@ impl Unmet {
 }
 
 impl Strain {
-    fn of(record: &RunRecord, at: Time) -> Strain {
+    pub fn of(record: &RunRecord, at: Time) -> Strain {
         let history = &record.history;
         let name =
             |end: LinkEnd| end.map_or("clients", |member| history.members[member].0.as_str());
@@ -231,12 +231,17 @@ impl Strain {
         }
     }
 
+    /// Whether each of the active faults is also active in `other`.
+    pub fn has_only_faults_of(&self, other: &Strain) -> bool {
+        self.faults.is_subset(&other.faults)
+    }
+
     /// Whether these conditions are no harder on a cluster than the `other` ones.
     fn is_at_most(&self, other: &Strain) -> bool {
         let is_healthy = self.faults.is_empty() && !self.is_recovering;
         // The same fault hits a greater share of a smaller cluster, so the sizes must be equal.
         (is_healthy || self.members == other.members)
-            && self.faults.is_subset(&other.faults)
+            && self.has_only_faults_of(other)
             && self.undisturbed + SLACK >= other.undisturbed.min(RECOVERED)
             && (self.has_served || !other.has_served)
     }

@@ -5,6 +5,7 @@
 //! lines, one run is enough. The *counted* lines always get breakpoints, so that their numbers of
 //! runs are exact. Breakpoints do not change a run.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
@@ -60,43 +61,78 @@ impl Coverage {
 
 /// What one run has executed, in all of its processes.
 #[derive(Debug)]
-pub struct RunCoverage {
-    all: Arc<Coverage>,
-    is_hit: Vec<AtomicBool>,
+pub struct RunCoverage(Watched);
+
+#[derive(Debug)]
+enum Watched {
+    /// The lines that many runs share.
+    Lines { all: Arc<Coverage>, is_hit: Vec<AtomicBool> },
+    /// Single basic blocks, each with whether the run has reached it.
+    Blocks { program: PathBuf, is_hit: BTreeMap<u64, AtomicBool> },
 }
 
 impl RunCoverage {
     /// Creates the coverage of a new run, which also adds to `all`.
     pub fn new(all: Arc<Coverage>) -> RunCoverage {
-        RunCoverage { is_hit: all.runs.iter().map(|_| AtomicBool::new(false)).collect(), all }
+        let is_hit = all.runs.iter().map(|_| AtomicBool::new(false)).collect();
+        RunCoverage(Watched::Lines { all, is_hit })
+    }
+
+    /// Creates the coverage of a run in which only the basic blocks at these addresses are watched.
+    pub fn of_blocks(program: &Path, blocks: &BTreeSet<u64>) -> RunCoverage {
+        let is_hit = blocks.iter().map(|block| (*block, AtomicBool::new(false))).collect();
+        RunCoverage(Watched::Blocks { program: program.to_owned(), is_hit })
     }
 
     /// The counted lines that it has executed, ascending.
     pub fn lines(&self) -> Vec<usize> {
+        let Watched::Lines { all, is_hit } = &self.0 else { return Vec::new() };
         let is_counted_and_hit =
-            |line: &usize| self.all.enough[*line] == COUNTED && self.is_hit[*line].load(Relaxed);
-        (0..self.is_hit.len()).filter(is_counted_and_hit).collect()
+            |line: &usize| all.enough[*line] == COUNTED && is_hit[*line].load(Relaxed);
+        (0..is_hit.len()).filter(is_counted_and_hit).collect()
+    }
+
+    /// The single blocks that it has reached.
+    pub fn blocks(&self) -> BTreeSet<u64> {
+        let Watched::Blocks { is_hit, .. } = &self.0 else { return BTreeSet::new() };
+        is_hit.iter().filter(|(_, is_hit)| is_hit.load(Relaxed)).map(|(block, _)| *block).collect()
     }
 
     pub(crate) fn is_of(&self, program: &Path) -> bool {
-        self.all.program == program
+        match &self.0 {
+            Watched::Lines { all, .. } => all.program == program,
+            Watched::Blocks { program: own, .. } => own == program,
+        }
     }
 
     /// The addresses at which a new process needs breakpoints, in ascending order.
     pub(crate) fn breakpoints(&self) -> Vec<u64> {
-        let mut open = lock(&self.all.open);
-        open.retain(|block| self.all.runs(block.line) < self.all.enough[block.line]);
-        let open = open.iter().filter(|block| !self.is_hit[block.line].load(Relaxed));
-        let mut addresses = Vec::from_iter(open.map(|block| block.address));
-        addresses.dedup();
-        addresses
+        match &self.0 {
+            Watched::Lines { all, is_hit } => {
+                let mut open = lock(&all.open);
+                open.retain(|block| all.runs(block.line) < all.enough[block.line]);
+                let open = open.iter().filter(|block| !is_hit[block.line].load(Relaxed));
+                let mut addresses = Vec::from_iter(open.map(|block| block.address));
+                addresses.dedup();
+                addresses
+            }
+            Watched::Blocks { is_hit, .. } => {
+                let open = is_hit.iter().filter(|(_, is_hit)| !is_hit.load(Relaxed));
+                open.map(|(block, _)| *block).collect()
+            }
+        }
     }
 
     pub(crate) fn hit(&self, address: u64) {
-        for line in self.all.code.lines_at(address) {
-            if !self.is_hit[line].swap(true, Relaxed) {
-                self.all.runs[line].fetch_add(1, Relaxed);
+        match &self.0 {
+            Watched::Lines { all, is_hit } => {
+                for line in all.code.lines_at(address) {
+                    if !is_hit[line].swap(true, Relaxed) {
+                        all.runs[line].fetch_add(1, Relaxed);
+                    }
+                }
             }
+            Watched::Blocks { is_hit, .. } => is_hit[&address].store(true, Relaxed),
         }
     }
 }

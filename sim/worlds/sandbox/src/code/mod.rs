@@ -1,7 +1,13 @@
 //! etcd's own code in a binary: which instructions belong to which line of which function, and
 //! where a thread can be stalled. It needs neither the source nor debugging information.
 
+pub mod changes;
 pub mod coverage;
+pub mod graft;
+mod relocate;
+pub mod source;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -188,16 +194,12 @@ impl Code {
         body.drain(..stack_check_length(&body));
         // `int3` is only padding.
         body.retain(|instruction| instruction.mnemonic() != Mnemonic::Int3);
-        let targets = BTreeSet::from_iter(body.iter().filter_map(target));
         let mut lines = BTreeMap::new();
         // Code that was inlined from a library belongs to the last line of etcd before it.
         let mut last_line = None;
         let mut line_at = Vec::new();
-        // The start of the block that the previous instruction has left open.
-        let mut block = None;
-        for instruction in &body {
+        for (instruction, block_start) in with_blocks(&body) {
             let ip = instruction.ip();
-            let block_start = block.filter(|_| !targets.contains(&ip)).unwrap_or(ip);
             if let Some((file, number)) = source(ip) {
                 let line = *lines.entry((number, file)).or_insert(self.lines.len());
                 if line == self.lines.len() {
@@ -208,8 +210,6 @@ impl Code {
                 last_line = Some(line);
             }
             line_at.extend(last_line.map(|line| Location { address: ip, line }));
-            let ends_block = always_branches(instruction) || target(instruction).is_some();
-            block = (!ends_block).then_some(block_start);
         }
         if lines.is_empty() {
             return;
@@ -242,8 +242,19 @@ impl Code {
     }
 
     /// The addresses at which threads can stall on a line: `kvstore.go:212`, with or without
-    /// directories.
+    /// directories. A place may begin with its function, as in `(*store).Compact@kvstore.go:212`.
+    /// In a build whose function has no site on that line, it then stands for the whole function.
     pub(crate) fn sites_on(&self, place: &str) -> Vec<u64> {
+        let Some((name, line)) = place.split_once('@') else { return self.sites_on_line(place) };
+        let named = self.functions.iter().filter(|function| function.is_within(name));
+        let all = named.flat_map(|function| function.steps.iter().chain(&function.unlocks));
+        let all = Vec::from_iter(all.copied());
+        let mut on_line = self.sites_on_line(line);
+        on_line.retain(|site| all.contains(site));
+        if on_line.is_empty() { all } else { on_line }
+    }
+
+    fn sites_on_line(&self, place: &str) -> Vec<u64> {
         let Some((file, number)) = place.rsplit_once(':') else { return Vec::new() };
         let end = format!("/{file}");
         let number = number.parse();
@@ -254,11 +265,36 @@ impl Code {
         sites.map(|site| site.address).collect()
     }
 
+    /// The places at which threads can stall on the lines that satisfy a test, as `stall places=`
+    /// takes them. The test gets a line's index.
+    pub fn places(&self, is_wanted: impl Fn(usize) -> bool) -> Vec<String> {
+        let lines = BTreeSet::from_iter(self.sites.iter().map(|site| site.line));
+        let lines = lines.into_iter().filter(|line| is_wanted(*line)).map(|line| &self.lines[line]);
+        let place = |line: &Line| {
+            format!("{}@{}", short(&self.functions[line.function].name), line.place())
+        };
+        lines.map(place).collect()
+    }
+
     /// The lines of the basic block that begins at an address.
     fn lines_at(&self, address: u64) -> impl Iterator<Item = usize> {
         let blocks = from_address(&self.blocks, address).iter();
         blocks.take_while(move |block| block.address == address).map(|block| block.line)
     }
+}
+
+/// Pairs each instruction with the address of its basic block.
+fn with_blocks(body: &[Instruction]) -> impl Iterator<Item = (&Instruction, u64)> {
+    let targets = BTreeSet::from_iter(body.iter().filter_map(target));
+    // The start of the block that the previous instruction has left open.
+    let mut open = None;
+    body.iter().map(move |instruction| {
+        let ip = instruction.ip();
+        let start = open.filter(|_| !targets.contains(&ip)).unwrap_or(ip);
+        let ends_block = always_branches(instruction) || target(instruction).is_some();
+        open = (!ends_block).then_some(start);
+        (instruction, start)
+    })
 }
 
 /// Whether a stall after a call of this function is worth trying. Most calls allocate memory or

@@ -38,6 +38,7 @@ pub use self::sockets::on_loopback;
 use crate::checkpoints::{Checkpoints, Guest};
 use crate::child::{Unavailable, probe};
 use crate::code::coverage::RunCoverage;
+use crate::code::graft::Reverted;
 use crate::inputs::Inputs;
 use crate::instructions::in_file;
 use crate::symbols::Symbols;
@@ -90,6 +91,8 @@ pub struct Command {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// The coverage in which the executed lines are recorded.
     pub coverage: Option<Arc<RunCoverage>>,
+    /// The program's functions that run as in its base.
+    pub reverted: Option<Reverted>,
     /// Whether the traffic on the connections that the program dials is reported.
     pub is_tapped: bool,
     /// How long it waits before its first instruction, unless it gets a signal.
@@ -279,14 +282,20 @@ impl Process {
         command: Command,
         seed: u64,
     ) -> Result<Process, Unavailable> {
-        let (files, booted) = command.for_guest(kernel, host)?;
+        let (files, mut booted) = command.for_guest(kernel, host)?;
         let program = PathBuf::from(&booted.executable.real_path);
         let suggests_one_cpu = !booted.is_server && booted.cpus > 1;
         let next_turn = kernel.now() + command.delay;
-        let Command { checkpoints, is_tapped, coverage, processor, .. } = command;
+        let Command { checkpoints, is_tapped, coverage, processor, reverted, .. } = command;
+        if let Some(reverted) = &reverted {
+            booted.executable.real_path = reverted.file.to_string_lossy().into_owned();
+        }
         let mut guest = Guest::start(checkpoints)?;
         guest.post(&protocol::Event::Seed { seed });
         guest.post(&protocol::Event::Boot { program: booted });
+        for (address, value) in reverted.into_iter().flat_map(|reverted| reverted.stores) {
+            guest.post(&protocol::Event::Store { address, value });
+        }
         if let Some(processor) = processor {
             guest.post(&protocol::Event::Compute { processor });
         }

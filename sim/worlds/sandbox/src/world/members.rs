@@ -319,6 +319,7 @@ impl SandboxWorld {
         command.hostname = self.members[member].hostname.clone();
         command.coverage =
             self.coverage.clone().filter(|coverage| coverage.is_of(&command.program));
+        command.reverted = self.reverted.clone().filter(|it| it.program == command.program);
         command.files.extend(self.members[member].files.clone());
         let process = Process::launch(&mut self.testbed, member, command);
         let mut process = process.map_err(|unavailable| cannot(unavailable.0))?;

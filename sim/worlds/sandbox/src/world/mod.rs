@@ -32,7 +32,7 @@ use self::members::Member;
 use self::observer::Observer;
 
 use crate::affinity::Pinned;
-use crate::{Checkpoints, Inputs, NAME, RunCoverage, cannot, has_variable, probe};
+use crate::{Checkpoints, Inputs, NAME, Reverted, RunCoverage, cannot, has_variable, probe};
 
 /// What the sandbox world can do, if its servers allow it.
 pub const CAPABILITIES: &[Capability] = with_kernel_capabilities![
@@ -62,6 +62,8 @@ pub struct SandboxWorld {
     pub checkpoints: Option<Arc<Checkpoints>>,
     /// The coverage in which the servers' executed lines are recorded, if any.
     pub coverage: Option<Arc<RunCoverage>>,
+    /// The functions of a server that run as in its base, if any.
+    pub reverted: Option<Reverted>,
     /// With `--tls`, the certificate of all members and clients.
     tls: Option<&'static Tls>,
     /// Without `--tls`, the certificates that the script has given to the clients.
@@ -145,6 +147,7 @@ impl SandboxWorld {
             inputs: Arc::default(),
             checkpoints: None,
             coverage: None,
+            reverted: None,
             tls: None,
             certificates: tls::Client::default(),
             members: Vec::new(),

@@ -17,7 +17,7 @@ use detsim_world::{World, WorldError, WorldEvent};
 use super::SandboxWorld;
 use super::members::Running;
 use crate::cannot;
-use crate::code::{Code, Function, Line};
+use crate::code::{Code, Function};
 use crate::symbols::{Symbols, is_etcds, short};
 
 /// The shortest stall that is reported as an event. No request can overtake a thread during a
@@ -166,9 +166,14 @@ impl SandboxWorld {
         // A return address follows its call, so the byte before it belongs to the calling line.
         let line =
             stack.iter().find_map(|at| code.site_near(at.checked_sub(1)?, symbols.name(*at)?));
-        if let Some(line) = line.map(Line::place) {
-            place = format!(" near {line}{place}");
-            self.evidence.stalls.push(ThreadStall { at: now, until: now.after(span), place: line });
+        if let Some(line) = line {
+            place = format!(" near {}{place}", line.place());
+            self.evidence.stalls.push(ThreadStall {
+                at: now,
+                until: now.after(span),
+                place: line.place(),
+                function: short(&code.functions[line.function].name).to_owned(),
+            });
         }
         if span >= OVERTAKEN_MIN {
             self.testbed.happened.push_back(WorldEvent::Stalled { member });

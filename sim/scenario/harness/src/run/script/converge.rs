@@ -18,7 +18,7 @@ use detsim_spec::outcomes::{DENIED, is_no_space_error};
 
 use super::coverage;
 use super::quiesce::{await_service, recovery_bound, settle};
-use super::survivors::survivors_of;
+use super::survivors::{is_partitioned, survivors_of};
 use crate::cluster::active_faults::ActiveFault;
 use crate::cluster::member::{Member, Restart, Role};
 use crate::run::actions::await_stopped;
@@ -155,7 +155,9 @@ fn await_recovery(
     if survivors.is_ok() && runner.history.healed.is_none() {
         survivors = survivors_of(runner, hosts);
     }
-    if let Some(why) = unreachable_voter(runner, hosts) {
+    if let Some(why) =
+        unreachable_voter(runner, hosts).or_else(|| cut_off_from_leader(runner, hosts))
+    {
         survivors = Err(why);
     }
     Err(not_recovered(runner, &failure, within, survivors))
@@ -286,6 +288,19 @@ fn unreachable_voter(runner: &Runner<'_>, hosts: &[MemberIndex]) -> Option<Strin
         .filter(|member| hosts.contains(member) && runner.cluster[*member].is_voter())
         .min()?;
     Some(format!("clients cannot reach {}", runner.cluster[voter].name))
+}
+
+/// Describes a running voter that a lasting partition separates from the leader. It cannot serve
+/// for as long as that leader keeps its quorum.
+fn cut_off_from_leader(runner: &mut Runner<'_>, hosts: &[MemberIndex]) -> Option<String> {
+    let leader = runner.control().leader_among(hosts)?;
+    let (facts, now) = (runner.history.facts(), runner.world.now());
+    let voter = hosts.iter().find(|host| {
+        let member = &runner.cluster[**host];
+        member.is_voter() && member.is_up() && is_partitioned(facts, **host, leader, now)
+    })?;
+    let [voter, leader] = [*voter, leader].map(|host| &runner.cluster[host].name);
+    Some(format!("{voter} is still partitioned from the leader {leader}"))
 }
 
 /// Records a failed recovery. `survivors` holds the members that should have recovered. If it holds

@@ -4,11 +4,14 @@
 //! is therefore blamed on the patch only if the base shows it with none of several seeds.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
-use crate::engine::{Case, Choice, Context, Loaded, Usage, interrupt};
+use crate::engine::diff::changed_by;
+use crate::engine::{About, Case, Choice, Context, Loaded, Usage, interrupt};
 use detsim::language::value::Value;
 use detsim::run::Options;
 use detsim_record::{Remark, RunRecord, Verdict};
+use detsim_sandbox::{Changes, Code};
 
 /// A known bug must appear again on the patched build with [`REPEATS_MIN`] of this many other
 /// seeds.
@@ -20,23 +23,52 @@ const BASE_SEEDS: u64 = 20;
 
 /// The build without the patch.
 pub struct Base {
+    /// The value of `--base`.
+    server: String,
     choice: Choice,
+    /// The indices of the patched build's lines that `--diff` changes.
+    diff: Option<BTreeSet<usize>>,
 }
 
 impl Base {
-    /// `server` is the value of `--base`.
+    /// The base that the options `--base` and `--diff` describe, if any.
     ///
     /// # Errors
     ///
-    /// If that server cannot replace the patched one.
-    pub fn new(context: &Context, server: &str, patched: &Choice) -> Result<Base, Usage> {
+    /// If that server cannot replace the patched one, or the diff cannot be read.
+    pub fn named(
+        context: &Context,
+        server: Option<&str>,
+        diff: Option<&Path>,
+        patched: &Choice,
+    ) -> Result<Option<Base>, Usage> {
+        let Some(server) = server else { return Ok(None) };
         let choice = patched.with_server("--base", server)?;
         let [base_digest, patched_digest] =
             [&choice, patched].map(|world| world.servers().first()?.sha256().ok());
         if base_digest == patched_digest {
             context.monitor.note("--base and --server are the same binary, so no patch is tested");
         }
-        Ok(Base { choice })
+        let code =
+            patched.servers().first().map(|server| Code::of(&server.program)).unwrap_or_default();
+        let diff = diff.map(|diff| changed_by(diff, &code, &mut BTreeSet::new()).about("--diff"));
+        let diff = diff.transpose()?.map(BTreeSet::from_iter);
+        Ok(Some(Base { server: server.to_owned(), choice, diff }))
+    }
+
+    /// The base in the world of one scenario.
+    ///
+    /// # Errors
+    ///
+    /// If the base can no longer be read.
+    pub(crate) fn in_place_of(&self, patched: &Choice) -> Result<Choice, Usage> {
+        patched.with_server("--base", &self.server)
+    }
+
+    /// The functions that the patch has changed. `None` unless both servers are builds of etcd.
+    pub(crate) fn changes(&self, patched: &Choice) -> Option<Changes> {
+        let [patched, base] = [patched, &self.choice].map(|choice| choice.servers().first());
+        Changes::between(&patched?.program, &base?.program, self.diff.as_ref())
     }
 
     /// Checks whether a known bug that `run` has accepted appears only on the patched build. If so,

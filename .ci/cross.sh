@@ -15,4 +15,5 @@ export CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER=aarch64-linux-gnu-gcc
 export CC_aarch64_apple_darwin=$PWD/.ci/empty-output.sh
 export AR_aarch64_apple_darwin=$PWD/.ci/empty-output.sh
 
-exec cargo "$2" --locked --target "$1" "${@:3}"
+# conda-forge has the libraries of other targets only for older versions than Cargo.toml asks for.
+exec cargo "$2" --locked --ignore-rust-version --target "$1" "${@:3}"

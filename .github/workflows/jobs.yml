@@ -11,7 +11,7 @@ permissions:
   contents: read
 env:
   # A newer clippy has new lints, which would fail unrelated changes.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 jobs:
   table:
     runs-on: ubuntu-24.04
@@ -50,7 +50,7 @@ jobs:
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile default
       - uses: actions/setup-go@v5
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/cache@v4

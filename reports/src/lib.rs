@@ -20,5 +20,5 @@ pub mod summary;
 pub mod sweep;
 pub mod tally;
 
-pub use maud::Markup;
+pub use maud::Html;
 use render::table::cells;

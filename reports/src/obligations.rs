@@ -1,7 +1,7 @@
 //! Reports how many cases ("obligations") each checker rule checked in a run or a sweep, how many
 //! it exempted, and why. A rule that checked no case has not passed: it is untested.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cells;
 use crate::render::html::grouped;
@@ -21,15 +21,15 @@ pub(crate) fn summary(totals: &Totals) -> String {
 }
 
 /// Renders the sums as a section of a sweep's HTML report.
-pub(crate) fn of_totals(totals: &Totals) -> Markup {
+pub(crate) fn of_totals(totals: &Totals) -> Html {
     section(totals.by_rule().iter().map(|(rule, counts)| (rule.as_str(), counts)))
 }
 
 /// Renders a collapsed table with a row for each rule. Rules that checked nothing come first.
-pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> Markup {
+pub(crate) fn section<'a>(rules: impl Iterator<Item = (&'a str, &'a Obligations)>) -> Html {
     let mut rules: Vec<_> = rules.collect();
     if rules.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     rules.sort_by_key(|(_, counts)| (counts.checked > 0, counts.exempted.is_empty()));
     let checked = rules.iter().map(|(_, counts)| counts.checked).sum();
@@ -87,7 +87,9 @@ mod tests {
             "7 checked; exempted: 3 partition"
         );
         assert_eq!(summary(&totals), "1 of 3 rules checked something\n");
-        assert!(of_totals(&totals).0.contains("never\"><td class=\"name\">watch/unique<"));
+        assert!(
+            of_totals(&totals).into_string().contains("never\"><td class=\"name\">watch/unique<")
+        );
         // A rule whose obligations were all exempted has checked nothing either.
         assert_eq!(sum(&[run(0, 9)]).untested(), ["responsiveness/hangs"]);
     }

@@ -4,7 +4,7 @@
 use detsim_outcomes::confirmation::{Confirmation, Reference};
 use detsim_record::words::counted;
 use detsim_record::{Sign, Suspect};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::markdown;
 
@@ -85,7 +85,7 @@ pub fn suspects_markdown(suspects: &[Suspect]) -> String {
 }
 
 /// Lists the suspects in HTML. Empty if there are none.
-pub(crate) fn suspects_html(suspects: &[Suspect]) -> Markup {
+pub(crate) fn suspects_html(suspects: &[Suspect]) -> Html {
     html! {
         @if !suspects.is_empty() {
             div.suspects {

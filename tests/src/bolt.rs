@@ -12,7 +12,7 @@ use detcd::storage::bolt::{Bolt, BoltOptions, ReadTx, check};
 use detcd::storage::database::BucketChange;
 use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 use serde_json::{Value, json};
 
 use crate::{hex, peers};

@@ -12,7 +12,7 @@ use detcd::storage::disk::Disk;
 use detcd::storage::schema::DatabaseImage;
 use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 const ROWS: u64 = 3_000;
 const BUCKET: &str = "key";

@@ -14,7 +14,7 @@ use detcd::proto::mvccpb::KeyValue;
 use detcd::storage::backend::{BoltEngine, Database};
 use detcd::stored::Pins;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::mapped::{TemporaryDirectory, options};
 

@@ -1,6 +1,6 @@
 module examples.invalid
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/antithesishq/antithesis-sdk-go v0.9.0

@@ -3,7 +3,7 @@
 
 use detsim_measure::benchmark::Subject;
 use detsim_outcomes::tally::Tally;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::STYLE;
 use crate::render::html::{COPY, command, document, prose, script, titled_list};
@@ -67,7 +67,7 @@ impl<'a> Layout<'a> {
     }
 
     /// Renders the HTML report, with `plots` between the caveats and the tables.
-    pub fn html(&self, command_line: &str, plots: &Markup) -> String {
+    pub fn html(&self, command_line: &str, plots: &Html) -> String {
         let body = html! {
             header { h1 { "Benchmark" } (command(command_line)) }
             main {

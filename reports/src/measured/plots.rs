@@ -4,7 +4,7 @@ use detsim_measure::benchmark::{Run, Subject, Unit};
 use detsim_measure::statistics::Estimate;
 use detsim_measure::{Interval, Latencies, NEVER, WHOLE};
 use detsim_record::words::measured;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::show;
 use crate::render::plot::{COLOURS, Line, Plot, Point};
@@ -33,12 +33,12 @@ type Curve = (String, Vec<Sample>);
 /// Draws curves over a logarithmic latency axis. Requests that were never answered are drawn at the
 /// top. `plot` supplies the label, the x axis and the events; this function replaces its lines and
 /// its y axis. Returns empty markup if no curve has a finite latency above zero.
-fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Markup {
+fn draw(plot: Plot<'_>, curves: Vec<Curve>) -> Html {
     let latencies = curves.iter().flat_map(|(_, points)| points).map(|point| point.latency);
     // A logarithmic axis has no place for zero, which is drawn at the bottom.
     let answered = latencies.clone().filter(|latency| (1..NEVER).contains(latency));
     let Some((least, most)) = answered.clone().min().zip(answered.max()) else {
-        return Markup::default();
+        return Html::default();
     };
     let scale = Scale::up_to_mark(least, most);
     let has_unanswered = latencies.max() == Some(NEVER);
@@ -80,7 +80,7 @@ fn linear_labels(most: f64, show: impl Fn(f64) -> String) -> Vec<(f64, String)> 
 }
 
 /// Plots latency by percentile. As in HdrHistogram's plots, p90, p99 and p99.9 are evenly spaced.
-pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
+pub fn percentiles(all: &[(String, &Latencies)]) -> Html {
     let requests = all.iter().map(|(_, latencies)| latencies.len()).max().unwrap_or(0);
     // The length of the axis, in nines of the last percentile: 2 for p99, and 3 for p99.9.
     let nines = (requests.max(10) as f64).log10().ceil().min(NINES_MAX);
@@ -109,7 +109,7 @@ pub fn percentiles(all: &[(String, &Latencies)]) -> Markup {
 }
 
 /// Plots percentile curves for writes, gets and watches, with one line for each subject.
-pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Markup {
+pub fn of_requests(subjects: &[Subject], name: fn(&Subject) -> String) -> Html {
     let kinds = [
         ("write", "Writes"),
         ("get", "Linearizable gets"),
@@ -157,13 +157,13 @@ fn steps(subject: &Subject) -> Vec<Interval> {
 
 /// Plots the p50 and p99 latency of all requests against the offered rate. Returns empty markup if
 /// all steps have nearly the same rate.
-pub fn against_throughput(subjects: &[Subject]) -> Markup {
+pub fn against_throughput(subjects: &[Subject]) -> Html {
     let all = Vec::from_iter(subjects.iter().map(steps));
     // The axis extends 5% beyond the highest rate. Rates that all lie in its last sixth would only
     // make a cluster of dots.
     let axis_end = 1.05 * all.iter().flatten().map(|step| step.offered).fold(1.0, f64::max);
     if all.iter().flatten().all(|step| 1.2 * step.offered > axis_end) {
-        return Markup::default();
+        return Html::default();
     }
     let plot = |latency: fn(&Interval) -> u64| {
         let point = |step: &Interval| {
@@ -188,7 +188,7 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
         section {
             h2 { "Latency against throughput" }
             @for (heading, plot) in plots {
-                @if !plot.0.is_empty() { h3 { (heading) ", by the offered rate" } (plot) }
+                @if !crate::render::html::is_empty(&plot) { h3 { (heading) ", by the offered rate" } (plot) }
             }
         }
     }
@@ -196,7 +196,7 @@ pub fn against_throughput(subjects: &[Subject]) -> Markup {
 
 /// Plots the p99 latency of each seed over time, and marks the faults. Time starts at the end of
 /// the warm-up.
-pub fn over_time(subject: &Subject) -> Markup {
+pub fn over_time(subject: &Subject) -> Html {
     let ends = subject.runs.iter().filter_map(|run| Some(run.timeline.last()?.at - run.begins));
     // The axis extends 1% beyond the last point.
     let axis_end = 1.01 * ends.max().unwrap_or(1) as f64;

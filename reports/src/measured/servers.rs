@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use detsim_measure::statistics::{self, Difference, Estimate};
 use detsim_measure::{Latencies, SERVED_PERCENT_MIN};
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde_json::{Map, Value, json};
 
 use super::{STYLE, plots};
@@ -170,7 +170,7 @@ impl Load {
     }
 
     /// Percentile curves of the servers, each over all of its rounds.
-    fn curves(&self, servers: &[String]) -> Markup {
+    fn curves(&self, servers: &[String]) -> Html {
         let mut pooled = vec![Latencies::default(); servers.len()];
         for (all, rounds) in pooled.iter_mut().zip(&self.rounds) {
             for round in rounds {

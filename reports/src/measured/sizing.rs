@@ -175,7 +175,7 @@ impl Report {
             .map(|name| (curves(&name), name));
         let plots = html! {
             (plots::of_requests(&self.outages.subjects, |subject| subject.variant.clone()))
-            @for (curves, name) in outages.filter(|(plot, _)| !plot.0.is_empty()) {
+            @for (curves, name) in outages.filter(|(plot, _)| !crate::render::html::is_empty(plot)) {
                 details { summary { (name) } (curves) }
             }
         };

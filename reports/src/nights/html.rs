@@ -1,6 +1,6 @@
 //! The HTML report of a nightly run.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use detsim_outcomes::nights::{FailureHistory, failure_histories, test_title};
 use detsim_record::words::{counted, seconds};
@@ -59,7 +59,7 @@ impl Report<'_> {
         document(&self.heading(), crate::sweep::STYLE, &body)
     }
 
-    fn failure(&self, history: &FailureHistory<'_>) -> Markup {
+    fn failure(&self, history: &FailureHistory<'_>) -> Html {
         let failure = history.failure;
         html! { article.finding.expected[!history.is_red] {
             h2 { (Label::of(history).name()) ": " span { (title(history)) } }
@@ -78,7 +78,7 @@ impl Report<'_> {
     }
 
     /// Renders the trends: the colour of each night, its number of failures, and its measurements.
-    fn plots(&self) -> Markup {
+    fn plots(&self) -> Html {
         let nights = self.recent();
         let failed = self.failure_counts();
         html! { section {
@@ -101,7 +101,7 @@ impl Report<'_> {
 
     /// Plots one value for each recent nightly run, on an axis that begins at zero. An infinite
     /// value stands for requests without an answer, and is counted in a note instead.
-    fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Markup {
+    fn plot(&self, name: &str, values: &[Option<f64>], show: &dyn Fn(f64) -> String) -> Html {
         let nights = self.recent();
         let most = largest_finite(values, 0.0);
         let x = |index: usize| (index as f64 + 0.5) / nights.len() as f64;
@@ -134,7 +134,7 @@ impl Report<'_> {
     }
 
     /// Renders the collapsed tables of tonight's scenarios, the recent nights, and all failures.
-    fn tables(&self) -> Markup {
+    fn tables(&self) -> Html {
         let mut tests = Table::new(["scenario"]).numbers(["runs"]);
         for (test, runs) in &self.tonight().tests {
             tests.row(cells![test_title(test), *runs]);

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cells;
 use crate::render::html::measurements;
@@ -87,7 +87,7 @@ impl Content {
         }
     }
 
-    pub(super) fn section(&self) -> Markup {
+    pub(super) fn section(&self) -> Html {
         let mut table = Table::new(["prefix"]).numbers(["live keys", "bytes of values"]);
         let mut rest = self.live_keys;
         for (prefix, sums) in &self.prefixes {

@@ -1,6 +1,6 @@
 //! Describes the cluster's configuration as the rehearsal read it from the user's files.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 /// The settings that an overview shows, with their headings.
@@ -79,7 +79,7 @@ impl Cluster {
         )
     }
 
-    pub(super) fn section(&self) -> Markup {
+    pub(super) fn section(&self) -> Html {
         html! { @if !self.members.is_empty() { section.scrolls {
             h2 { "The cluster as detsim read it from your files" }
             @for member in &self.members { details {

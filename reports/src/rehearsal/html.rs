@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{Decision, Outcome, Report, Row};
 use crate::render::html::{address, document, folded_list, measurements, prose};
@@ -28,11 +28,11 @@ fn class(outcome: Outcome) -> &'static str {
     }
 }
 
-fn numbered_list(lines: &[String]) -> Markup {
+fn numbered_list(lines: &[String]) -> Html {
     html! { ol { @for line in lines { li { (prose(line)) } } } }
 }
 
-fn decision_item(decision: &Decision) -> Markup {
+fn decision_item(decision: &Decision) -> Html {
     html! { li {
         h3 {
             span.(class(decision.outcome)) { (decision.label()) }
@@ -49,7 +49,7 @@ fn decision_item(decision: &Decision) -> Markup {
 
 /// Draws a step's outage as a bar and its length, in two table cells. `limit` sets the scale, even
 /// for a step that has no limit of its own.
-fn bar(row: &Row, limit: Duration) -> Markup {
+fn bar(row: &Row, limit: Duration) -> Html {
     let Some(outage) = row.outage else { return html! { td {} td {} } };
     let share = outage.share(limit);
     let is_over = row.limit.is_some() && share > 1.0;
@@ -68,7 +68,7 @@ fn bar(row: &Row, limit: Duration) -> Markup {
 }
 
 /// A table cell with a step's outcome, the links to its run, and what clients saw.
-fn result(row: &Row) -> Markup {
+fn result(row: &Row) -> Html {
     html! { td {
         p {
             span.(class(row.outcome)) { (row.outcome.name()) }
@@ -110,7 +110,7 @@ impl Report {
 
     /// Draws the longest outage of each step against the limit. The section is empty if no step has
     /// a limit.
-    fn outages(&self) -> Markup {
+    fn outages(&self) -> Html {
         // All steps that have a limit have the same one.
         let Some(limit) = self.rows.iter().find_map(|row| row.limit) else { return html! {} };
         let mut pairs = self.pairs();
@@ -135,7 +135,7 @@ impl Report {
     }
 
     /// Renders a table of some of the [`Report::pairs`].
-    fn steps(&self, pairs: &[Pair<'_>]) -> Markup {
+    fn steps(&self, pairs: &[Pair<'_>]) -> Html {
         html! { @if !pairs.is_empty() { table.steps {
             tr {
                 th { "step" } th { "as it is" }
@@ -149,7 +149,7 @@ impl Report {
     }
 
     /// Renders the sections that tell the operator what to do, and what to check by hand.
-    fn advice(&self) -> Markup {
+    fn advice(&self) -> Html {
         let rollout = self.rollout.as_ref().filter(|rollout| !rollout.steps.is_empty());
         let notes = self.rows.iter().filter_map(|row| Some((row.name, row.note.as_ref()?)));
         html! {

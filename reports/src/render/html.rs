@@ -1,9 +1,9 @@
 //! HTML building blocks for all reports: the document frame, scripts, links and number formats.
 //!
-//! Markup is written with `maud`, which escapes every value. Only this module bypasses that, for
+//! Html is written with `maud`, which escapes every value. Only this module bypasses that, for
 //! styles and scripts that are compiled in, and for JSON.
 
-use maud::{DOCTYPE, Markup, PreEscaped, html};
+use maud::{DOCTYPE, Html, html};
 use serde::Serialize;
 
 /// The content security policy. It allows inline styles, scripts and images, and loads nothing.
@@ -13,9 +13,14 @@ const POLICY: &str = "default-src 'none'; style-src 'unsafe-inline'; script-src 
 /// The script behind the buttons of [`command`].
 pub const COPY: &str = include_str!("copy.js");
 
+/// Whether a part of a page has no content at all.
+pub fn is_empty(part: &Html) -> bool {
+    part.clone().into_string().is_empty()
+}
+
 /// Builds a self-contained HTML document. Its content security policy forbids external resources.
 /// Control characters and invisible characters are shown as code points.
-pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
+pub fn document(title: &str, style: &'static str, body: &Html) -> String {
     let markup = html! {
         (DOCTYPE)
         html lang="en" {
@@ -25,26 +30,26 @@ pub fn document(title: &str, style: &'static str, body: &Markup) -> String {
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
                 title { (title) }
-                style { (PreEscaped(style)) }
+                style { (Html::from_already_escaped_const(style)) }
             }
             body { (body) }
         }
         "\n"
     };
-    replace_hidden(&markup.0, |code| format!("\\u{{{code:x}}}"))
+    replace_hidden(&markup.into_string(), |code| format!("\\u{{{code:x}}}"))
 }
 
 /// One `script` element in which `sources` share a scope.
-pub fn script(sources: &[&'static str]) -> Markup {
+pub fn script(sources: &[&'static str]) -> Html {
     let sources = sources.concat();
-    html! { script { (PreEscaped(format!("\n(() => {{\n\"use strict\";\n{sources}}})();\n"))) } }
+    html! { script { (Html::from_already_escaped(format!("\n(() => {{\n\"use strict\";\n{sources}}})();\n"))) } }
 }
 
 /// A `script` element with `data` as JSON, escaped so that it cannot close the element.
-pub fn embedded(id: &str, data: &impl Serialize) -> Markup {
+pub fn embedded(id: &str, data: &impl Serialize) -> Html {
     let json = serde_json::to_string(data).expect("the data has only string keys");
     let json = replace_hidden(&json.replace('<', "\\u003c"), |code| format!("\\u{code:04x}"));
-    html! { script type="application/json" id=(id) { (PreEscaped(json)) } }
+    html! { script type="application/json" id=(id) { (Html::from_already_escaped(json)) } }
 }
 
 /// Reverses the escaping that `maud` applies to text.
@@ -85,35 +90,35 @@ pub fn address(path: &str) -> String {
 }
 
 /// Renders labelled figures as a definition list, for the header of a report.
-pub fn measurements(measurements: &[(&str, String)]) -> Markup {
+pub fn measurements(measurements: &[(&str, String)]) -> Html {
     html! { dl { @for (name, value) in measurements { div { dt { (name) } dd { (value) } } } } }
 }
 
 /// Renders a sentence, with the parts between backticks as code. An unmatched backtick makes the
 /// rest of the sentence code.
-pub fn prose(text: &str) -> Markup {
+pub fn prose(text: &str) -> Html {
     html! { @for (index, part) in text.split('`').enumerate() {
         @if index % 2 == 1 { code { (part) } } @else { (part) }
     } }
 }
 
 /// A bulleted list of sentences.
-pub fn list(items: &[String]) -> Markup {
+pub fn list(items: &[String]) -> Html {
     html! { ul { @for item in items { li { (prose(item)) } } } }
 }
 
 /// A section with a heading and a list. It is empty if there are no items.
-pub fn titled_list(heading: &str, items: &[String]) -> Markup {
+pub fn titled_list(heading: &str, items: &[String]) -> Html {
     html! { @if !items.is_empty() { section { h2 { (heading) } (list(items)) } } }
 }
 
 /// A list that is collapsed until the reader opens it. It is empty if there are no items.
-pub fn folded_list(heading: &str, items: &[String]) -> Markup {
+pub fn folded_list(heading: &str, items: &[String]) -> Html {
     html! { @if !items.is_empty() { details { summary { (heading) } (list(items)) } } }
 }
 
 /// A shell command with a button that copies it. The report must include the script [`COPY`].
-pub fn command(text: &str) -> Markup {
+pub fn command(text: &str) -> Html {
     html! { p.command { code { (text) } button type="button" { "copy" } } }
 }
 

@@ -1,6 +1,6 @@
 //! Line plots as inline SVG.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 // All sizes are in pixels.
 const WIDTH: f64 = 1_000.0;
@@ -56,7 +56,7 @@ pub struct Point {
 
 impl Plot<'_> {
     /// Renders the plot and its legend. A label is omitted if it would overlap an earlier one.
-    pub fn svg(&self) -> Markup {
+    pub fn svg(&self) -> Html {
         let named =
             Vec::from_iter(self.lines.iter().enumerate().filter(|(_, line)| !line.name.is_empty()));
         let half_width = |label: &str| label.chars().count() as f64 * CHARACTER_WIDTH / 2.0;
@@ -118,7 +118,7 @@ impl Plot<'_> {
 }
 
 impl Line {
-    fn svg(&self, number: usize) -> Markup {
+    fn svg(&self, number: usize) -> Html {
         let point = |point: &Point| format!("{:.1},{:.1}", pixel_x(point.x), pixel_y(point.y));
         let points: Vec<String> = self.points.iter().map(point).collect();
         let dots = self.points.iter().filter(|point| !point.tooltip.is_empty());

@@ -1,10 +1,10 @@
-//! A table that can be rendered as HTML (through `maud::Render`), aligned text, Markdown or CSV.
+//! A table that can be rendered as HTML (through `maud::ToHtml`), aligned text, Markdown or CSV.
 //!
 //! A cell is plain text, which each renderer escapes in its own way. Links, classes and tooltips
 //! appear only in HTML, colours only in text.
 
 use crate::markdown;
-use maud::{Markup, Render, html};
+use maud::{Html, Output, ToHtml, html};
 
 use crate::render::html::{address, grouped, prose};
 
@@ -32,7 +32,7 @@ enum Row {
 #[derive(Default)]
 pub struct Cell {
     text: String,
-    markup: Option<Markup>,
+    markup: Option<Html>,
     class: Option<&'static str>,
     tooltip: Option<String>,
     colour: Option<u8>,
@@ -113,7 +113,7 @@ impl Table {
     }
 
     /// An HTML section with a heading, an explanation and this table. It is empty if the table is.
-    pub fn section(&self, heading: &str, explanation: &str) -> Markup {
+    pub fn section(&self, heading: &str, explanation: &str) -> Html {
         html! { @if !self.is_empty() {
             section { h2 { (heading) } p.rest { (explanation) } (self) }
         } }
@@ -180,10 +180,10 @@ impl Table {
 }
 
 /// A table that is wider than the report scrolls sideways, so that no word has to break.
-impl Render for Table {
-    fn render(&self) -> Markup {
+impl ToHtml for Table {
+    fn append_html_to(&self, output: &mut Output) {
         let span = self.columns.len();
-        html! {
+        output.push(html! {
             div.scrolls { table {
                 thead { tr { @for column in &self.columns {
                     th class=[column.class()] { (column.heading) }
@@ -201,14 +201,14 @@ impl Render for Table {
                     "\n"
                 } }
             } }
-        }
+        });
     }
 }
 
 impl Cell {
     /// Shows `markup` in HTML, in place of the text.
     #[must_use]
-    pub fn markup(self, markup: Markup) -> Cell {
+    pub fn markup(self, markup: Html) -> Cell {
         Cell { markup: Some(markup), ..self }
     }
 
@@ -238,11 +238,11 @@ impl Cell {
         Cell { colour, ..self }
     }
 
-    fn content(&self) -> Markup {
-        self.markup.clone().unwrap_or_else(|| self.text.render())
+    fn content(&self) -> Html {
+        self.markup.clone().unwrap_or_else(|| self.text.to_html())
     }
 
-    fn html(&self, column: &Column) -> Markup {
+    fn html(&self, column: &Column) -> Html {
         let classes: Vec<&str> = column.class().into_iter().chain(self.class).collect();
         let class = (!classes.is_empty()).then(|| classes.join(" "));
         html! { td class=[class] title=[&self.tooltip] { (self.content()) } }
@@ -279,7 +279,7 @@ impl From<&str> for Cell {
 
 impl From<u64> for Cell {
     fn from(count: u64) -> Cell {
-        Cell::from(count.to_string()).markup(grouped(count).render())
+        Cell::from(count.to_string()).markup(grouped(count).to_html())
     }
 }
 
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn html_escapes_text_and_links() {
-        let html = table().render().into_string();
+        let html = table().to_html().into_string();
         for expected in [
             "<td><a href=\"./x%20y.html\">&lt;a|b&gt;, &quot;c&quot;</a></td>",
             "<td class=\"n\">12\u{2009}345</td>",

@@ -31,7 +31,7 @@ impl TallyLines {
 }
 
 /// Renders a tally as a section of an HTML report. The notes that require no action are collapsed.
-pub fn tally_section(tally: &Tally, limits: &[String]) -> maud::Markup {
+pub fn tally_section(tally: &Tally, limits: &[String]) -> maud::Html {
     let TallyLines { mut tested, limits } = TallyLines::of(tally, limits);
     // The first line is always there, and has the counts of verdicts.
     tested[0].insert_str(0, "runs: ");

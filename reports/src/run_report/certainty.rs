@@ -2,7 +2,7 @@
 //! failure over time, names the source of randomness that decided it, and lists the events around
 //! that moment.
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::sections::event;
 use crate::cells;
@@ -13,8 +13,8 @@ use detsim_record::words::seconds;
 use detsim_record::{Certainty, RunRecord};
 
 /// The HTML section; empty if the analysis was not run.
-pub fn section(run: &RunRecord, story: &Story) -> Markup {
-    let Some(found) = &run.certainty else { return Markup::default() };
+pub fn section(run: &RunRecord, story: &Story) -> Html {
+    let Some(found) = &run.certainty else { return Html::default() };
     let around = certainty::around(story, found);
     html! {
         section.certainty {
@@ -36,7 +36,7 @@ pub fn section(run: &RunRecord, story: &Story) -> Markup {
 
 /// Plots the percentage of failing branches against the time of branching. A branch repeats the run
 /// up to that time, and then continues with new random choices.
-fn plot(found: &Certainty) -> Markup {
+fn plot(found: &Certainty) -> Html {
     // The axis ends at the last time of branching. That time is a divisor, so it must not be 0.
     let ended = found.moments.last().map_or(1, |outcomes| outcomes.at).max(1);
     let position = |at: u64| at as f64 / ended as f64;
@@ -62,9 +62,9 @@ fn plot(found: &Certainty) -> Markup {
 }
 
 /// Tabulates how often the failure recurs when only one source of randomness is reseeded.
-fn sources(found: &Certainty) -> Markup {
+fn sources(found: &Certainty) -> Html {
     // The branches of all sources begin at the same time, so the first one gives the heading.
-    let Some((_, first)) = found.kinds.first() else { return Markup::default() };
+    let Some((_, first)) = found.kinds.first() else { return Html::default() };
     let mut table = Table::new(["source"]).numbers(["same failure"]).texts([""]);
     for (source, outcomes) in &found.kinds {
         table.row(cells![source, certainty::share(*outcomes), certainty::meaning(source)]);

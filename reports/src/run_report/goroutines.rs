@@ -1,13 +1,13 @@
 //! Shows where the goroutines of a hung cluster wait.
 
 use detsim_record::RunRecord;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 /// The number of a host's stacks that are listed at once. The rest are collapsed.
 const FIRST: usize = 6;
 
 /// Renders the section. It is empty if the record has no goroutine dump.
-pub fn section(run: &RunRecord) -> Markup {
+pub fn section(run: &RunRecord) -> Html {
     let all = &run.evidence.goroutines;
     let list = |stacks: &[detsim_record::Goroutines]| {
         html! {

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::render::html::{address, embedded, grouped};
 use detsim_record::names::Names;
@@ -27,7 +27,7 @@ type Row = (Time, MemberIndex, LogLevel, String, String);
 
 /// Renders the section, which is empty if the run has no logs. `directory` is the path of the log
 /// files, relative to the report.
-pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Markup {
+pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Html {
     let logs = &run.evidence.logs;
     if logs.is_empty() {
         return html! {};
@@ -75,7 +75,7 @@ pub fn section(run: &RunRecord, names: &Names, directory: Option<&str>) -> Marku
 }
 
 /// Links to each member's log, and to its data directories if they were kept.
-fn files(run: &RunRecord, directory: &str) -> Markup {
+fn files(run: &RunRecord, directory: &str) -> Html {
     let members = MemberIndex::enumerate(run.history.members.iter().zip(&run.evidence.logs));
     html! {
         ul.files {

@@ -19,7 +19,7 @@ mod view;
 
 use std::collections::BTreeSet;
 
-use maud::{PreEscaped, html};
+use maud::{Html, html};
 
 use crate::render::html::{document, embedded, script};
 use crate::story::Story;
@@ -65,7 +65,7 @@ pub fn html(run: &RunRecord, command: &str, directory: Option<&str>) -> String {
             }
             (order::section(run, &story.names))
             (certainty::section(run, &story))
-            (PreEscaped(include_str!("frame.html")))
+            (Html::from_already_escaped_const(include_str!("frame.html")))
             (logs::section(run, &story.names, directory))
             (goroutines::section(run))
             (sections::checks(run))

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::sections::{link, operation_table};
 use crate::render::html::grouped;
@@ -35,9 +35,9 @@ const ROW_HEIGHT: usize = 52;
 const MARGIN: usize = 4;
 
 /// Renders the section. It is empty unless the linearizability search recorded a partial order.
-pub fn section(run: &RunRecord, names: &Names) -> Markup {
+pub fn section(run: &RunRecord, names: &Names) -> Html {
     let Some(order) = run.source.as_ref().and_then(|source| source.order.as_ref()) else {
-        return Markup::default();
+        return Html::default();
     };
     let count = order.placed.len();
     let mut figure = Figure::of(run, order, DRAWN_MAX);
@@ -158,7 +158,7 @@ impl Figure {
         (bar.point.expect("each operation on the path has a point"), top(bar.row) + BOX_HEIGHT)
     }
 
-    fn svg(&self, run: &RunRecord) -> Markup {
+    fn svg(&self, run: &RunRecord) -> Html {
         let blocked = *self.path.last().expect("the path ends with the blocked operation");
         let class = |op: OpId, bar: &Bar| match bar.point {
             Some(_) if op == blocked => "blocked",

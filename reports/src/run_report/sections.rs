@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::render::html::{self, grouped, unescape};
 use crate::render::table::{Cell, Table};
@@ -30,7 +30,7 @@ const NOTES_SHOWN: usize = 2;
 
 /// Renders the scenario, seed, verdict and statistics of the run, and the command that replays it.
 /// The known bugs that the run accepted or avoided are collapsed.
-pub fn header(run: &RunRecord, command: &str) -> Markup {
+pub fn header(run: &RunRecord, command: &str) -> Html {
     let verdict = run.verdict.name();
     let precautions = precautions(&run.policy.accepted, &run.avoided);
     html! {
@@ -99,7 +99,7 @@ fn outcomes(run: &RunRecord) -> String {
 }
 
 /// Renders the summary of the run's events. Clicking a line shows its time in the timeline.
-pub fn story(story: &Story) -> Markup {
+pub fn story(story: &Story) -> Html {
     html! {
         section.story {
             h2 { "What happened" }
@@ -114,7 +114,7 @@ pub fn story(story: &Story) -> Markup {
 }
 
 /// Renders one story line.
-pub fn event(event: &Event) -> Markup {
+pub fn event(event: &Event) -> Html {
     html! {
         li class=(event.topic.name()) {
             button type="button" data-from=(event.from) data-to=[event.to] {
@@ -127,7 +127,7 @@ pub fn event(event: &Event) -> Markup {
 
 /// Renders the failure in one sentence, and a box for each violated rule. Only the first box
 /// is expanded: that of the primary finding, or else of the first expected one.
-pub fn findings(run: &RunRecord, story: &Story) -> Markup {
+pub fn findings(run: &RunRecord, story: &Story) -> Html {
     let rules = rules(run);
     let first_consequence = rules.iter().position(|rule| rule.is_consequence);
     html! {
@@ -159,7 +159,7 @@ pub fn findings(run: &RunRecord, story: &Story) -> Markup {
 }
 
 /// Renders the run's remarks, and the findings that were accepted as known bugs.
-fn caveats(run: &RunRecord, story: &Story) -> Markup {
+fn caveats(run: &RunRecord, story: &Story) -> Html {
     let labels = run.labels.iter().filter(|label| label.is_accepted).take(LISTED_MAX);
     let accepted = labels.map(|label| {
         let at = words::moment(run, label.finding.at);
@@ -173,7 +173,7 @@ fn caveats(run: &RunRecord, story: &Story) -> Markup {
 }
 
 /// Renders a paragraph for each of the first lines, and collapses the others under their count.
-fn notes(class: &str, plural: &str, lines: &[String]) -> Markup {
+fn notes(class: &str, plural: &str, lines: &[String]) -> Html {
     let (shown, rest) = lines.split_at(lines.len().min(NOTES_SHOWN));
     html! {
         @for line in shown { p class=(class) { (line) } }
@@ -182,7 +182,7 @@ fn notes(class: &str, plural: &str, lines: &[String]) -> Markup {
 }
 
 /// The content of a rule's box.
-fn rule_box(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+fn rule_box(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Html {
     let (index, first) = rule.found[0];
     let output = detsim_record::diagnosis::last_output(run, first);
     html! {
@@ -203,10 +203,10 @@ fn rule_box(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 }
 
 /// Lists a rule's findings after the first, one per line.
-fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
+fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Html {
     let found = &rule.found[1..];
     if found.is_empty() {
-        return Markup::default();
+        return Html::default();
     }
     let more = rule.count - 1;
     let unlisted = more - found.len().min(LISTED_MAX) as u64;
@@ -230,7 +230,7 @@ fn repetitions(run: &RunRecord, rule: &Rule<'_>, story: &Story) -> Markup {
 }
 
 /// A finding's severity, time and members.
-fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
+fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Html {
     let concerns_app = finding.is_of(Checker::App);
     let severity = match finding.severity {
         Severity::Safety => "a safety property was violated",
@@ -252,13 +252,13 @@ fn severity_line(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
 }
 
 /// A finding's time, as a link into the timeline.
-fn moment_link(run: &RunRecord, finding: &Finding, index: usize) -> Markup {
+fn moment_link(run: &RunRecord, finding: &Finding, index: usize) -> Html {
     let at = words::moment(run, finding.at);
     html! { a href={ "#finding-" (index) } data-finding=(index) { "at " (at) } }
 }
 
 /// The operations that prove a finding.
-fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
+fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Html {
     let known = Vec::from_iter(cited(run, &finding.operations));
     let (listed, rest) = known.split_at(known.len().min(PROOF_ROWS));
     let table = operation_table(run, listed.iter().copied(), &story.names);
@@ -271,7 +271,7 @@ fn proof(run: &RunRecord, finding: &Finding, story: &Story) -> Markup {
 }
 
 /// An operation's name, as a link that selects it.
-pub fn link(run: &RunRecord, op: OpId) -> Markup {
+pub fn link(run: &RunRecord, op: OpId) -> Html {
     html! { a.name href={ "#op-" (op.0) } data-op=(op.0) { (run.operation_name(op)) } }
 }
 
@@ -343,7 +343,7 @@ fn describe_moment(run: &RunRecord, at: Time, story: &Story) -> String {
 }
 
 /// Lists what the checkers did and did not check.
-pub fn checks(run: &RunRecord) -> Markup {
+pub fn checks(run: &RunRecord) -> Html {
     let mut not_checked = detsim_record::words::texts(&run.not_checked);
     for check in run.checks.iter().filter(|check| check.undecided) {
         not_checked.push(format!(
@@ -375,7 +375,7 @@ pub fn checks(run: &RunRecord) -> Markup {
 }
 
 /// The plan's text.
-pub fn plan(run: &RunRecord) -> Markup {
+pub fn plan(run: &RunRecord) -> Html {
     html! { section.plan { h2 { "Plan" } pre { (run.plan) } } }
 }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_outcomes::nights::test_title;
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::STYLE;
 use crate::render::html::{address, document};
@@ -61,7 +61,7 @@ impl Catalog {
 
     /// Renders a scenario's name as a link to its source, followed by its description. A
     /// scenario that is not in the catalog, such as a generated one, gets only its title.
-    pub(super) fn describe(&self, name: &str) -> Markup {
+    pub(super) fn describe(&self, name: &str) -> Html {
         let known = self.scenarios.iter().enumerate().find(|(_, (known, _))| *known == name);
         let Some((number, (_, entry))) = known else { return html! { (test_title(name)) } };
         html! {
@@ -71,7 +71,7 @@ impl Catalog {
     }
 
     /// Lists the findings that scenarios expect, and says how to get the report of any other run.
-    pub(super) fn demonstrations(&self) -> Markup {
+    pub(super) fn demonstrations(&self) -> Html {
         html! {
             @if !self.found.is_empty() {
                 section {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use detsim_outcomes::code::{CodeCoverage, Lines, Share, is_core, package};
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use crate::cells;
 use crate::render::table::Table;
@@ -133,7 +133,7 @@ fn functions(code: &CodeCoverage, package: &str) -> Table {
 }
 
 /// Renders the HTML section, with a collapsed table for each package.
-pub fn section(code: &CodeCoverage) -> Markup {
+pub fn section(code: &CodeCoverage) -> Html {
     html! {
         section {
             h2 { "Line coverage" }

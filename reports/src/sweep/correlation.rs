@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use maud::Markup;
+use maud::Html;
 
 use crate::cells;
 use crate::render::html::grouped;
@@ -108,7 +108,7 @@ pub fn summary(counts: &FeatureCounts) -> String {
 }
 
 /// The HTML section.
-pub fn section(counts: &FeatureCounts) -> Markup {
+pub fn section(counts: &FeatureCounts) -> Html {
     let mut table = Table::new(["failure", "feature"]).numbers(["failing runs", "passing runs"]);
     let share = |part, all| format!("{} of {}", grouped(part), grouped(all));
     for Correlation { signature, failed, passed, features } in correlations(counts) {
@@ -172,7 +172,11 @@ mod tests {
             "linearizability/stale-read: `nemesis pause` occurs in 10 of 10 runs with this \
              failure, and in 0 of 90 that passed\n"
         );
-        assert!(section(&runs).0.contains("<td>pre-vote false</td><td class=\"n\">10 of 10"));
+        assert!(
+            section(&runs)
+                .into_string()
+                .contains("<td>pre-vote false</td><td class=\"n\">10 of 10")
+        );
     }
 
     #[test]

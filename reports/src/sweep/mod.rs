@@ -11,7 +11,7 @@ pub mod swarm;
 
 use std::collections::BTreeSet;
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use self::catalog::Catalog;
 use crate::cells;
@@ -44,7 +44,7 @@ const SLOWEST_MAX: usize = 10;
 
 /// Renders the HTML report of many runs, and appends the sections in `last`. Each run links to the
 /// path in its `html_report`.
-pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Markup) -> String {
+pub fn index(title: &str, runs: &[RunSummary], catalog: &Catalog, last: &Html) -> String {
     document(title, STYLE, &body(title, runs, catalog, &[], &catalog.demonstrations(), last))
 }
 
@@ -55,9 +55,9 @@ fn body(
     runs: &[RunSummary],
     catalog: &Catalog,
     measurements: &[(&str, String)],
-    after_failures: &Markup,
-    last: &Markup,
-) -> Markup {
+    after_failures: &Html,
+    last: &Html,
+) -> Html {
     html! {
         (header(title, runs, measurements))
         main {
@@ -69,7 +69,7 @@ fn body(
     }
 }
 
-fn app_goals(runs: &[RunSummary]) -> Markup {
+fn app_goals(runs: &[RunSummary]) -> Html {
     let mut table = Table::new(["coverage goal"]).numbers(["runs"]);
     for (goal, count) in detsim_outcomes::run_summary::app_goals(runs) {
         table.row_with_class((count == 0).then_some("never"), cells![goal, count]);
@@ -82,7 +82,7 @@ fn app_goals(runs: &[RunSummary]) -> Markup {
 }
 
 /// Renders the verdicts, the title and the totals, followed by the measurements in `more`.
-fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
+fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Html {
     let totals = Totals::of(runs);
     let scenarios: BTreeSet<&str> = runs.iter().map(|run| run.scenario.as_str()).collect();
     let mut measurements = vec![
@@ -104,7 +104,7 @@ fn header(title: &str, runs: &[RunSummary], more: &[(&str, String)]) -> Markup {
 }
 
 /// Renders a note on the runs with warnings, and an article for each kind of failure.
-fn failures(runs: &[RunSummary]) -> Markup {
+fn failures(runs: &[RunSummary]) -> Html {
     let groups = groups(runs);
     let warned = Vec::from_iter(runs.iter().filter(|run| !run.warnings.is_empty()));
     html! {
@@ -120,7 +120,7 @@ fn failures(runs: &[RunSummary]) -> Markup {
     }
 }
 
-fn failure(group: &Group<'_>) -> Markup {
+fn failure(group: &Group<'_>) -> Html {
     // A group is never empty, and its first run is the best example of the failure.
     let example = group.runs[0];
     let verdict = group.verdict.name();
@@ -175,7 +175,7 @@ fn scenario(run: &RunSummary) -> Cell {
 }
 
 /// Renders the table that has a row for each scenario and world.
-fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
+fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Html {
     let time = format!("{} s", clock(runs));
     let mut table = Table::new(["scenario", "world", "verdict", "seeds"]).numbers([
         "runs",
@@ -220,7 +220,7 @@ fn scenarios(runs: &[RunSummary], catalog: &Catalog) -> Markup {
 }
 
 /// Draws a coloured cell for each seed. With too many seeds, it draws one bar per verdict instead.
-fn seeds(runs: &[&RunSummary], totals: &Totals) -> Markup {
+fn seeds(runs: &[&RunSummary], totals: &Totals) -> Html {
     html! {
         span.cells {
             @if runs.len() > CELLS_MAX {
@@ -239,7 +239,7 @@ fn seeds(runs: &[&RunSummary], totals: &Totals) -> Markup {
 }
 
 /// Renders the runs that took the most CPU time, or nothing if no run has a measured time.
-fn slowest(runs: &[RunSummary]) -> Markup {
+fn slowest(runs: &[RunSummary]) -> Html {
     let mut costly: Vec<&RunSummary> = runs.iter().filter(|run| run.cpu_ns > 0).collect();
     costly.sort_by_key(|run| std::cmp::Reverse(run.cpu_ns));
     let mut table = Table::new(["scenario", "world"])

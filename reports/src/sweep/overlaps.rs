@@ -1,7 +1,7 @@
 //! Counts the runs of a sweep in which two states of the cluster, such as an election and a
 //! snapshot transfer, held at the same time.
 
-use maud::Markup;
+use maud::Html;
 
 use super::requests::cell;
 use super::swarm::CoverageGoal;
@@ -34,7 +34,7 @@ pub fn summary(reached: &Reached, states: &[CoverageGoal<'_>]) -> String {
 }
 
 /// Renders the matrix of overlaps as a section of the HTML report.
-pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Markup {
+pub fn section(reached: &Reached, states: &[CoverageGoal<'_>]) -> Html {
     let mut table = Table::new(["state", "meaning"])
         .numbers((1..=states.len()).map(|number| number.to_string()));
     for (row, state) in states.iter().enumerate() {

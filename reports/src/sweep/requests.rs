@@ -1,7 +1,7 @@
 //! Shows how many runs saw each kind of request end with each outcome. A combination that no run
 //! saw is untested.
 
-use maud::Markup;
+use maud::Html;
 
 use crate::render::table::{Cell, Table};
 use detsim_outcomes::sweep::reached::{Reached, Runs};
@@ -29,7 +29,7 @@ impl RequestTable<'_> {
     }
 
     /// Renders the table as a section of the HTML report.
-    pub fn section(&self, reached: &Reached) -> Markup {
+    pub fn section(&self, reached: &Reached) -> Html {
         let mut shown = Table::new(["request"]).numbers(self.endings.iter().copied());
         for request in &self.requests {
             let cell = |ending: &&str| cell(reached, &format!("{request}: {ending}"));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Situation;
-use maud::{Markup, html};
+use maud::{Html, html};
 use serde::Serialize;
 
 use crate::cells;
@@ -119,7 +119,7 @@ pub fn text(runs: &[RunSummary]) -> String {
     text
 }
 
-pub(super) fn section(runs: &[RunSummary]) -> Markup {
+pub(super) fn section(runs: &[RunSummary]) -> Html {
     let (table, notes) = table_and_notes(runs);
     html! {
         @if !table.is_empty() || !notes.is_empty() {

@@ -4,7 +4,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use maud::{Markup, html};
+use maud::{Html, html};
 
 use super::{body, code, correlation, overlaps, requests};
 use crate::cells;
@@ -215,7 +215,7 @@ pub fn html(title: &str, results: &Results, coverage: &CoverageGoals<'_>) -> Str
 }
 
 /// Tabulates how many seeds reached each coverage goal.
-fn goals(results: &Results, goals: &[CoverageGoal<'_>]) -> Markup {
+fn goals(results: &Results, goals: &[CoverageGoal<'_>]) -> Html {
     let mut table = Table::new(["coverage goal", "meaning"]).numbers(["seeds", "per 1000"]);
     for (goal, count) in seeds_per_goal(results, goals) {
         let shown = if count == 0 { Cell::from("never") } else { Cell::from(count) };
@@ -245,7 +245,7 @@ fn sort_key(feature: &str) -> (&str, u64, &str) {
 }
 
 /// Tabulates, for each feature, its number of seeds, its failures and its CPU time.
-fn features(results: &Results) -> Markup {
+fn features(results: &Results) -> Html {
     let rows = results.features.iter().map(|(feature, tally)| (sort_key(feature), *tally));
     let mut table =
         Table::new(["feature"]).numbers(["seeds", "failed", "per 1000", "cpu s per seed"]);

@@ -1,6 +1,8 @@
 //! Go's formatting of quoted strings (`%q`), durations (`%v`) and sizes, as used in etcd's
 //! messages.
 
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory};
+
 /// A text in double quotes with Go's escapes.
 pub fn quote(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
@@ -26,16 +28,11 @@ pub fn quote(text: &str) -> String {
     quoted
 }
 
-/// Whether Go prints a character as it is. The caller must have handled ASCII's control characters.
-/// Beyond ASCII, Go escapes whitespace and non-graphic characters.
+/// Whether Go prints a character as it is: a letter, mark, number, punctuation or symbol, or the
+/// space of ASCII.
 fn is_printable(c: char) -> bool {
-    if c.is_ascii() {
-        return true;
-    }
-    // Rust exposes its table of non-graphic characters only through `escape_debug`. That method
-    // also escapes a combining mark at the start of a string, which the leading space prevents.
-    let padded = format!(" {c}");
-    !c.is_whitespace() && !c.is_control() && padded.escape_debug().eq(padded.chars())
+    use GeneralCategoryGroup::{Other, Separator};
+    c == ' ' || !matches!(c.general_category_group(), Separator | Other)
 }
 
 /// A list of texts, each quoted, in brackets.

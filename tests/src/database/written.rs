@@ -19,7 +19,7 @@ use detcd::time::Monotonic;
 use detcd::version::Version;
 use detcd_os::disk::OsDisk;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 /// A temporary directory that is removed after the test.
 pub(super) struct Work {

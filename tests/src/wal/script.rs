@@ -5,7 +5,7 @@ use detcd::message::SnapshotMark;
 use detcd::proto::raftpb::ConfState;
 use detcd::storage::log::{EntryKind, HardState, LogEntry, LogImage, LogWrite};
 use detsim::seed::{Draw, Stream, Streams};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 /// One log record.
 #[derive(Clone, Debug)]

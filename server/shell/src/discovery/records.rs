@@ -31,7 +31,13 @@ pub fn look_up(name: &str) -> io::Result<Vec<(String, u16)>> {
     let kind = u16::from(TYPE::SRV).into();
     // SAFETY: the name ends with a zero, and the buffer has the length that is passed.
     let len = unsafe {
-        res_search(name.as_ptr(), CLASS::IN as c_int, kind, answer.as_mut_ptr(), u16::MAX.into())
+        res_search(
+            name.as_ptr(),
+            u16::from(CLASS::IN).into(),
+            kind,
+            answer.as_mut_ptr(),
+            u16::MAX.into(),
+        )
     };
     let Ok(len) = usize::try_from(len) else {
         // SAFETY: the C library has this variable for each thread.

@@ -26,7 +26,7 @@ use detcd_wire::grpc::method_for_path;
 use detcd_wire::h1::Reader;
 use flate2::read::GzDecoder;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 use regex_lite::Regex;
 use scripts::peers;
 use serde_json::Value;

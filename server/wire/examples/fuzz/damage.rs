@@ -1,7 +1,7 @@
 //! Generates fuzz inputs by mutating valid messages.
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 /// Boundary values for sizes and counts: big-endian, varint and decimal.
 const HUGE: &[&[u8]] = &[

@@ -10,7 +10,7 @@ use detcd::config::flags::Tracing;
 use detcd::time::{Monotonic, Now};
 use prost::{Message, Oneof};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::clients::EndedCall;
 use crate::grpc::{Handled, framed};

@@ -4,7 +4,7 @@ use detsim::Json;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Label, Observed, Remark, RunRecord, Verdict};
 use detsim_reports::sweep::catalog::Catalog;
-use detsim_reports::{Markup, run_report, sweep};
+use detsim_reports::{Html, run_report, sweep};
 
 use super::Browser;
 
@@ -117,6 +117,6 @@ fn nothing_long_or_numerous_displaces_the_finding() {
     let failures = [Verdict::Harness, Verdict::Unmet, Verdict::Liveness, Verdict::Crash];
     let summary = |verdict| RunSummary { verdict, ..RunSummary::of(&servers) };
     let runs = Vec::from_iter(verdicts.into_iter().chain(failures).map(summary));
-    browser.add("index", &sweep::index(&path, &runs, &Catalog::default(), &Markup::default()));
+    browser.add("index", &sweep::index(&path, &runs, &Catalog::default(), &Html::default()));
     browser.assert_no_defects();
 }

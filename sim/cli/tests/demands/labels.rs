@@ -12,7 +12,7 @@ use detsim_reports::json_line::json_line;
 use detsim_reports::nights::{Format, Report};
 use detsim_reports::summary::{self, Colours};
 use detsim_reports::sweep::catalog::Catalog;
-use detsim_reports::{Markup, junit, run_report, story, sweep};
+use detsim_reports::{Html, junit, run_report, story, sweep};
 
 /// What every format must name: the server, the bug, the release with its fix, and the avoided
 /// requests.
@@ -73,7 +73,7 @@ fn every_summary_counts_accepted_runs_by_defect() {
     let night = Report { nights, shard: None, file: "", warnings: Vec::new(), code: None };
     for text in [
         summary::table(&runs, Colours::None),
-        sweep::index("", &runs, &Catalog::default(), &Markup::default()),
+        sweep::index("", &runs, &Catalog::default(), &Html::default()),
         junit::xml(&runs),
         night.text(Format::Markdown),
         night.html(""),

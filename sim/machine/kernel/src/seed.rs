@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Infallible, Rng, SeedableRng, TryRng};
 
 /// A category of random decisions that can be reseeded independently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,20 +156,22 @@ impl Stream {
     }
 }
 
-impl RngCore for Stream {
-    fn next_u32(&mut self) -> u32 {
+impl TryRng for Stream {
+    type Error = Infallible;
+
+    fn try_next_u32(&mut self) -> Result<u32, Infallible> {
         self.follow_branch();
-        self.rng.next_u32()
+        self.rng.try_next_u32()
     }
 
-    fn next_u64(&mut self) -> u64 {
+    fn try_next_u64(&mut self) -> Result<u64, Infallible> {
         self.follow_branch();
-        self.rng.next_u64()
+        self.rng.try_next_u64()
     }
 
-    fn fill_bytes(&mut self, bytes: &mut [u8]) {
+    fn try_fill_bytes(&mut self, bytes: &mut [u8]) -> Result<(), Infallible> {
         self.follow_branch();
-        self.rng.fill_bytes(bytes);
+        self.rng.try_fill_bytes(bytes)
     }
 }
 
@@ -185,7 +187,7 @@ fn fnv_128(bytes: &[u8]) -> u128 {
 ///
 /// A method panics if it has nothing to choose from: `n` is 0, a range or a slice is empty, or all
 /// weights are 0. Only `shuffle` accepts an empty slice.
-pub trait Draw: RngCore {
+pub trait Draw: Rng {
     /// Uniform in `0..n`.
     fn below(&mut self, n: u64) -> u64 {
         assert!(n > 0, "a draw from nothing");
@@ -264,7 +266,7 @@ pub trait Draw: RngCore {
     }
 }
 
-impl<R: RngCore + ?Sized> Draw for R {}
+impl<R: Rng + ?Sized> Draw for R {}
 
 #[cfg(test)]
 mod tests {

@@ -4,7 +4,7 @@
 //! calls `end_io`; it must not act on their success before `Event::DiskDone`. A kill or a power
 //! loss in between undoes the operations that would have ended later.
 
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::disk::{Disk, Fault, LANES, OperationKind};
 use crate::effects::{EffectCounts, FaultEffect};

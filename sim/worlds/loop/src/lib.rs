@@ -41,7 +41,7 @@ use detsim_record::{MemberIndex, MemberName, PerMember, Time};
 use detsim_world::interner::Interner;
 pub use detsim_world::options::Wire;
 use detsim_world::{Hosts, Launch};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use self::log::HostLog;
 use self::observer::Observer;

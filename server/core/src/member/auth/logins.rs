@@ -4,7 +4,7 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use crate::api::{ApiError, AuthRequest, AuthResponse, Response};
 use crate::auth::{AuthStore, Caller, SignedTokens, Tokens};

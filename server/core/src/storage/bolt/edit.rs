@@ -147,7 +147,7 @@ fn copy_table(page: &Page, to: &mut BytesMut, field: usize, shift: usize) {
     if shift == 0 {
         return;
     }
-    for element in to[begin..].chunks_exact_mut(ELEMENT) {
+    for element in to[begin..].as_chunks_mut::<ELEMENT>().0 {
         let distance = u32_at(element, field) + shift as u32;
         element[field..field + 4].copy_from_slice(&distance.to_le_bytes());
     }
@@ -262,7 +262,7 @@ pub(super) fn merged(page: &Page, spilled: Vec<(usize, Vec<StoredChild>)>) -> Ve
 #[cfg(test)]
 mod tests {
     use rand_chacha::ChaCha8Rng;
-    use rand_chacha::rand_core::{RngCore, SeedableRng};
+    use rand_chacha::rand_core::{Rng, SeedableRng};
 
     use super::*;
     use crate::storage::bolt::node::{encode_branch, encode_leaf};

@@ -22,7 +22,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore as _, SeedableRng as _};
+use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
 /// The values of `‹FLAG›`, `‹VAR›` and `‹X›`, by the position of the construct.
 const OWN_NAMES: [[&str; 3]; 3] = [

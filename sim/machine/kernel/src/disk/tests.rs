@@ -332,7 +332,7 @@ fn a_read_only_disk_allows_only_reads_until_a_power_loss() {
     assert_eq!(read_only(disk.remove("f")), ErrorKind::ReadOnlyFilesystem);
     let mut byte = [0];
     file.read_at(0, &mut byte).unwrap();
-    assert_eq!((byte, disk.list("").unwrap()), ([b'b'], vec!["f".to_owned()]));
+    assert_eq!((byte, disk.list("").unwrap()), (*b"b", vec!["f".to_owned()]));
     let at = disk.completion();
     disk.kill(at);
     assert!(disk.mount().open("f").is_err(), "another process finds it no better");

@@ -41,7 +41,7 @@ pub fn register(sim: &mut Sim, cluster: &Cluster) {
         let mut client = Client::new(cluster);
         let mut random = cluster.random();
         let work = async move {
-            for number in 0.. {
+            for number in 0..u32::MAX {
                 sleep(Duration::from_millis(random.below(100))).await;
                 match random.below(2) {
                     0 => drop(client.put("key", &format!("{name}{number}")).await),

@@ -144,7 +144,8 @@ fn with_segment(file: &[u8], address: u64, content: &[u8]) -> Option<Vec<u8>> {
     let mut both = file.to_vec();
     both.resize(file.len().next_multiple_of(PAGE), 0);
     let (offset, size) = (both.len() as u64, content.len() as u64);
-    let mut headers = both.get_mut(table..)?.chunks_exact_mut(HEADER_BYTES).take(count);
+    let mut headers =
+        both.get_mut(table..)?.as_chunks_mut::<HEADER_BYTES>().0.iter_mut().take(count);
     let fields =
         [PT_LOAD | READ_WRITE_EXECUTE << 32, offset, address, address, size, size, PAGE as u64];
     headers

@@ -61,7 +61,7 @@ func main() { sum := lib.Sum(500, nil); fmt.Print(sum, ", ", lib.Name(), ", ", l
 fn build(directory: &Path, name: &str, library: &str) -> PathBuf {
     std::fs::create_dir_all(directory.join("lib")).unwrap();
     for (file, text) in
-        [("go.mod", "module go.etcd.io/toy\ngo 1.21\n"), ("main.go", MAIN), ("lib/lib.go", library)]
+        [("go.mod", "module go.etcd.io/toy\ngo 1.27\n"), ("main.go", MAIN), ("lib/lib.go", library)]
     {
         std::fs::write(directory.join(file), text).unwrap();
     }

@@ -27,7 +27,7 @@ use detsim_kernel::{HostId, Monotonic, Time};
 use detsim_record::MemberIndex;
 use detsim_servers::tls::Tls;
 use detsim_world::{Exit, GuestProcess};
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 pub use self::files::layout::{Userland, WORK};
 use self::files::{Failure, Files, Tree, layout};

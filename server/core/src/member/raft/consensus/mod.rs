@@ -28,7 +28,7 @@ use bytes::Bytes;
 use raft::eraftpb::{self, Entry, EntryType, MessageType};
 use raft::{RawNode, StateRole};
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::RngCore;
+use rand_chacha::rand_core::Rng;
 
 use super::raftlog::{RaftLog, to_raft_kind};
 use crate::config::Config;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::meta::META_END;
 use super::{Body, Bolt, BoltError, BoltOptions, ReadTx};
@@ -82,7 +82,7 @@ fn read_body(mut body: Body) -> Result<Vec<u8>, BoltError> {
 
 /// Makes a file with `SMALL` pages look as if bbolt had written it: without the sum of its pages.
 fn erase_sums(bytes: &mut [u8]) {
-    for page in bytes.chunks_exact_mut(SMALL.page_bytes as usize).take(2) {
+    for page in bytes.as_chunks_mut::<{ SMALL.page_bytes as usize }>().0.iter_mut().take(2) {
         page[META_END - 8..META_END].fill(0);
     }
 }

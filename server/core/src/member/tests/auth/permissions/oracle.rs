@@ -176,7 +176,7 @@ impl Oracle {
     pub fn may_see_contents(&self, reader: Reader<'_>, message: &impl Debug) -> Verdict {
         let text = format!("{message:?}");
         let parts: Vec<&str> = text.split('"').collect();
-        let strings = parts.chunks_exact(2).filter(|pair| !pair[0].ends_with("name: b"));
+        let strings = parts.as_chunks::<2>().0.iter().filter(|pair| !pair[0].ends_with("name: b"));
         let mut secrets = strings.filter_map(|pair| self.secrets.get(&format!("b\"{}\"", pair[1])));
         secrets.try_for_each(|(key, written)| self.may_see(reader, key, *written))
     }

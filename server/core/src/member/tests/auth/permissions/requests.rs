@@ -8,7 +8,7 @@ use prost_reflect::{
     Value,
 };
 use rand_chacha::ChaCha8Rng;
-use rand_chacha::rand_core::{RngCore, SeedableRng};
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use super::oracle::Keys;
 use crate::api::{AuthRequest, Request};

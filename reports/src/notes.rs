@@ -126,8 +126,8 @@ pub fn warning(warning: &Warning) -> String {
         ),
         Warning::NotMeasured { scenario, why } => format!("{scenario} was not measured: {why}"),
         Warning::NotRetried { failure } => format!(
-            "the earlier failure {failure} was not retried, because this build of detsim cannot \
-             read its scenario"
+            "the earlier failure {failure} was not retried, because its scenario cannot be read \
+             by this build of detsim, or is a shrunk one that no correct server confirms"
         ),
         Warning::NoBundle { failure, why } => format!("{failure} has no bundle: {why}"),
         Warning::OtherServers { since, change } => {

@@ -198,8 +198,10 @@ fn the_seed_option_overrides_the_seed_of_a_plan() {
     )
     .unwrap();
     for (named, seed) in [(&[][..], 7), (&["--seed", "3"], 3)] {
-        let shown =
-            [("run", format!("plan-{seed}-small.html")), ("replay", format!("with seed {seed} "))];
+        let shown = [
+            ("run", format!("plan-{seed}-small.scenario")),
+            ("replay", format!("with seed {seed} ")),
+        ];
         for (command, seed) in shown {
             let output = workdir.run(&[&[command, "plan"], named].concat());
             let printed = text(&output.stdout);

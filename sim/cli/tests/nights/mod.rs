@@ -148,10 +148,31 @@ fn a_shrunk_scenario_is_retried_only_while_the_users_file_is_unchanged() {
         )
     };
     workdir.write("it.scenario", &scenario("wipe state=new"));
-    workdir.check("nightly it.scenario --seeds 1", 1, &["It needs "]);
+    workdir.check("nightly it.scenario --seeds 1", 1, &["New failure"]);
     assert!(workdir.read("detsim-archive/nights/00001.json").contains("other seeds fail"));
     workdir.write("it.scenario", &scenario(""));
     workdir.check("nightly it.scenario --seeds 1", 0, &["Night 2: green"]);
+}
+
+#[test]
+fn an_archived_shrunk_scenario_is_retried_only_if_it_is_confirmed() {
+    // Every server loses this write, so no fix could turn the nightly run green.
+    let small = "# Needs 1 member.\nseed 1\ncluster n1\nstart n1\nput a 1\nkill n1\n\
+                 start n1 wipe\nget a\ncheck all\n";
+    for (is_confirmed, code) in [(false, 0), (true, 1)] {
+        let workdir = Workdir::new(&format!("night-unconfirmed-{code}"));
+        let line = "nightly --seeds 1 --faults 1s --shrink 5s";
+        workdir.check(line, 0, &[]);
+        let file = "detsim-archive/nights/00001.json";
+        let mut stored: serde_json::Value = workdir.read(file).parse().unwrap();
+        stored["night"]["failures"]["linearizability/lost-write"] = serde_json::json!({
+            "test": GENERATED, "verdict": "safety", "runs": 1, "seed": 1, "explanation": "",
+            "needs": "", "command": "detsim", "plan": small, "failing_seeds": 8,
+            "is_confirmed": is_confirmed,
+        });
+        workdir.write(file, &stored.to_string());
+        workdir.check(line, code, &["linearizability/lost-write"]);
+    }
 }
 
 #[test]

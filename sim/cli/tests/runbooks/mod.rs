@@ -153,7 +153,7 @@ fn a_correct_restore_passes_and_wrong_ones_are_findings() {
     let apart = format!("{saved}\nsave t via=n2\ncopy /s.db snapshot=t to n2");
     runbook.on("replay", &on_both(BUMP, &apart, "wait 2s"), 1, "restores/shared-cluster");
     runbook.script("it.sh", "systemctl stop etcd; sleep 9; rm -r /data; systemctl start etcd");
-    runbook.on("replay", &on_both("", "", "get k"), 1, "after the disks of n1 and n2 were wiped");
+    runbook.on("replay", &on_both("", "", "get k"), 1, "The disks of n1 and n2 had been wiped");
 }
 
 #[test]

@@ -118,7 +118,9 @@ fn a_failure_has_one_name_and_one_sentence_everywhere() {
         let first = given.find(name).unwrap_or_else(|| panic!("{given}"));
         assert!(given.find("replicas/").is_none_or(|other| first < other), "{given}");
     }
-    assert!(file("out/x-1.html").contains(sentence) && file("out/index.html").contains(sentence));
+    // A run's report has the facts in a paragraph of their own.
+    assert!(sentence.split(". ").all(|part| file("out/x-1.html").contains(part)));
+    assert!(file("out/index.html").contains(sentence));
     let diff = read(&workdir, &["replay", "x.scenario", "--seed=1", "--without", "kill n1 n2"]);
     assert!(diff.contains("the world: kill"), "{diff}");
 }

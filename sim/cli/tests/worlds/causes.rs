@@ -73,7 +73,7 @@ fn a_failure_that_every_server_has_is_unconfirmed() {
 fn a_split_brain_is_reported_with_its_cluster_ids() {
     let workdir = Workdir::new("two-ids");
     let split = "kill n2\nstart n2 wipe state=new token=other initial-cluster=n2=${n2.peer}\n\
-                 expect n2 ready\nget k via=n1\nget k via=n2; expect value=v\n";
+                 expect n2 ready\nwait 3s\nget k via=n1\nget k via=n2; expect value=v\n";
     write(&workdir, "it", &format!("cluster n1 n2 n3\nstart all\nput k v\n{split}"));
     let printed = super::printed(&workdir, "replay it --seed 1");
     assert!(

@@ -113,8 +113,8 @@ impl Retry {
             parsed.map(|(loaded, _)| loaded.script)
         };
         // A failed expectation is valid only in the script for which it was written.
-        let has_small = !failure.small.is_empty() && is_server_bug(failure.verdict);
-        let small = parse(&failure.small).ok().filter(|_| has_small);
+        let small = failure.small().filter(|_| is_server_bug(failure.verdict));
+        let small = small.and_then(|text| parse(text).ok());
         if let Some(scenario) = suite.scenarios.iter().find(|it| is_same_test(&it.name)) {
             let original = if scenario.is_generator() {
                 scenario.drawn(suite.draw(scenario, failure.seed).script)
@@ -129,16 +129,16 @@ impl Retry {
                 small: small.map(|it| scenario.drawn(it)),
             });
         }
-        let has_script = !failure.plan.is_empty() || !failure.small.is_empty();
-        if !has_script || !suite.generates || !is_same_test(sweep::NAME) {
+        if failure.plan.is_empty() || !suite.generates || !is_same_test(sweep::NAME) {
             return Ok(Retry::default());
         }
         let generated = |script| Loaded::generated(script, context.registry);
         let original =
-            parse(&failure.plan).ok().filter(|_| !failure.plan.is_empty()).map(generated);
+            parse(&failure.original).ok().filter(|_| !failure.original.is_empty()).map(generated);
         // An older archive has only the shrunk scenario, so that gets a chance to be confirmed now.
         let small = small.map(generated).filter(|small| {
-            failure.is_confirmed || (original.is_none() && is_sound(sweep, small, failure.seed))
+            failure.is_confirmed
+                || (original.is_none() && is_confirmed_now(sweep, small, failure.seed))
         });
         if original.is_none() && small.is_none() {
             return Err(Usage("no script of the failure can be used".to_owned()));
@@ -171,9 +171,8 @@ impl Retry {
     }
 }
 
-/// Whether an unconfirmed shrunk scenario can be retried. It can if it passes now, because then it
-/// does not fail on every server. Otherwise a correct server must confirm it.
-fn is_sound(sweep: &Sweep<'_>, small: &Loaded, seed: u64) -> bool {
+/// Whether a shrunk scenario still fails, and a correct server confirms it.
+fn is_confirmed_now(sweep: &Sweep<'_>, small: &Loaded, seed: u64) -> bool {
     let Sweep { context, suite, options, .. } = *sweep;
     let record = suite.case(small, small.planned_seed().unwrap_or(seed)).run();
     let task = Task {
@@ -182,7 +181,7 @@ fn is_sound(sweep: &Sweep<'_>, small: &Loaded, seed: u64) -> bool {
         base: suite.base.as_ref(),
         budget: options.shrink,
     };
-    record.verdict.is_green() || task.confirm(context, record).is_ok_and(|it| it.is_confirmed())
+    is_server_bug(record.verdict) && task.confirm(context, record).is_ok_and(|it| it.is_confirmed())
 }
 
 /// Does the runs until one shows the known failure. Returns those that showed it or another bug of
@@ -232,9 +231,27 @@ fn is_server_bug(verdict: Verdict) -> bool {
 /// so that later nightly runs can retry it in the same way.
 fn recurred(known: &Failure, again: Failure) -> Failure {
     let Failure {
-        seed, needs, plan, small, is_confirmed, source, failing_seeds, expectations, ..
+        seed,
+        needs,
+        plan,
+        original,
+        is_confirmed,
+        source,
+        failing_seeds,
+        expectations,
+        ..
     } = known.clone();
     let expectations =
         if again.expectations.is_empty() { expectations } else { again.expectations };
-    Failure { seed, needs, plan, small, is_confirmed, source, failing_seeds, expectations, ..again }
+    Failure {
+        seed,
+        needs,
+        plan,
+        original,
+        is_confirmed,
+        source,
+        failing_seeds,
+        expectations,
+        ..again
+    }
 }

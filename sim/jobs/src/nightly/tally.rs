@@ -180,6 +180,8 @@ fn failures_of(runs: &[RunSummary], recorder: &SweepRecorder) -> BTreeMap<String
 fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
     let run = group.runs.iter().find(|run| run.html_report.is_some()).unwrap_or(&group.runs[0]);
     let beside_report = |artifact: Artifact| Some(artifact.beside(run.html_report.as_ref()?));
+    // A scenario of the user's is retried from its file.
+    let original = beside_report(Artifact::Plan).filter(|_| run.scenario == sweep::NAME);
     // If a file cannot be read, the command fails at its end.
     let read = |file: Option<String>| {
         let directory = &recorder.directory;
@@ -203,9 +205,8 @@ fn failure(group: &Group<'_>, test: &str, recorder: &SweepRecorder) -> Failure {
         html_report: run.html_report.clone(),
         bundle: beside_report(Artifact::Bundle)
             .filter(|file| recorder.directory.path().join(file).is_file()),
-        // A scenario of the user's is retried from its file.
-        plan: read(beside_report(Artifact::Plan).filter(|_| run.scenario == sweep::NAME)),
-        small: read(run.small.as_ref().map(|small| small.scenario.clone())),
+        plan: read(run.small.as_ref().map(|small| small.scenario.clone()).or(original.clone())),
+        original: read(original),
         is_confirmed: run.confirmed().is_some(),
         failing_seeds: run.small.as_ref().map_or(0, |small| small.failing_seeds),
         source: recorder.head.digest(&run.scenario),

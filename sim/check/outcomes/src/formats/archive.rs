@@ -36,9 +36,9 @@ pub fn read_night(json: &[u8]) -> serde_json::Result<Night> {
     // Up to format 2, only the name marks a regression.
     for (name, failure) in night.failures.iter_mut().chain(&mut night.superseded.failures) {
         failure.is_regression |= name.starts_with(REGRESSION);
-        // Up to format 2, a shrunk scenario is stored in place of the plan. No control confirmed it.
-        if failure.small.is_empty() && is_shrunk(&failure.plan) {
-            failure.small = std::mem::take(&mut failure.plan);
+        // Up to format 2, there is only one script. If it is a shrunk one, the original is lost.
+        if failure.original.is_empty() && !is_shrunk(&failure.plan) {
+            failure.original.clone_from(&failure.plan);
         }
     }
     Ok(night)
@@ -136,9 +136,9 @@ mod tests {
         let night = read_night(&write_night(&Night { failures, ..Night::default() })).unwrap();
         let read = |text: &str| {
             let failure = &night.failures[text];
-            (failure.plan.as_str(), failure.small.as_str(), failure.is_confirmed)
+            (failure.original.as_str(), failure.small(), failure.is_confirmed)
         };
-        assert_eq!([small, plan].map(read), [("", small, false), (plan, "", false)]);
+        assert_eq!([small, plan].map(read), [("", Some(small), false), (plan, None, false)]);
     }
 
     #[test]

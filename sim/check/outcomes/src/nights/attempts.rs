@@ -63,6 +63,11 @@ impl Part {
 }
 
 impl Failure {
+    /// The shrunk scenario, if there is one.
+    pub fn small(&self) -> Option<&str> {
+        Some(&*self.plan).filter(|plan| !plan.is_empty() && **plan != self.original)
+    }
+
     /// Adds another occurrence in the same nightly run. The worse one serves as the example, or
     /// else the one with a plan that later nightly runs can retry.
     fn absorb(&mut self, mut other: Failure) {

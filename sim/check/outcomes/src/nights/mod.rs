@@ -168,13 +168,13 @@ pub struct Failure {
     /// The path of the run's bundle, relative to the nightly report.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bundle: Option<String>,
+    /// The shrunk scenario or, failing that, the `original`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub plan: String,
     /// The plan of the run, if a sweep has generated its scenario. It is stored because another
     /// build may generate a different scenario from the same seed.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub plan: String,
-    /// The shrunk scenario, if any.
-    #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub small: String,
+    pub original: String,
     /// Whether the shrunk scenario is known to show the same bug.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_confirmed: bool,

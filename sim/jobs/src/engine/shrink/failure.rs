@@ -9,9 +9,9 @@ use detsim_record::{Finding, RunRecord, Severity, Verdict};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trial {
     Passed,
-    /// It has the failure, or shows another bug of the server.
+    /// It has the failure, or another one of its violations.
     Failed,
-    /// It was not carried out or decided, or it missed another expectation.
+    /// It was not carried out or decided, or it has an unrelated failure.
     Void,
 }
 
@@ -90,7 +90,10 @@ impl Failure {
             !record.findings.is_empty() && record.findings.iter().all(is_other_bug);
         if (record.verdict.is_green() && !record.is_vacuous) || has_only_other_bugs {
             Trial::Passed
-        } else if record.verdict >= Verdict::Liveness || self.is_repeated_by(record) {
+        } else if record.primary().is_some_and(|primary| self.has_rule_of(primary))
+            && record.verdict != Verdict::Unmet
+            || self.is_repeated_by(record)
+        {
             Trial::Failed
         } else {
             Trial::Void

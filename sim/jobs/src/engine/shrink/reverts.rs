@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use detsim::language::Script;
 use detsim::shrink::SAMPLE;
-use detsim_record::{RunRecord, Sign};
+use detsim_record::Sign;
 use detsim_sandbox::Graft;
 
 use super::controls::{seeds, seeds_to_tell_apart};
@@ -90,11 +90,7 @@ impl Reverts<'_> {
 
     fn sample(&self, lab: &mut Lab<'_>, group: &[usize], seeds: &[u64]) -> Option<Vec<Trial>> {
         let choice = self.subject.reverting(&self.graft.without(group));
-        let read = |record: &RunRecord| match self.failure.trial(record) {
-            Trial::Failed if !self.failure.is_repeated_by(record) => Trial::Void,
-            trial => trial,
-        };
-        lab.sample((self.script, &choice), seeds, read)
+        lab.sample((self.script, &choice), seeds, |record| self.failure.trial(record))
     }
 }
 

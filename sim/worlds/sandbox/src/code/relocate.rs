@@ -57,7 +57,7 @@ impl<'a> Program<'a> {
         let (offset, stored) = last.file_range();
         let marker = |name| Some(file.symbol_by_name(name)?.address());
         let text = file.section_by_name(".text")?;
-        let (types, strings) = (marker("type:*")?, marker("go:string.*")?);
+        let strings = marker("go:string.*")?;
         // A marker, such as `type:*`, stands for many objects that have no symbols.
         let named = file.symbols().filter_map(|symbol| {
             let name =
@@ -77,7 +77,7 @@ impl<'a> Program<'a> {
             by_address: by_name.iter().map(|(name, range)| (range.start, *name)).collect(),
             by_name,
             text: text.address()..text.address() + text.size(),
-            types: types..strings,
+            types: marker("runtime.types")?..marker("runtime.etypes")?,
             strings: strings..after_strings,
             writable: last.address(),
             arguments: functions
@@ -112,6 +112,21 @@ impl<'a> Program<'a> {
         // The third word has the hash and the kind, so it is far above any address.
         let has_kind = self.word(address + 16).is_some_and(|word| word >> 56 != 0);
         self.types.contains(&address) && has_kind && is_pointer(TYPE_BITMAP)
+    }
+
+    /// The interface and the type of the method table that begins at an address, if one does.
+    fn method_table(&self, address: u64) -> Option<[u64; 2]> {
+        let [interface, own, hash] = [0, 8, 16].map(|offset| self.word(address + offset));
+        let types = [interface?, own?];
+        let is_table = types.iter().all(|it| self.is_type(*it))
+            && hash? == self.word(own? + 16)? & u64::from(u32::MAX);
+        is_table.then_some(types)
+    }
+
+    /// The addresses at which these bytes occur among the types.
+    fn among_types(&self, bytes: &[u8]) -> impl Iterator<Item = u64> {
+        let all = self.from(self.types.start).and_then(|it| it.get(..self.types.clone().count()));
+        memmem::find_iter(all.unwrap_or_default(), bytes).map(|at| self.types.start + at as u64)
     }
 
     /// The name of the type at an address.
@@ -229,13 +244,14 @@ impl<'a> Relocation<'a> {
             return Some(address + BIAS);
         }
         if base.is_type(address) {
-            let header = base.from(address)?.get(..TYPE_HEADER)?;
-            let types = patched
-                .from(patched.types.start)?
-                .get(..(patched.types.end - patched.types.start) as usize)?;
-            let mut alike =
-                memmem::find_iter(types, header).map(|at| patched.types.start + at as u64);
+            let mut alike = patched.among_types(base.from(address)?.get(..TYPE_HEADER)?);
             return alike.find(|at| patched.type_name(*at) == base.type_name(address));
+        }
+        // From Go 1.27 on, a method table has no symbol. It begins with its interface and its type.
+        if let Some(types) = base.method_table(address) {
+            let [interface, own] = types.map(|it| self.translate(it, user));
+            let start = [interface?, own?].map(u64::to_le_bytes).concat();
+            return patched.among_types(&start).find(|at| patched.method_table(*at).is_some());
         }
         match base.symbol_at(address) {
             Some((name, offset)) if base.text.contains(&address) => {

@@ -8,12 +8,13 @@ use super::changes::Changes;
 use super::graft::{Graft, Reverted};
 use super::relocate::Program;
 
-/// `Sum` has a jump table, a type switch, a closure, a shared variable and a map. It grows its stack
+/// `Sum` has a jump table, a type switch, a method table, a closure, a shared variable and a map. It grows its stack
 /// and collects garbage, for which the runtime must know its frames.
 const LIBRARY: &str = r#"package lib
 
 import (
 	"fmt"
+	"os"
 	"runtime"
 )
 
@@ -23,10 +24,13 @@ type box struct{ next *box; value int }
 
 func (b *box) String() string { return fmt.Sprint("box", b.value) }
 
-func limit() int { return 100 }
+//go:noinline
+func same(one, other fmt.Stringer) bool { return one == other }
+
+func limit(n int) int { return n * 100 }
 
 //go:noinline
-func Name() string { return fmt.Sprint("limit ", limit()) }
+func Name() string { return fmt.Sprint("limit ", limit(len(os.Args))) }
 
 //go:noinline
 func Sum(depth int, item any) string {
@@ -47,7 +51,7 @@ func Sum(depth int, item any) string {
 		return Sum(depth-1, own)
 	}
 	runtime.GC()
-	if named, ok := item.(fmt.Stringer); ok {
+	if named, ok := item.(fmt.Stringer); ok && same(named, item.(*box)) {
 		return "old " + named.String()
 	}
 	return "nameless"
@@ -90,7 +94,7 @@ fn output(reverted: &Reverted, copy: &Path) -> String {
 fn a_changed_function_is_found_and_can_be_reverted_alone() {
     let directory = tempfile::tempdir().unwrap();
     let base = build(directory.path(), "base", LIBRARY);
-    let changed = LIBRARY.replace("var Calls", "\n\nvar Calls").replace("return 100", "return 7");
+    let changed = LIBRARY.replace("var Calls", "\n\nvar Calls").replace("n * 100", "n * 7");
     let changed = changed.replace("\"old \" + named.String()", "fmt.Sprint(\"new \", named)");
     let patched = build(directory.path(), "patched", &changed);
 
@@ -106,7 +110,8 @@ fn a_changed_function_is_found_and_can_be_reverted_alone() {
     };
     assert_eq!(without(&[]), "new box1, limit 7, 612");
     assert_eq!(without(&["lib.Sum"]), "old box1, limit 7, 612");
-    assert_eq!(without(&["lib.Name"]), "new box1, limit 100, 612");
+    // This function is inlined.
+    assert_eq!(without(&["lib.limit"]), "new box1, limit 100, 612");
     assert!(Changes::between(&base, &base, None).unwrap().functions.is_empty());
 }
 

@@ -3,6 +3,10 @@
 //! If the failure stays, all reverted functions are cleared. A run that passes proves less, because
 //! it may only have taken another schedule. So each group that is not cleared is split, and a single
 //! function counts as the cause only if many seeds pass without it.
+//!
+//! A reverted function may misread a structure to which the patch has added a field. That can bring
+//! about the same failure, and so hide the cause in its group. If all groups are cleared, their
+//! functions are therefore tried one by one.
 
 use std::collections::BTreeMap;
 
@@ -59,7 +63,24 @@ impl Reverts<'_> {
         for change in left {
             signs.insert(change, self.verdict(lab, change));
         }
+        if self.rate.is_some() && signs.values().all(|sign| *sign == Sign::Cleared) {
+            let cleared = all.iter().copied().filter(|change| signs.contains_key(change));
+            signs.extend(self.hidden_cause(lab, &Vec::from_iter(cleared)));
+        }
         signs
+    }
+
+    /// The first of these functions without which the failure goes, and how sure that is.
+    fn hidden_cause(&self, lab: &mut Lab<'_>, changes: &[usize]) -> Option<(usize, Sign)> {
+        for &change in changes {
+            if self.trial(lab, &[change])? == Trial::Passed {
+                match self.verdict(lab, change) {
+                    Sign::Cleared => {}
+                    sign => return Some((change, sign)),
+                }
+            }
+        }
+        None
     }
 
     /// Whether the failure stays without a group. Another failure counts as void, because a function

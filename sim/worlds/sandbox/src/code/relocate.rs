@@ -110,8 +110,8 @@ impl<'a> Program<'a> {
         let is_pointer =
             |offset| self.word(address + offset).is_some_and(|it| self.addresses.contains(&it));
         // The third word has the hash and the kind, so it is far above any address.
-        let has_kind = self.word(address + 16).is_some_and(|word| word >> 56 != 0);
-        self.types.contains(&address) && has_kind && is_pointer(TYPE_BITMAP)
+        let has_kind = || self.word(address + 16).is_some_and(|word| word >> 56 != 0);
+        self.types.contains(&address) && has_kind() && is_pointer(TYPE_BITMAP)
     }
 
     /// The interface and the type of the method table that begins at an address, if one does.

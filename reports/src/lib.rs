@@ -4,6 +4,7 @@
 //! for a terminal, and `junit` for a CI server. A report depends only on the records: this crate
 //! contacts no cluster, reads no clock and writes no file.
 
+mod annotations;
 pub mod json_line;
 pub mod junit;
 pub mod markdown;

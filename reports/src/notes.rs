@@ -1,6 +1,8 @@
 //! The sentences for remarks, gaps and warnings, and for the demands that a run has missed.
 
-use detsim_outcomes::nights::{Gap, Warning};
+use std::time::Duration;
+
+use detsim_outcomes::nights::{Gap, Postponed, Warning};
 use detsim_outcomes::policy::{Excuse, Missed};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::words::{self, counted};
@@ -133,8 +135,32 @@ pub fn warning(warning: &Warning) -> String {
         Warning::OtherServers { since, change } => {
             format!("the servers have changed since nightly run {since}: {change}")
         }
+        Warning::Postponed(work) => format!("the budget left no time for {}", postponed(work)),
+        Warning::Setting { what } => what.clone(),
+        Warning::NotCompared { since, why } => format!(
+            "the deployment files have changed since nightly run {since}, but the change was not \
+             rehearsed: {why}"
+        ),
         Warning::Text(text) => text.clone(),
     }
+}
+
+/// Names work that did not fit into a budget.
+pub fn postponed(work: &Postponed) -> String {
+    match work {
+        Postponed::Retry { failure } => format!("retrying {failure}"),
+        Postponed::Measurement { scenario } => format!("measuring {scenario}"),
+        Postponed::Attribution { failure } => format!("finding the line that causes {failure}"),
+        Postponed::Shrinking { failure } => format!("shrinking {failure}"),
+    }
+}
+
+/// Says what a command with a budget has used, and what had to wait.
+pub fn cost(took: Duration, cpu: Duration, waiting: &[Postponed]) -> String {
+    let (took, cpu) = (took.as_secs_f64(), cpu.as_secs_f64());
+    let mut text = format!("the whole command took {took:.1} s, and {cpu:.1} s of CPU time");
+    text.extend(waiting.iter().map(|work| format!("\nhad to wait: {}", postponed(work))));
+    text
 }
 
 /// Explains why the user's policy makes a run undecided. The run still has the judge's verdict.

@@ -6,6 +6,7 @@ use detsim_outcomes::nights::{failure_histories, test_title, verdict};
 
 use super::Report;
 use super::news::{Label, title};
+use crate::annotations::github;
 use crate::junit::CaseResult::{Failed, Passed, Skipped};
 use crate::junit::{self, Case};
 
@@ -74,24 +75,17 @@ impl Report<'_> {
 
     /// GitHub Actions annotations, one per line.
     pub fn annotations(&self) -> String {
-        let escaped =
-            |text: &str| text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A");
         let mut text = String::new();
         for history in &self.failures() {
-            let kind = if history.is_red { "error" } else { "warning" };
-            let title = escaped(&format!("{} ({})", title(history), Label::of(history).name()));
-            // In a property, GitHub also gives colons and commas a meaning.
-            let title = title.replace(':', "%3A").replace(',', "%2C");
-            let message =
-                escaped(&format!("{}\n{}", history.failure.explanation, history.failure.command));
-            text += &format!("::{kind} title={title}::{message}\n");
+            let level = if history.is_red { "error" } else { "warning" };
+            let title = format!("{} ({})", title(history), Label::of(history).name());
+            let message = format!("{}\n{}", history.failure.explanation, history.failure.command);
+            let lines = history.failure.lines.iter().map(|(file, line)| Some((&**file, *line)));
+            let places = lines.chain(history.failure.lines.is_empty().then_some(None));
+            text.extend(places.map(|place| github(level, &title, place, &message)));
         }
-        for problem in own_problems(self.tonight()) {
-            text += &format!("::error::{}\n", escaped(&problem));
-        }
-        for warning in &self.warnings {
-            text += &format!("::warning::{}\n", escaped(warning));
-        }
+        text.extend(own_problems(self.tonight()).iter().map(|it| github("error", "", None, it)));
+        text.extend(self.warnings.iter().map(|warning| github("warning", "", None, warning)));
         text
     }
 }

@@ -165,6 +165,9 @@ impl<'a> Report<'a> {
             _ => format!("This failure was first seen in nightly run {}.", history.first),
         };
         text += &match history.failure.runs {
+            0 if history.failure.is_carried => {
+                " The budget left no time to retry it, so it stays.".to_owned()
+            }
             // Without a count or a report, nothing is known about the runs that failed.
             0 if history.failure.html_report.is_none() => String::new(),
             0 => " Tonight it occurred only in a retry or a measurement.".to_owned(),

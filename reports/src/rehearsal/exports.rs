@@ -20,6 +20,10 @@ impl Report {
     /// Renders the report as one JSON object. The paths of the runs' files and of the patch are
     /// relative to the report's directory.
     pub fn json(&self) -> String {
+        format!("{:#}\n", self.value())
+    }
+
+    fn value(&self) -> serde_json::Value {
         let outage = |Downtime { lasts, has_ended }| {
             let nanos = lasts.as_nanos() as u64;
             json!({"ns": nanos, "has_ended": has_ended})
@@ -38,7 +42,7 @@ impl Report {
             })
         };
         let facts = self.facts.iter().map(|(name, value)| ((*name).to_owned(), json!(value)));
-        let all = json!({
+        let mut all = json!({
             "subject": self.subject,
             "answer": self.answer(),
             "rollout": self.rollout,
@@ -54,12 +58,22 @@ impl Report {
             "read": self.read,
             "tally": self.tally,
         });
-        format!("{all:#}\n")
+        if let Some(since) = &self.since {
+            all["since"] = json!(since);
+        }
+        if !self.clusters.is_empty() {
+            all["clusters"] = self.clusters.iter().map(|(_, report)| report.value()).collect();
+        }
+        all
     }
 
     /// Renders JUnit XML with a test case for each step. A warning is a failure only if
     /// `fails_on_warnings`.
     pub fn junit(&self, fails_on_warnings: bool) -> String {
+        junit::suite(&self.subject, &self.cases(fails_on_warnings), &self.tally)
+    }
+
+    fn cases(&self, fails_on_warnings: bool) -> Vec<Case> {
         let case = |row: &Row| {
             let mut lines = self.explanations(row);
             lines.extend(row.run.iter().map(|run| run.command.clone()));
@@ -75,6 +89,20 @@ impl Report {
             };
             Case { class: "rehearsal", name: row.name.to_owned(), result }
         };
-        junit::suite(&self.subject, &Vec::from_iter(self.rows.iter().map(case)), &self.tally)
+        let mut cases = Vec::from_iter(self.rows.iter().map(case));
+        cases.extend(self.since.iter().map(|since| {
+            let details = self.markdown();
+            let result = if since.outcome() >= Outcome::Undecided {
+                CaseResult::Failed { message: self.answer(), details }
+            } else {
+                CaseResult::Passed
+            };
+            Case { class: "change", name: "since".to_owned(), result }
+        }));
+        for (directory, report) in &self.clusters {
+            let named = |it: Case| Case { name: format!("{directory}/{}", it.name), ..it };
+            cases.extend(report.cases(fails_on_warnings).into_iter().map(named));
+        }
+        cases
     }
 }

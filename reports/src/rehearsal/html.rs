@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use maud::{Html, html};
 
-use super::{Decision, Outcome, Report, Row};
-use crate::render::html::{address, document, folded_list, measurements, prose};
+use super::{Cause, Decision, Outcome, Report, Row};
+use crate::render::html::{
+    address, command, document, folded_list, list, measurements, prose, titled_list,
+};
+use crate::render::tally::{LIMITS, TallyLines};
 
 const STYLE: &str = concat!(
     include_str!("../render/base.css"),
@@ -43,6 +46,18 @@ fn decision_item(decision: &Decision) -> Html {
                 dt { (kind.label()) } dd { (prose(&line.to_string())) }
             }
             dt { "steps" } dd { (decision.steps.join(", ")) }
+        }
+    } }
+}
+
+fn cause_section(cause: &Cause) -> Html {
+    html! { section {
+        h2 { (cause.heading()) }
+        @for line in &cause.lines { p { code { (line.to_string()) } } }
+        (list(&cause.sentences()))
+        @if let Some(run) = &cause.example().run {
+            p { a href=(address(&run.html_report)) { "The timeline of " (cause.example().name) } }
+            (command(&run.command))
         }
     } }
 }
@@ -186,6 +201,15 @@ impl Report {
         }
     }
 
+    /// Says what was tested. It has no counts of verdicts: a step's outcome also depends on the
+    /// files, so those of the runs would seem to contradict it.
+    fn tested(&self) -> Html {
+        let TallyLines { mut tested, limits } = TallyLines::of(&self.tally, &[]);
+        tested.remove(0);
+        tested.extend(self.since.iter().flat_map(|since| since.notes()));
+        html! { (titled_list(crate::tally::HEADING, &tested)) (folded_list(LIMITS, &limits)) }
+    }
+
     /// Renders the self-contained HTML report.
     pub fn html(&self) -> String {
         let title = format!("Rehearsal of {}", self.subject);
@@ -197,26 +221,31 @@ impl Report {
             header {
                 h1 { (title) }
                 p.verdict.(class(self.worst())) { (prose(&self.answer())) }
-                p { (self.outcome_counts()) }
+                @if !self.rows.is_empty() { p { (self.outcome_counts()) } }
                 @if let Some(after) = self.outcome_counts_after() { p { (after) } }
                 p.rest { (self.cluster.summary) }
                 (measurements(&self.facts))
             }
             main {
-                (self.advice())
+                @for cause in self.causes() { (cause_section(cause)) }
+                @for (directory, report) in &self.clusters { p {
+                    a href=(address(&format!("{directory}/index.html"))) { (report.subject) }
+                    ": " (prose(&report.answer()))
+                } }
+                @if !self.rows.is_empty() { (self.advice()) }
                 (self.outages())
-                section.scrolls {
+                @if !self.rows.is_empty() { section.scrolls {
                     h2 { "Steps" }
                     (self.steps(&notable))
                     details {
                         summary { "Steps that passed or were skipped" }
                         (self.steps(&quiet))
                     }
-                }
+                } }
                 (self.cluster.section())
                 (folded_list("How the simulated cluster differs from yours", &self.changes))
                 (folded_list("Files that were read", &self.read))
-                (crate::render::tally::tally_section(&self.tally, &[]))
+                (self.tested())
                 @if let Some(backup) = &self.backup { (backup.section()) }
             }
         };

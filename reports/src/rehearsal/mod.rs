@@ -9,6 +9,8 @@ mod backup;
 mod cluster;
 mod exports;
 mod html;
+mod review;
+mod since;
 mod text;
 
 use std::time::Duration;
@@ -20,6 +22,7 @@ use serde::Serialize;
 
 pub use self::backup::{Content, Flaw};
 pub use self::cluster::{Cluster, KnownSetting, MemberSettings};
+pub use self::since::{Cause, ChangedLine, Edit, Effect, Shortcut, Since};
 
 /// The results of a rehearsal.
 #[derive(Clone, Debug, Default)]
@@ -53,6 +56,10 @@ pub struct Report {
     pub backup: Option<Content>,
     /// The servers and verdicts of all runs.
     pub tally: Tally,
+    /// The comparison with an earlier commit, if the user has asked for one.
+    pub since: Option<Since>,
+    /// If the files describe several clusters, the report of each after the name of its directory.
+    pub clusters: Vec<(String, Report)>,
 }
 
 /// An action that the rehearsal recommends. Its texts are sentences, with code between backticks.
@@ -379,18 +386,26 @@ impl Report {
 
     /// The worst outcome among the steps.
     fn worst(&self) -> Outcome {
-        self.rows.iter().map(|row| row.outcome).max().unwrap_or_default()
+        let others = self.clusters.iter().map(|(_, report)| report.worst());
+        let own =
+            self.rows.iter().map(|row| row.outcome).chain(self.since.iter().map(Since::outcome));
+        own.chain(others).max().unwrap_or_default()
     }
 
     /// The overall result in a few sentences. The text and the HTML report begin with it.
     pub fn answer(&self) -> String {
         let worst = self.worst();
-        let loses_data = self.decisions.iter().any(|decision| decision.loses_data);
+        if let Some(answer) = self.since.as_ref().and_then(|since| since.answer(worst)) {
+            return answer;
+        }
+        let others = self.clusters.iter().flat_map(|(_, report)| &report.decisions);
+        let decisions = Vec::from_iter(self.decisions.iter().chain(others));
+        let loses_data = decisions.iter().any(|decision| decision.loses_data);
         let risk = if loses_data { " The cluster can lose acknowledged writes." } else { "" };
         match &self.rollout {
             Some(rollout) => format!("The change {}", rollout.verdict),
             None if worst >= Outcome::Warning => {
-                format!("detsim has found {}.{risk}", counted(self.decisions.len(), "problems"))
+                format!("detsim has found {}.{risk}", counted(decisions.len(), "problems"))
             }
             None if worst == Outcome::Allowed => {
                 "The only steps that failed are those that you allowed to fail.".to_owned()

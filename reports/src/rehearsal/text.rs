@@ -30,6 +30,12 @@ impl Report {
     /// Renders the summary that is printed after the runs.
     pub fn text(&self) -> String {
         let mut lines = vec![(Rank::Answer, self.answer())];
+        lines.extend(self.change_lines());
+        for (directory, report) in &self.clusters {
+            let answer =
+                format!("{}: {} See {directory}/index.html.", report.subject, report.answer());
+            lines.push((Rank::Answer, answer));
+        }
         let steps = self.rollout.iter().flat_map(|rollout| &rollout.steps);
         lines.extend(steps.map(|step| (Rank::Action, format!("  - {step}"))));
         for (number, decision) in (1..).zip(&self.decisions) {
@@ -53,9 +59,28 @@ impl Report {
             .rows
             .iter()
             .filter_map(|row| Some(format!("{}: {}", row.name, row.note.as_ref()?)));
-        lines.extend(notes.chain(self.notes.clone()).map(|note| (Rank::Detail, note)));
-        lines.extend(self.step_lines());
+        // These hints are about the cluster, and not about a change of it.
+        let notes = notes.chain(self.notes.clone()).filter(|_| self.since.is_none());
+        lines.extend(notes.map(|note| (Rank::Detail, note)));
+        if !self.rows.is_empty() {
+            lines.extend(self.step_lines());
+        }
         fitted(lines).join("\n") + "\n"
+    }
+
+    /// The changed lines that cause failures, each cause with its replay command.
+    fn change_lines(&self) -> Vec<(Rank, String)> {
+        let mut lines = Vec::new();
+        for cause in self.causes() {
+            lines.push((Rank::Answer, cause.heading()));
+            lines.extend(cause.lines.iter().map(|line| (Rank::Action, format!("    {line}"))));
+            lines.extend(cause.sentences().iter().map(|it| (Rank::Action, format!("  {it}"))));
+            let run = cause.example().run.iter();
+            lines.extend(run.map(|run| (Rank::Answer, format!("    {}", run.command))));
+        }
+        let notes = self.since.iter().flat_map(|since| since.notes());
+        lines.extend(notes.map(|note| (Rank::Action, note)));
+        lines
     }
 
     /// Names the steps that need attention, and counts all steps by their outcome.
@@ -70,6 +95,7 @@ impl Report {
             lines.push((Rank::Reason, format!("{:<9} {names}", outcome.name())));
             // The first step whose run shows a failure gets its replay command.
             if outcome == Outcome::Failed
+                && self.causes().is_empty()
                 && let Some(row) = rows.iter().find(|row| !row.is_found_by_reading)
                 && let Some(run) = &row.run
             {

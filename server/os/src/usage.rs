@@ -9,11 +9,23 @@ use rustix::time::{ClockId, clock_gettime};
 
 /// User plus system CPU time.
 pub fn cpu_time(process: impl Display) -> Option<Duration> {
+    let [user, system, ..] = ticks(process)?;
+    Some(duration_of(user + system))
+}
+
+/// The CPU time of this process, and of the children that it has waited for. It is zero on a system
+/// without `/proc`.
+pub fn family_cpu_time() -> Duration {
+    duration_of(ticks("self").iter().flatten().sum())
+}
+
+/// The user and the system time of a process, and then those of its children.
+fn ticks(process: impl Display) -> Option<[u64; 4]> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The name may have spaces; user and system time are the 12th and 13th fields after it.
+    // The name may have spaces; the times begin at the 12th field after it.
     let mut fields = stat.rsplit(") ").next()?.split(' ').skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
-    Some(duration_of(ticks()? + ticks()?))
+    Some([ticks()?, ticks()?, ticks()?, ticks()?])
 }
 
 /// Converts clock ticks. Multiplying by 10^9 in a `u64` would overflow after six years.

@@ -16,7 +16,7 @@ const COMMANDS_BY_PURPOSE: [(&str, &[(&str, &str)]); 4] = [
             ("nightly", "budget seeds server archive muted shard junit"),
             ("merge", "out junit archive muted"),
             ("enumerate", "seed members at budget server junit"),
-            ("rehearse", "server to backup restore-script only dry-run"),
+            ("rehearse", "server to since backup restore-script only dry-run"),
             ("serve", "seed server tls"),
             ("check", "initial accept json junit"),
         ],

@@ -2,10 +2,10 @@
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Output, Stdio};
 use std::{fs, io};
 
-use crate::engine::{Case, Choice, Context, Probe, interrupt};
+use crate::engine::{Case, Choice, Context, Probe, budget, interrupt};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_process::Scratch;
 
@@ -41,7 +41,7 @@ fn in_fresh_process(
         fs::write(&file, case.scenario.text())?;
         command.arg(file);
     } else {
-        command.arg(&case.scenario.name);
+        command.arg(case.scenario.address());
     }
     let summary = scratch.join("summary");
     command.args(["--seed", &case.seed.to_string(), "--judged"]).arg(&summary);
@@ -51,7 +51,7 @@ fn in_fresh_process(
     if keeps_trace {
         command.arg("--trace").arg(&trace);
     }
-    let output = command.output()?;
+    let output = output_within_budget(command)?;
     if !output.status.success() {
         // A signal to the whole job may have ended the child, and this process gets it next.
         interrupt::wait_for_own_signal();
@@ -78,6 +78,21 @@ fn local_arguments(choice: &Choice) -> Vec<String> {
         }
     }
     arguments
+}
+
+/// Runs a command that prints little, and kills it when the budget ends.
+#[allow(clippy::disallowed_methods, reason = "it waits for a process, outside of the runs")]
+fn output_within_budget(mut command: Command) -> io::Result<Output> {
+    let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn()?;
+    while budget::left().is_some() && child.try_wait()?.is_none() {
+        if budget::cuts() {
+            child.kill()?;
+            child.wait()?;
+            return Err(io::Error::other(budget::SPENT));
+        }
+        std::thread::sleep(std::time::Duration::from_millis(2));
+    }
+    child.wait_with_output()
 }
 
 /// A trace hash as reports show it.

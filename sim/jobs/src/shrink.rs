@@ -7,12 +7,16 @@ use std::time::Duration;
 use crate::engine::base::Base;
 use crate::engine::files::write;
 use crate::engine::shrink::{Task, Tested, scenario_text};
-use crate::engine::{Artifact, Campaign, Case, Choice, Context, Loaded, Named, Usage, interrupt};
+use crate::engine::{
+    Artifact, Campaign, Case, Choice, Context, FAILURES_MAX, Loaded, Named, Usage, budget,
+    interrupt,
+};
 use detsim::language::ast::Line;
 use detsim::language::steps::PIN;
 use detsim_outcomes::command::Command;
 use detsim_outcomes::confirmation::Confirmation;
 use detsim_outcomes::groups::groups;
+use detsim_outcomes::nights::Postponed;
 use detsim_outcomes::run_summary::{self, RunSummary, ShrunkRun};
 use detsim_record::{RunRecord, Suspect, Verdict};
 
@@ -20,8 +24,8 @@ use crate::source::{Source, find};
 
 /// How many seeds are searched for a failure if none is given.
 const SEARCHED_SEEDS: u64 = 100;
-/// The most kinds of failure that are shrunk automatically, worst first.
-const KINDS_MAX: usize = 5;
+/// Shrinking does not begin with less time than this.
+const TIME_MIN: Duration = Duration::from_secs(2);
 
 /// What to shrink.
 #[derive(Clone, Debug, Default)]
@@ -56,7 +60,8 @@ pub struct Shrunk {
     pub suspects: Vec<Suspect>,
 }
 
-/// Shrinks the shortest run of each kind of failure, with `budget` for each. It reads the run's
+/// Shrinks the shortest run of each kind of failure, with `each` of CPU time, or with its share of the
+/// command's budget if that is less. It reads the run's
 /// plan from the campaign's directory, and saves the result there. A run that cannot be shrunk is
 /// left as it is.
 pub(crate) fn shrink_failures(
@@ -64,9 +69,9 @@ pub(crate) fn shrink_failures(
     runs: &mut [RunSummary],
     campaign: &Campaign,
     (choice, base): (&Choice, Option<&Base>),
-    budget: Duration,
+    each: Duration,
 ) {
-    if budget.is_zero() {
+    if each.is_zero() {
         return;
     }
     let failed: Vec<RunSummary> = runs.iter().filter(|run| run.has_failed()).cloned().collect();
@@ -75,14 +80,30 @@ pub(crate) fn shrink_failures(
     };
     let groups = groups(&failed);
     let shortest = groups.iter().filter_map(|group| group.runs.first().copied());
-    for run in shortest.filter(is_selected).take(KINDS_MAX) {
+    let selected = Vec::from_iter(shortest.filter(is_selected).take(FAILURES_MAX as usize));
+    for (left, run) in (1..=selected.len() as u32).rev().zip(selected) {
         if interrupt::is_requested() {
             return;
         }
         let what = format!("{} of {} with seed {}", run.signature, run.scenario, run.seed);
+        let time = budget::left_at_most().unwrap_or(Duration::MAX);
+        if time < TIME_MIN {
+            campaign.postpone(Postponed::Shrinking { failure: what });
+            continue;
+        }
         context.monitor.note(&format!("shrinking {what}"));
-        let small = match shrink_one(context, run, campaign, (choice, base), budget) {
-            Ok(small) => small,
+        let share = each.min((time / left).max(TIME_MIN));
+        let small = match shrink_one(context, run, campaign, (choice, base), share) {
+            Ok(small) => {
+                if small.is_unfinished && (share < each || budget::is_spent()) {
+                    campaign.postpone(Postponed::Shrinking { failure: what });
+                }
+                small
+            }
+            Err(_) if budget::is_spent() => {
+                campaign.postpone(Postponed::Shrinking { failure: what });
+                continue;
+            }
             Err(_) if interrupt::is_requested() => return,
             Err(Usage(why)) => {
                 context.monitor.note(&format!("{what} was not shrunk: {why}"));
@@ -140,6 +161,7 @@ fn shrink_one(
 /// If the run cannot be read or does not fail, its world is not deterministic, no line contains a
 /// text to pin, or the result cannot be written.
 pub fn shrink(context: &Context, options: &Options) -> Result<Shrunk, Usage> {
+    let _budget = budget::begin(Some(options.budget));
     let (Named { mut loaded, seed, choice }, _) = find(context, &options.source)?;
     choice.require_deterministic("shrink")?;
     let base = Base::named(context, options.base.as_deref(), options.diff.as_deref(), &choice)?;

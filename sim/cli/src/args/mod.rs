@@ -13,7 +13,7 @@ use detsim_jobs::engine::{Context, Usage};
 
 pub use self::endpoints::{EndpointArgs, own_command};
 pub use self::job::{CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorkerArgs};
-pub use self::world::{DiskArgs, WorldArgs};
+pub use self::world::{DiskArgs, HardwareArgs, WorldArgs};
 
 /// A group of options that sets a part of a job's context.
 pub trait Configure {

@@ -5,9 +5,10 @@ use std::time::Duration;
 use clap::Args;
 use detsim::language::value::{Value, ValueType};
 use detsim_jobs::disks::Disk;
+use detsim_jobs::engine::hardware::Hardware;
 use detsim_jobs::engine::{Context, Usage};
 
-use super::Configure;
+use super::{Configure, time};
 
 /// Options that select the world.
 #[derive(Args, Debug)]
@@ -65,6 +66,24 @@ pub struct DiskArgs {
     /// 2, or 3 with `blk-throttle`.
     #[arg(long, value_name = "SETTINGS")]
     disk: Vec<String>,
+}
+
+/// Options that give every scenario the links and disks of a real cluster.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Links and disks")]
+pub struct HardwareArgs {
+    /// The round-trip time between members, as `ping` shows it. Default: 0.4 to 2 ms.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    rtt: Option<Duration>,
+    #[command(flatten)]
+    disks: DiskArgs,
+}
+
+impl Configure for HardwareArgs {
+    fn configure(&self, context: &mut Context) -> Result<(), Usage> {
+        context.hardware = Hardware::new(self.disks.disk(), self.rtt)?;
+        Ok(())
+    }
 }
 
 fn span(text: &str) -> Result<(Duration, Duration), String> {

@@ -11,7 +11,7 @@ use detsim_outcomes::tally::Tally;
 use detsim_record::Verdict;
 use detsim_record::words::counted;
 
-use crate::args::{JobArgs, WorldArgs, configured, time_or_zero};
+use crate::args::{HardwareArgs, JobArgs, WorldArgs, configured, time_or_zero};
 use crate::output::{junit, overruled};
 
 /// The most crash points that are listed for each kind of failure.
@@ -53,6 +53,8 @@ pub struct Enumerate {
     world: WorldArgs,
     #[command(flatten)]
     job: JobArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 fn crash_kind(text: &str) -> Result<CrashKind, String> {
@@ -71,8 +73,9 @@ fn operations(text: &str) -> Result<Operations, &'static str> {
 }
 
 pub fn enumerate(context: &Context, command: Enumerate) -> Result<u8, Usage> {
-    let Enumerate { scenario, seed, members, ending, at, budget, restart, world, job } = command;
-    let context = &configured(context, &[&world, &job])?;
+    let Enumerate { scenario, seed, members, ending, at, budget, restart, world, job, hardware } =
+        command;
+    let context = &configured(context, &[&world, &hardware, &job])?;
     let options = Options { scenario, seed, members, ending, at, budget, restart };
     let done = enumerate::enumerate(context, &options)?;
     if job.format().json {

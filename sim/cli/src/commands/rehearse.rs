@@ -7,7 +7,9 @@ use std::time::Duration;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use detsim::language::apps;
-use detsim_jobs::engine::{Context, Seeds, Usage, seeds};
+use detsim_jobs::engine::hardware::Hardware;
+use detsim_jobs::engine::library::cluster::is_deployment;
+use detsim_jobs::engine::{Context, Seeds, Usage, seeds, shown};
 use detsim_jobs::rehearse::{self, Options, Rehearsed, Runbook, STEPS, is_release};
 
 use crate::args::{DiskArgs, JobArgs, configured_for_document, time};
@@ -20,6 +22,8 @@ pub struct Rehearse {
     /// They can be systemd units, Kubernetes manifests, a Compose file, a start script, etcd's
     /// YAML, or the command line or log of a running etcd. Give one file for each member, or one
     /// file as the pattern for all. Default: three members with etcd's defaults.
+    ///
+    /// With `--since`, you can also name scenarios and their directories.
     #[arg(value_name = "FILE")]
     files: Vec<PathBuf>,
     /// Change to these files or this release.
@@ -29,6 +33,15 @@ pub struct Rehearse {
     /// only the problems that the old files did not have count.
     #[arg(long, value_name = "NEW", num_args = 1..)]
     to: Vec<String>,
+    /// Judge the change since this revision of Git: `origin/main`.
+    ///
+    /// detsim rehearses the change, and then runs your scenarios and random faults on the new files.
+    /// It fails only for what the old files do not have, and names the lines that cause it.
+    #[arg(long, value_name = "REVISION", conflicts_with_all = ["backup", "dry_run"])]
+    since: Option<String>,
+    /// The time of the whole command. Default with `--since`: 4m.
+    #[arg(long, value_name = "TIME", value_parser = time)]
+    budget: Option<Duration>,
     /// The release that you run: `etcd=3.6`.
     ///
     /// It can also be `etcd=3.5.21` or `etcd=PATH`. If this machine lacks a release, detsim builds
@@ -138,7 +151,8 @@ fn absolute(text: &str) -> Result<String, &'static str> {
 }
 
 pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
-    let Rehearse { files, members, root, backup, no_patch, only, seeds, .. } = command;
+    let Rehearse { files, members, root, backup, no_patch, only, seeds, since, budget, .. } =
+        command;
     let ConditionArgs { max_outage, rtt, load, disks } = command.conditions;
     let RunbookArgs { restore_script, backup_script, backup_dir, backup_name, answer } =
         command.runbook;
@@ -153,8 +167,17 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
             releases.join(" and ")
         )));
     }
+    if since.is_some() && !to.is_empty() {
+        return Err(Usage("with --since, --to can name only a release".to_owned()));
+    }
+    let (files, scenarios): (Vec<_>, Vec<_>) =
+        files.into_iter().partition(|file| since.is_none() || is_deployment(&shown(file)));
+    let hardware = Hardware::new(disks.disk(), rtt)?;
     let options = Options {
         files,
+        since,
+        scenarios: scenarios.iter().map(|name| shown(name)).collect(),
+        budget,
         to: to.into_iter().map(PathBuf::from).collect(),
         members,
         root,
@@ -170,7 +193,8 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
         load,
     };
     let server = Vec::from_iter(command.server);
-    let context = &Context { server, ..configured_for_document(context, &[&command.job])? };
+    let context =
+        &Context { server, hardware, ..configured_for_document(context, &[&command.job])? };
     if command.dry_run {
         let (cluster, scenario) = rehearse::understand(context, &options)?;
         for line in cluster.text().lines() {
@@ -182,6 +206,9 @@ pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let format = command.job.format();
     let Rehearsed { report, fails_on_warnings, conclusion } =
         rehearse::rehearse(context, &options)?;
+    if std::env::var_os("GITHUB_ACTIONS").is_some() && !format.json {
+        print!("{}", report.annotations());
+    }
     print!("{}", if format.json { report.json() } else { report.text() });
     if let Some(path) = output::main_report(&conclusion) {
         format.say(&path);

@@ -12,7 +12,7 @@ use detsim_record::words::{counted, seconds};
 use detsim_reports::json_line::json_line;
 use detsim_reports::story;
 
-use crate::args::{CriteriaArgs, FormatArgs, WorldArgs, configured, time};
+use crate::args::{CriteriaArgs, FormatArgs, HardwareArgs, WorldArgs, configured, time};
 use crate::output;
 
 /// How many stacks of each host are printed without `--verbose`.
@@ -113,6 +113,8 @@ pub struct Replay {
     criteria: CriteriaArgs,
     #[command(flatten)]
     format: FormatArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -134,7 +136,7 @@ fn bundle(text: &str) -> Result<PathBuf, &'static str> {
 }
 
 pub fn replay(context: &Context, command: &Replay) -> Result<u8, Usage> {
-    let context = &configured(context, &[&command.world, &command.criteria])?;
+    let context = &configured(context, &[&command.world, &command.hardware, &command.criteria])?;
     let Some(name) = command.run.clone() else {
         let seed = command.seed.map_or("N".to_owned(), |seed| seed.to_string());
         let example = context.command(&["replay", "swarm", "--seed", &seed], &[]);

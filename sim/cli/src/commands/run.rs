@@ -18,7 +18,9 @@ use detsim_reports::summary;
 use serde_json::json;
 
 use super::tour;
-use crate::args::{EndpointArgs, FormatArgs, JobArgs, ShrinkArgs, WorldArgs, configured, time};
+use crate::args::{
+    EndpointArgs, FormatArgs, HardwareArgs, JobArgs, ShrinkArgs, WorldArgs, configured, time,
+};
 use crate::console;
 use crate::output::{self, ColourArgs, INTERRUPTED, junit, overruled};
 
@@ -41,9 +43,9 @@ pub struct RunArgs {
     /// Without seeds or `--budget`, the first five seeds run for up to a minute.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Start no run after this time: `10m`, `90s`.
+    /// The time of the whole command: `10m`, `90s`.
     ///
-    /// Every scenario still runs at least once.
+    /// Shrinking fits inside it. A scenario of which no run fits is undecided.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
     #[command(flatten)]
@@ -73,6 +75,8 @@ pub struct RunArgs {
     judged: Option<PathBuf>,
     #[command(flatten)]
     cluster: EndpointArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 impl RunArgs {
@@ -113,7 +117,10 @@ pub fn default_command(context: &Context, run_args: &RunArgs) -> Result<u8, Usag
 }
 
 fn execute(context: &Context, run_args: &RunArgs, options: &Options) -> Result<u8, Usage> {
-    let context = &configured(context, &[&run_args.world, &run_args.job, &run_args.cluster])?;
+    let context = &configured(
+        context,
+        &[&run_args.world, &run_args.hardware, &run_args.job, &run_args.cluster],
+    )?;
     let format = run_args.job.format();
     if run_args.trace.is_some() || run_args.judged.is_some() {
         let mut trace = Vec::new();

@@ -9,7 +9,7 @@ use detsim_jobs::engine::{Context, Usage, interrupt, shown};
 use detsim_jobs::replay::Source;
 use detsim_jobs::shrink::{self, Options};
 
-use crate::args::{CriteriaArgs, WorkerArgs, WorldArgs, configured, time};
+use crate::args::{CriteriaArgs, HardwareArgs, WorkerArgs, WorldArgs, configured, time};
 
 #[derive(Args, Debug)]
 pub struct Shrink {
@@ -55,10 +55,15 @@ pub struct Shrink {
     workers: WorkerArgs,
     #[command(flatten)]
     criteria: CriteriaArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 pub fn shrink(context: &Context, command: Shrink) -> Result<u8, Usage> {
-    let context = &configured(context, &[&command.world, &command.workers, &command.criteria])?;
+    let context = &configured(
+        context,
+        &[&command.world, &command.hardware, &command.workers, &command.criteria],
+    )?;
     let Shrink {
         run: name,
         seed,

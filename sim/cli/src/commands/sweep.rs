@@ -18,7 +18,7 @@ use detsim_reports::summary;
 use detsim_reports::sweep::{situations, swarm};
 
 use crate::args::{
-    CriteriaArgs, FormatArgs, JobArgs, ReportArgs, ShrinkArgs, WorldArgs, configured,
+    CriteriaArgs, FormatArgs, HardwareArgs, JobArgs, ReportArgs, ShrinkArgs, WorldArgs, configured,
     configured_for_document, share, time,
 };
 use crate::output::{self, ColourArgs};
@@ -31,10 +31,10 @@ pub struct Sweep {
     /// A range of seeds: `1..500` or `1000..`.
     #[arg(long, value_name = "A..B")]
     seeds: Option<Seeds>,
-    /// Start no run after this time: `10m`, `8h`.
+    /// The time of the whole command: `10m`, `8h`.
     ///
-    /// Each scenario still runs at least once. Default: one minute, unless the range of seeds has
-    /// an end.
+    /// Shrinking fits inside it. A scenario of which no run fits is undecided. By default, runs
+    /// start for one minute, unless the range of seeds has an end.
     #[arg(long, value_name = "TIME", value_parser = time)]
     budget: Option<Duration>,
     /// Run this share of the seeds a second time in a fresh process, and check that the traces are
@@ -62,13 +62,16 @@ pub struct Sweep {
     job: JobArgs,
     #[command(flatten)]
     suite: SuiteArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 #[derive(Args, Debug)]
 pub struct Nightly {
-    /// Start no run after this time: `30m`, `8h`.
+    /// The time of the whole command: `30m`, `8h`.
     ///
-    /// Each scenario still runs at least once.
+    /// Retries, measurements and shrinking fit inside it. A scenario of which no run fits is
+    /// undecided, and a failure that was not retried stays red.
     #[arg(long, value_name = "TIME", value_parser = time, required_unless_present = "seeds")]
     budget: Option<Duration>,
     /// Run this many new seeds, or a range.
@@ -96,6 +99,8 @@ pub struct Nightly {
     job: JobArgs,
     #[command(flatten)]
     suite: SuiteArgs,
+    #[command(flatten)]
+    hardware: HardwareArgs,
 }
 
 /// The value of `nightly --seeds`.
@@ -138,7 +143,8 @@ struct SuiteArgs {
     /// profiles (`detsim list profiles`).
     ///
     /// Deployment files are those that `detsim rehearse` reads, such as a unit or manifests. Each
-    /// seed runs that cluster with another load and other faults.
+    /// seed runs that cluster with another load and other faults. A scenario without a `cluster`
+    /// line runs on that cluster too.
     scenarios: Vec<String>,
     /// Run part I of N of the seeds here: `3/8`.
     ///
@@ -269,7 +275,7 @@ impl ArchiveArgs {
 }
 
 pub fn sweep(context: &Context, command: Sweep) -> Result<u8, Usage> {
-    let context = &configured(context, &[&command.world, &command.job])?;
+    let context = &configured(context, &[&command.world, &command.hardware, &command.job])?;
     let options = Options {
         repeated_per_10k: command.check_determinism,
         resume: command.resume,
@@ -291,7 +297,8 @@ pub fn sweep(context: &Context, command: Sweep) -> Result<u8, Usage> {
 }
 
 pub fn nightly(context: &Context, command: Nightly) -> Result<u8, Usage> {
-    let context = configured_for_document(context, &[&command.world, &command.job])?;
+    let context =
+        configured_for_document(context, &[&command.world, &command.hardware, &command.job])?;
     let format = command.job.format();
     let (count, seeds) = match command.seeds {
         Some(NightSeeds::Count(count)) => (Some(count), None),

@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
-use crate::{Place, Unreadable};
+use crate::{Place, Replaced, Unreadable};
 
 /// Larger files are refused, because no configuration or certificate is that large.
 const SIZE_MAX_MB: u64 = detsim_record::text::bytes_max::SETTINGS >> 20;
@@ -96,6 +96,8 @@ pub struct Files {
     root: Option<PathBuf>,
     /// The text of each file that was given or has been read, by its path.
     texts: BTreeMap<String, String>,
+    /// The version of the real files that is read.
+    pub replaced: Replaced,
     /// Whether only the files in `texts` exist, so that the real file system is never used.
     pub is_simulated: bool,
     /// The paths that `read` or `read_public` was called with.
@@ -110,6 +112,7 @@ impl Files {
         Files {
             root,
             texts,
+            replaced: Replaced::default(),
             is_simulated: false,
             requested: BTreeSet::new(),
             marked: BTreeSet::new(),
@@ -143,7 +146,8 @@ impl Files {
     }
 
     pub fn exists(&self, path: &Path) -> bool {
-        self.texts.contains_key(&*path.to_string_lossy()) || (!self.is_simulated && path.is_file())
+        self.texts.contains_key(&*path.to_string_lossy())
+            || (!self.is_simulated && self.replaced.locate(path).is_some_and(|file| file.is_file()))
     }
 
     /// The entries of a directory. One that cannot be listed counts as empty, because callers probe
@@ -157,7 +161,8 @@ impl Files {
                 .filter(|path| path.parent() == Some(directory))
                 .collect();
         }
-        directory.read_dir().into_iter().flatten().flatten().map(|entry| entry.path()).collect()
+        let on_disk = directory.read_dir().into_iter().flatten().flatten();
+        self.replaced.list(directory, on_disk.map(|entry| entry.path()).collect())
     }
 
     /// Reads a regular file. Fails if the file is unreadable or contains a private key.
@@ -182,7 +187,8 @@ impl Files {
         if self.is_simulated {
             return place.refuse("this file does not exist on the host");
         }
-        let bytes = before_private_key(path);
+        let file = self.replaced.locate(path).ok_or(io::ErrorKind::NotFound.into());
+        let bytes = file.and_then(|file| before_private_key(&file));
         if bytes.as_ref().is_ok_and(|bytes| bytes.starts_with("\u{feff}".as_bytes())) {
             self.marked.insert(path.to_owned());
         }

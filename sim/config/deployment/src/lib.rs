@@ -31,6 +31,7 @@ mod originals;
 mod patch;
 mod pattern;
 mod problems;
+mod replaced;
 mod secrets;
 mod setting;
 mod stand_ins;
@@ -54,6 +55,8 @@ use self::files::Files;
 pub use self::formats::RUNNING;
 pub use self::launcher::{Launcher, LauncherKind, Probe, Restart, Update};
 pub use self::member::{Listed, Member};
+pub use self::replaced::Replaced;
+pub use self::secrets::may_hold_secret;
 pub use self::setting::{CAUTION, Origin, Setting, Source, is_tuning};
 pub use self::stand_ins::Side;
 pub use self::statements::OneStart;
@@ -108,6 +111,8 @@ pub struct Request {
     pub root: Option<PathBuf>,
     /// The size of the cluster, if it has more members than the files name.
     pub members: Option<usize>,
+    /// The version of the files, if it is not the one on disk.
+    pub replaced: Replaced,
     /// The Unix time in seconds, from which the lifetimes of certificates are counted.
     pub now_s: i64,
 }
@@ -162,7 +167,20 @@ impl Deployment {
     ///
     /// Fails for the same reasons as [`Deployment::read`].
     pub fn read_next(&self, files: &[PathBuf]) -> Result<Deployment, Unreadable> {
-        let request = Request { files: files.to_vec(), ..self.request.clone() };
+        self.read_version(files, self.request.replaced.clone())
+    }
+
+    /// Like [`Deployment::read_next`], for another version of the files.
+    ///
+    /// # Errors
+    ///
+    /// Fails for the same reasons as [`Deployment::read`].
+    pub fn read_version(
+        &self,
+        files: &[PathBuf],
+        replaced: Replaced,
+    ) -> Result<Deployment, Unreadable> {
+        let request = Request { files: files.to_vec(), replaced, ..self.request.clone() };
         let mut next = self.read_with(&request, BTreeMap::new())?;
         next.note_move_from(&self.understood[0]);
         Ok(next)
@@ -176,6 +194,7 @@ impl Deployment {
         texts: BTreeMap<String, String>,
     ) -> Result<Deployment, Unreadable> {
         let mut files = Files::new(request.root.clone(), texts);
+        files.replaced.clone_from(&request.replaced);
         let mut deployment = Deployment {
             request: request.clone(),
             authorities: self.authorities.clone(),
@@ -249,6 +268,11 @@ impl Deployment {
     /// The paths of all files that were read.
     pub fn files(&self) -> Vec<String> {
         self.texts.keys().cloned().collect()
+    }
+
+    /// The text of each file that was read, by its path. It ends where a private key begins.
+    pub fn texts(&self) -> &BTreeMap<String, String> {
+        &self.texts
     }
 
     /// Returns a copy of the deployment in which `change` was applied to each member.

@@ -29,6 +29,16 @@ pub fn is_secret(flag: &str, value: &str) -> bool {
     !value.is_empty() && (name_has(SECRET_WORDS) || has_login || !is_harmless)
 }
 
+/// Whether a line of any of the user's files should not be quoted.
+pub fn may_hold_secret(line: &str) -> bool {
+    let line = line.to_ascii_lowercase().replace('_', "-");
+    let names = line.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '-');
+    let mut flags = names.map(|name| name.trim_start_matches('-').trim_start_matches("etcd-"));
+    let has = |flag: &str, words: &[&str]| words.iter().any(|word| flag.contains(word));
+    (line.contains("://") && line.contains('@'))
+        || flags.any(|flag| has(flag, SECRET_WORDS) || (!is_flag(flag) && has(flag, SUSPECT_WORDS)))
+}
+
 /// Withholds the secrets among the keys of a configuration file.
 pub fn remove_from(keys: &mut Map<String, Value>) {
     for (key, value) in keys {
@@ -79,6 +89,17 @@ mod tests {
             ("backup-pin", "1234", true),
         ] {
             assert_eq!(is_secret(flag, value), expected, "{flag}={value}");
+        }
+    }
+
+    #[test]
+    fn a_line_is_quoted_unless_it_suggests_a_credential() {
+        for line in ["ETCD_ROOT_PASSWORD=x", "etcdctl --user root:x", "AWS_KEY: x", "https://a:b@c"]
+        {
+            assert!(may_hold_secret(line), "{line}");
+        }
+        for line in ["Restart=no", "ETCD_INITIAL_CLUSTER_TOKEN=a", "- --key-file=/a.pem"] {
+            assert!(!may_hold_secret(line), "{line}");
         }
     }
 

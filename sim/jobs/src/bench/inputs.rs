@@ -67,7 +67,7 @@ struct Input {
 
 /// Combines the script's `disk ... usual` statements into one disk, whichever members they name. A
 /// later statement overrides the properties that it sets.
-pub(super) fn disk(script: &Script) -> DiskModel {
+pub(crate) fn disk(script: &Script) -> DiskModel {
     script.statements().fold(DiskModel::default(), |disk, statement| match statement {
         Statement::Do(Action::UsualDisk(_, model)) => model.over(&disk),
         _ => disk,

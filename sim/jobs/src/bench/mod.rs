@@ -4,7 +4,7 @@
 
 mod cluster;
 mod cost;
-mod inputs;
+pub(crate) mod inputs;
 mod load;
 mod outages;
 mod processor;

@@ -1,12 +1,16 @@
 //! Drives every command that does many runs: it hands the runs to worker threads, shows progress,
 //! stops at the time budget or on a signal, and decides the exit code.
+#![allow(clippy::disallowed_types, reason = "a budget is real time, outside of the runs")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use detcd_os::usage::family_cpu_time;
 use detsim_outcomes::command::Command;
+use detsim_outcomes::nights::Postponed;
 use detsim_outcomes::outcome::{Details, Outcome};
 use detsim_outcomes::policy::{Test, UserPolicy};
 use detsim_outcomes::run_summary::RunSummary;
@@ -17,7 +21,10 @@ use crate::engine::progress::Goal;
 use crate::engine::seeds::Seeds;
 use crate::engine::store::{Files, Keep, Store};
 use crate::engine::workers::{Workers, lock};
-use crate::engine::{About, Case, Context, Usage, inside, interrupt};
+use crate::engine::{About, Case, Context, Usage, budget, inside, interrupt};
+
+/// The most kinds of failure that a job investigates after its runs.
+pub(crate) const FAILURES_MAX: u32 = 5;
 
 /// A case and the seeds with which it runs. The command decides what a case is, for example a
 /// scenario, a crash point or a step of a rehearsal.
@@ -38,7 +45,15 @@ pub struct Campaign {
     pub directory: Arc<Store>,
     /// What the user demands of the runs.
     pub policy: UserPolicy,
+    /// The time that each failure will need after the runs. Under a budget, the runs end that much
+    /// earlier, but leave at most a third of their time.
+    pub after_failure: Duration,
     shown: Mutex<Shown>,
+    postponed: Mutex<Vec<Postponed>>,
+    failed_runs: AtomicU32,
+    began: Instant,
+    /// The CPU time that the process had used at `began`.
+    cpu_before: Duration,
     /// The saved state at the time when this process began. `None` if the campaign cannot be
     /// resumed.
     unfinished: Option<Unfinished>,
@@ -82,7 +97,12 @@ impl Campaign {
             workers,
             directory: directory.into(),
             policy,
+            after_failure: Duration::ZERO,
             shown: Mutex::default(),
+            postponed: Mutex::default(),
+            failed_runs: AtomicU32::new(0),
+            began: Instant::now(),
+            cpu_before: family_cpu_time(),
             unfinished: None,
         }
     }
@@ -107,7 +127,7 @@ impl Campaign {
         keep: &Keep<'_>,
     ) -> Outcome {
         if keep.if_failed == Files::All {
-            inside::explain_hang(case, &mut record);
+            budget::attempt(true, || inside::explain_hang(case, &mut record));
         }
         let mut outcome = Outcome::of(record, replay, &self.policy, detsim_reports::notes::missed);
         self.directory.defer_error(self.directory.save(&mut outcome, keep));
@@ -115,8 +135,8 @@ impl Campaign {
     }
 
     /// Like [`Campaign::keep`], for one of the runs that the job will fold. It is also shown to the
-    /// monitor. Call this in the `work` of [`Campaign::run`]. After a signal it saves and shows
-    /// nothing, because the result of that work is dropped.
+    /// monitor. Call this in the `work` of [`Campaign::run`]. It saves and shows nothing if a signal or the
+    /// budget has ended that work, because its result is dropped.
     pub fn add(
         &self,
         case: &Case<'_>,
@@ -124,7 +144,7 @@ impl Campaign {
         replay: Command,
         keep: &Keep<'_>,
     ) -> Outcome {
-        if interrupt::is_requested() {
+        if interrupt::is_requested() || budget::is_dropped() {
             return Outcome::of(record, replay, &self.policy, detsim_reports::notes::missed);
         }
         let outcome = self.keep(case, record, replay, keep);
@@ -165,13 +185,13 @@ impl Campaign {
     /// of the budget that earlier commands have used.
     ///
     /// Only the time is saved here. The caller must log its results, and skip the logged runs when
-    /// it resumes. It must also do all runs in one call of [`Campaign::run`] or
-    /// [`Campaign::run_each`], because each call starts counting from `spent`.
+    /// it resumes.
     #[must_use]
     pub fn resumable(self, key: String, spent: Duration) -> Campaign {
         let unfinished = Some(Unfinished { key, spent_seconds: spent.as_secs() });
         let campaign = Campaign { unfinished, ..self };
         campaign.save_time(0);
+        budget::charge(spent);
         campaign
     }
 
@@ -194,8 +214,8 @@ impl Campaign {
     }
 
     /// Runs each case with each of its seeds, as [`Campaign::run_each`] does. The cases take turns,
-    /// so that noise on the machine affects them equally. Each case runs at least once, even if the
-    /// budget is spent.
+    /// so that noise on the machine affects them equally. Each case gets at least one run, which is
+    /// undecided if it does not fit into the command's budget.
     pub fn run<'a, C: Sync, T: Send>(
         &self,
         series: &'a [Series<C>],
@@ -223,17 +243,42 @@ impl Campaign {
         // From here on, a signal only stops further runs, so that the reports are still written.
         interrupt::defer();
         let spent = self.unfinished.as_ref().map_or(0, |state| state.spent_seconds);
-        let time = goal.time.map(|budget| budget.saturating_sub(Duration::from_secs(spent)));
+        let own = goal.time.map(|time| time.saturating_sub(Duration::from_secs(spent)));
+        let time = budget::left().or(own);
+        let leaves_enough = || {
+            let needed = self.after_failure * self.failed_runs.load(Relaxed).min(FAILURES_MAX);
+            budget::left().zip(time).is_none_or(|(left, all)| left > needed.min(all / 3))
+        };
+        let is_optional = |nth: u64| nth >= goal.runs_min;
+        let cases = (0..).take_while(|nth| !is_optional(*nth) || leaves_enough()).zip(cases);
+        let work = |(nth, case)| budget::attempt(is_optional(nth), || work(case));
         let mut saved_seconds = 0;
         self.workers.begin(Goal { time, ..goal }).run(cases, work, |result, progress| {
-            let has_failed = read(result) > Verdict::Accepted;
-            progress.count(has_failed);
+            let Some(result) = result else { return };
+            let verdict = read(result);
+            progress.count(verdict > Verdict::Accepted);
+            self.failed_runs.fetch_add(u32::from(verdict >= Verdict::Unmet), Relaxed);
             // The time is saved at most once a second, because many runs can end in that time.
-            if progress.elapsed.as_secs() > saved_seconds {
-                saved_seconds = progress.elapsed.as_secs();
+            if self.began.elapsed().as_secs() > saved_seconds {
+                saved_seconds = self.began.elapsed().as_secs();
                 self.save_time(saved_seconds);
             }
         });
+    }
+
+    /// Notes work that did not fit into the budget.
+    pub fn postpone(&self, work: Postponed) {
+        lock(&self.postponed).push(work);
+    }
+
+    /// The work that did not fit into the budget.
+    pub fn postponed(&self) -> Vec<Postponed> {
+        lock(&self.postponed).clone()
+    }
+
+    /// The CPU time of this process and its finished children since the campaign began.
+    pub fn cpu_time(&self) -> Duration {
+        family_cpu_time().saturating_sub(self.cpu_before)
     }
 
     /// Ends the campaign. Call this after writing the reports, with the exit code of the results.
@@ -241,6 +286,10 @@ impl Campaign {
     /// change the code, as [`interrupt::exit_code`] says. In both cases, a resumable campaign stays
     /// unfinished.
     pub fn finish(&self, code: u8) -> Conclusion {
+        if budget::left().is_some() {
+            let (took, cpu) = (self.began.elapsed(), self.cpu_time());
+            self.workers.monitor.note(&detsim_reports::notes::cost(took, cpu, &self.postponed()));
+        }
         let is_done = !interrupt::is_requested() && self.directory.write_error().is_none();
         if self.unfinished.is_some() && is_done {
             let marker = self.directory.path().join(Campaign::UNFINISHED);

@@ -22,7 +22,7 @@ use detsim_record::{Ending, Observed, RunRecord, Time};
 
 use crate::engine::library::{Form, Loaded};
 use crate::engine::worlds::Choice;
-use crate::engine::{Usage, binary, header, interrupt, memory, workers};
+use crate::engine::{Usage, binary, budget, header, interrupt, memory, workers};
 
 /// After each such interval of simulated time, a run reports its progress and may be abandoned.
 /// Doing that only at events would not suffice, because members can work for long without one.
@@ -40,7 +40,8 @@ const JUDGE_POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// The reason of a run that a signal or a [`Probe`] has ended early.
 const ABANDONED: &str = "the run was abandoned";
 
-/// One run to do. If a signal arrives, it is abandoned: it is undecided, and is not checked.
+/// One run to do. If a signal arrives or the command's budget ends, it is abandoned: it is undecided,
+/// and is not checked.
 #[derive(Clone, Copy, Debug)]
 pub struct Case<'a> {
     /// The scenario to run.
@@ -145,7 +146,7 @@ impl<'a> Case<'a> {
         let choice = self.world();
         let drawn = draw(choice, self.scenario, self.seed);
         // If no script can be drawn, the record of that failure shows the scenario's sample script.
-        let script = &*choice.criteria.apply(&drawn.as_deref().unwrap_or(self.scenario).script);
+        let script = &*choice.amend(&drawn.as_deref().unwrap_or(self.scenario).script);
         let setup = Setup { scenario: &self.scenario.name, script, seed: self.seed };
         let began = thread_cpu_time();
         // The world is kept outside the closure, so that the members' logs and files survive a
@@ -156,6 +157,9 @@ impl<'a> Case<'a> {
                 Ok(scenario) => scenario,
                 Err(Usage(what)) => return unobserved(&setup, Ending::Broken(what.clone())),
             };
+            if budget::cuts() {
+                return unobserved(&setup, Ending::Abandoned(budget::SPENT.to_owned()));
+            }
             match choice.make(scenario, self.seed) {
                 Ok(made) => self.observe(&setup, world.insert(made).as_mut(), probe),
                 Err(WorldError::Harness(what)) => unobserved(&setup, Ending::Broken(what)),
@@ -203,7 +207,7 @@ impl<'a> Case<'a> {
             } else if let Some(event) = pace.advance_past(&mut probe.stop, world, until) {
                 return event;
             }
-            let reason = abandoned_because.get_or_insert_with(|| ABANDONED.to_owned());
+            let reason = abandoned_because.get_or_insert_with(why_abandoned);
             WorldEvent::Failed(WorldError::Harness(reason.clone()))
         });
         if let Some((trace, simulation)) = probe.trace.zip(world.simulation()) {
@@ -254,7 +258,7 @@ impl<'a> Case<'a> {
         });
         let mut unjudged = match judged {
             Ok(Some(record)) => return record,
-            Ok(None) => unobserved(setup, Ending::Abandoned(ABANDONED.to_owned())),
+            Ok(None) => unobserved(setup, Ending::Abandoned(why_abandoned())),
             Err(broken) => *broken,
         };
         self.add_circumstances(&mut unjudged, None);
@@ -323,6 +327,9 @@ impl Pace {
     }
 
     fn may_continue(&mut self, world: &dyn World) -> bool {
+        if budget::cuts() {
+            return false;
+        }
         let has_limit = self.deadline.is_some() || self.cpu_time.is_some();
         if has_limit && self.last_check.elapsed() >= LIMIT_CHECK_INTERVAL {
             self.last_check = Instant::now();
@@ -336,8 +343,12 @@ impl Pace {
     }
 }
 
-/// Runs the checkers, and returns `None` if a signal arrives first. They cannot be cancelled, so
-/// they run on a thread of their own, which is then left behind.
+fn why_abandoned() -> String {
+    if budget::is_spent() { budget::SPENT } else { ABANDONED }.to_owned()
+}
+
+/// Runs the checkers, and returns `None` if a signal or the end of the budget comes first. They
+/// cannot be cancelled, so they run on a thread of their own, which is then left behind.
 fn judge_until_interrupted(registry: Registry, observed: Observed) -> Option<RunRecord> {
     let judge = thread::spawn(move || {
         let mut record = run::judge(&registry, observed);
@@ -346,7 +357,7 @@ fn judge_until_interrupted(registry: Registry, observed: Observed) -> Option<Run
         record
     });
     while !judge.is_finished() {
-        if interrupt::is_requested() {
+        if interrupt::is_requested() || budget::cuts() {
             return None;
         }
         thread::sleep(JUDGE_POLL_INTERVAL);

@@ -10,6 +10,7 @@ use detsim_process::external::Cluster;
 
 use crate::engine::Usage;
 use crate::engine::criteria::Criteria;
+use crate::engine::hardware::Hardware;
 use crate::engine::library::Library;
 use crate::engine::progress::{Monitor, Silent};
 use crate::engine::workers::Workers;
@@ -40,6 +41,8 @@ pub struct Context {
     /// A cluster that is already running. Scenarios and benchmarks then use it instead of starting
     /// their own.
     pub cluster: Option<Cluster>,
+    /// The links and disks that every scenario gets.
+    pub hardware: Hardware,
     /// What counts as a failure.
     pub criteria: Criteria,
     /// How many runs are done at a time. `None` means one for each core.
@@ -69,6 +72,7 @@ impl Default for Context {
             tls: false,
             hash_memory: false,
             cluster: None,
+            hardware: Hardware::default(),
             criteria: Criteria::default(),
             threads: None,
             monitor: &Silent,

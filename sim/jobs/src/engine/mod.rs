@@ -35,12 +35,14 @@
 mod acceptable;
 pub mod base;
 pub mod binary;
+pub mod budget;
 mod campaign;
 pub mod case;
 mod context;
 pub mod criteria;
 pub(crate) mod diff;
 mod error;
+pub mod hardware;
 pub mod header;
 pub mod interrupt;
 mod investigate;
@@ -55,6 +57,7 @@ pub mod store;
 pub mod workers;
 pub mod worlds;
 
+pub(crate) use campaign::FAILURES_MAX;
 pub use campaign::{Campaign, Conclusion, Series};
 pub use case::{Case, Probe};
 pub use context::{Context, MakeHosted, Provider};

@@ -124,9 +124,10 @@ impl Context {
         options: &[String],
     ) -> Command {
         if scenario.own_seed() != Some(seed) {
-            return self.command(&[name, &scenario.name, "--seed", &seed.to_string()], options);
+            return self
+                .command(&[name, &scenario.address(), "--seed", &seed.to_string()], options);
         }
-        self.command(&[name, &scenario.name], options)
+        self.command(&[name, &scenario.address()], options)
     }
 }
 

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 
 use detsim_record::Time;
 
-use crate::engine::interrupt;
 use crate::engine::progress::{Goal, Monitor, Progress};
+use crate::engine::{budget, interrupt};
 
 /// How often progress is shown while no run ends.
 const TICK: Duration = Duration::from_millis(200);
@@ -85,9 +85,9 @@ impl Pool {
         self.began.checked_add(self.progress.goal.time?)
     }
 
-    /// Whether the budget is not yet spent, and no signal has arrived.
+    /// Whether neither its own budget nor the command's is spent, and no signal has arrived.
     pub fn has_time(&self) -> bool {
-        !is_past(self.deadline()) && !interrupt::is_requested()
+        !is_past(self.deadline()) && !budget::is_spent() && !interrupt::is_requested()
     }
 
     /// Does `work` on each item in parallel. `read` gets each result on the calling thread, and
@@ -105,8 +105,9 @@ impl Pool {
     ) {
         let deadline = self.deadline();
         let runs_min = self.progress.goal.runs_min;
-        let is_due =
-            |nth: &u64| (*nth < runs_min || !is_past(deadline)) && !interrupt::is_requested();
+        let limit = budget::current();
+        let has_time = || !is_past(deadline) && !budget::is_spent();
+        let is_due = |nth: &u64| (*nth < runs_min || has_time()) && !interrupt::is_requested();
         // The counter comes first, so that no item is taken once the time is up.
         let items = Mutex::new((0..).take_while(is_due).zip(items));
         // In a closure, the lock is released before the work on the item begins.
@@ -116,6 +117,7 @@ impl Pool {
         let (sender, results) = mpsc::channel();
         let worker = |clock: Arc<AtomicU64>, sender: mpsc::Sender<T>| {
             REACHED.set(clock);
+            let _budget = budget::adopt(limit);
             while let Some((_, item)) = next() {
                 let result = work(item);
                 report_time(Time::ZERO);

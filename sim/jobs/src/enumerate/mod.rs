@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 
 use crate::engine::case::draw;
 use crate::engine::{
-    Artifact, Campaign, Case, Choice, Conclusion, Context, Goal, Keep, Loaded, Probe, Usage,
+    Artifact, Campaign, Case, Choice, Conclusion, Context, Goal, Keep, Loaded, Probe, Usage, budget,
 };
 use detsim::check::{self, Uninterrupted};
 use detsim::fault::{CrashPoint, CrashTrigger, Side};
@@ -174,6 +174,7 @@ impl Point<'_> {
 /// If the scenario cannot be read or does not pass unmodified, an option names nothing in it, its
 /// world is not deterministic, or the output directory cannot be opened.
 pub fn enumerate(context: &Context, options: &Options) -> Result<Enumerated, Usage> {
+    let _budget = budget::begin(options.budget);
     let seed = options.seed;
     let scenario = context.library().one(&options.scenario)?;
     let choice = context.choose(&scenario)?;

@@ -8,8 +8,10 @@
 //! Every command finds its entry in the archive by that identity, and only adds to that entry.
 
 mod archive;
+mod change;
 mod database;
 mod entry;
+mod files;
 mod performance;
 mod retries;
 pub(crate) mod shards;
@@ -22,11 +24,12 @@ use std::process::Command;
 
 use crate::engine::library::Library;
 use crate::engine::{
-    Artifact, Campaign, Case, Conclusion, Context, Usage, bundle, interrupt, shown,
+    Artifact, Campaign, Case, Conclusion, Context, Usage, budget, bundle, interrupt, shown,
 };
 use detsim::HAS_PLANTED_DEFECTS;
 use detsim_outcomes::code::CodeCoverage;
-use detsim_outcomes::nights::{self, Gap, Night, Warning};
+use detsim_outcomes::nights::{self, Gap, Night, Warning, failure_name};
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Environment, Verdict};
 use detsim_reports::nights::{Format, Report};
 
@@ -114,6 +117,7 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     // The commands in the report will be run on other machines, where detsim has another path.
     let program = context.program.rsplit('/').next().unwrap_or_default().to_owned();
     let context = &Context { program, ..context.clone() };
+    let _budget = budget::begin(options.sweep.budget);
     let mut suite = Suite::new(context, &options.sweep)?;
     // An untested scenario always becomes a failure here, which the user can mute like any other.
     suite.policy.muted = None;
@@ -132,23 +136,22 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
     let state = |gap: Option<Gap>| [(shard.unwrap_or_default(), gap)];
 
     // The entry exists from the start, and gets each failure at once, in case of a kill.
-    let save_progress = |recorder: &SweepRecorder| {
-        entry.save_progress(&night, recorder, &state(Some(Gap::Unfinished)))
+    let save_progress = |recorder: &SweepRecorder, night: &Night| {
+        entry.save_progress(night, recorder, &state(Some(Gap::Unfinished)))
     };
-    save_progress(&recorder)?;
+    save_progress(&recorder, &night)?;
     let sweep = &start.sweep_options(options);
     let sweep = Sweep { context, options: sweep, suite: &suite, campaign: &campaign, left_out };
-    sweep.execute(&mut recorder, |recorder| {
-        recorder.directory.defer_error(save_progress(recorder));
-    });
-    // The work that does not depend on new seeds is done only once.
-    if shard.unwrap_or_default().is_first() {
-        test_harness(context, &suite, &mut night)?;
-        performance::measure(&sweep, &recorder, &mut night);
-        retries::retry(&sweep, &entry.earlier, &recorder, &mut night);
-    }
+    let cpu_of_seeds =
+        |recorder: &SweepRecorder| recorder.results.runs.iter().map(|run| run.cpu_ns).sum::<u64>();
+    let cpu_before = cpu_of_seeds(&recorder);
+    work(&sweep, &entry.earlier, &mut recorder, &mut night, &save_progress)?;
     save_bundles(context, &suite, &recorder, options.with_files, &mut night);
+    night.remarks.extend(campaign.postponed().into_iter().map(Warning::Postponed));
     night.add_findings(start.night.clone());
+    let other_cpu = (campaign.cpu_time().as_nanos() as u64)
+        .saturating_sub(cpu_of_seeds(&recorder) - cpu_before);
+    *night.other_cpu_ns.entry(shard.unwrap_or_default().to_string()).or_default() += other_cpu;
 
     let end = FinalPhase { context, options: &options.archive, campaign: &campaign, entry };
     let state = state(interrupt::is_requested().then_some(Gap::Interrupted));
@@ -158,6 +161,60 @@ pub fn nightly(context: &Context, options: &Options) -> Result<Nights, Usage> {
         recorder.directory.defer_error(start.save(options, &recorder.directory));
     }
     Ok(end.conclude(tonight, &recorder, shard.map(|shard| shard.to_string())))
+}
+
+/// Does the first phase, with the most valuable work first. Each part gets a share of the time that
+/// is left, and what it does not need goes to the later ones.
+fn work(
+    sweep: &Sweep<'_>,
+    earlier: &[Night],
+    recorder: &mut SweepRecorder,
+    night: &mut Night,
+    save_progress: &dyn Fn(&SweepRecorder, &Night) -> Result<(), Usage>,
+) -> Result<(), Usage> {
+    let mut has_searched = false;
+    let search = &mut |recorder: &mut SweepRecorder, night: &Night| {
+        // Without a budget, the first search runs all seeds.
+        if std::mem::replace(&mut has_searched, true) && budget::left().is_none() {
+            return;
+        }
+        sweep.search(recorder, |recorder| {
+            recorder.directory.defer_error(save_progress(recorder, night));
+        });
+    };
+    sweep.announce();
+    // The work that does not depend on new seeds is done only once.
+    if sweep.options.shard.unwrap_or_default().is_first() {
+        files::check(sweep, earlier, night)?;
+        let changed = change::find(sweep, earlier, night)?;
+        // A failure that these first seeds show needs no retry.
+        let first = budget::keeping(90);
+        search(recorder, night);
+        drop(first);
+        test_harness(sweep.context, sweep.suite, night)?;
+        let half = budget::share(50);
+        retries::retry(sweep, earlier, recorder, night);
+        drop(half);
+        let share = budget::share(if changed.is_some() { 30 } else { 70 });
+        performance::measure(sweep, earlier, recorder, night);
+        drop(share);
+        if let Some(changed) = changed.filter(|_| !interrupt::is_requested()) {
+            changed.judge((sweep, earlier), (recorder, night), search)?;
+        }
+    }
+    // After a harmful change, further seeds would only show more of its effects.
+    if night
+        .failures
+        .iter()
+        .all(|(name, it)| !name.starts_with(files::CHANGE) || it.lines.is_empty() || it.is_carried)
+    {
+        search(recorder, night);
+    }
+    let test = |run: &RunSummary| sweep.suite.choice.test_name(&run.scenario);
+    sweep.conclude(recorder, |run| {
+        !night.caused.contains_key(&failure_name(run.failure(), &test(run)))
+    });
+    Ok(())
 }
 
 /// Archives and reports the nightly run of these shards. `recorder` already has their merged runs.
@@ -199,7 +256,7 @@ fn test_harness(context: &Context, suite: &Suite, night: &mut Night) -> Result<(
         if runs.any(|record| record.verdict == Verdict::Safety) {
             PLANTED_BUG.clone_into(&mut night.found_defect);
         } else {
-            night.is_blind = !interrupt::is_requested();
+            night.is_blind = !interrupt::is_requested() && !budget::is_spent();
         }
     } else if suite.generates {
         night.limits.push(
@@ -225,7 +282,10 @@ fn save_bundles(
     // bundle beside its report.
     for (name, failure) in tally::failures(recorder).iter_mut().chain(&mut night.failures) {
         // Only a run that was saved and is deterministic can be bundled.
-        let Some(report) = &failure.html_report else { continue };
+        let Some(report) = failure.html_report.as_ref().filter(|_| !files::is_of_files(name))
+        else {
+            continue;
+        };
         let record = match directory.record_of(report) {
             Ok(record) if record.trace_hash.is_none() => continue,
             Ok(record) => record,

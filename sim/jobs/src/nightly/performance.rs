@@ -5,20 +5,21 @@
 use std::collections::BTreeSet;
 
 use crate::engine::workers::Workers;
-use crate::engine::{Case, Choice, Context, Goal, Loaded, binary, interrupt};
+use crate::engine::{Case, Choice, Context, Goal, Loaded, Usage, binary, budget, interrupt};
 use detsim::measure::benchmark::{COMPARED, Change, Run, Subject, Unit, compare};
 use detsim::run::Options;
 use detsim::run::measure::measurement;
 use detsim_outcomes::nights::{
-    Failure, Figures, Measured, Night, REGRESSION, Warning, failure_name, muted_night,
+    Failure, Figures, Measured, Night, Postponed, REGRESSION, Warning, failure_histories,
+    failure_name, muted_night, verdict,
 };
 use detsim_record::words::and;
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench::Report;
 use detsim_reports::nights::{describe_change, subject};
 
-use super::tally;
-use crate::bench::{COMPARISON_SEEDS as SEEDS, variant};
+use super::{retries, tally};
+use crate::bench::{COMPARISON_SEEDS as SEEDS, inputs, variant};
 use crate::sweep::{Sweep, SweepRecorder};
 
 /// The fraction by which a median may be worse than the baseline's. `detsim bench` has the same
@@ -30,16 +31,14 @@ const CONFIGURING: [&str; 4] = ["cluster", "member", "flags", "file"];
 const QUOTED_PARTS_MAX: usize = 3;
 
 /// Measures each scenario that asks for it, and adds the figures and any failed runs to `night`.
-pub fn measure(sweep: &Sweep<'_>, recorder: &SweepRecorder, night: &mut Night) {
+pub fn measure(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, night: &mut Night) {
     let Sweep { context, suite, .. } = *sweep;
     for scenario in &suite.scenarios {
         if scenario.is_profile() || !Options::of(&scenario.script, 0).is_measured() {
             continue;
         }
-        // Apply the same defaults as `detsim bench`, so that the two give the same figures.
         let choice = suite.choice.of(&scenario.name);
-        let benchmark = variant::benchmark(scenario, "")
-            .and_then(|plain| variant::with_usual_disk(&plain, choice));
+        let (address, benchmark) = (scenario.address(), benchmark(scenario, choice));
         let scenario = match &benchmark {
             Ok(scenario) => scenario,
             Err(why) => {
@@ -53,10 +52,20 @@ pub fn measure(sweep: &Sweep<'_>, recorder: &SweepRecorder, night: &mut Night) {
             let case = suite.case(scenario, record.seed);
             night.failures.extend(tally::add_failed_run(sweep, recorder, &case, record));
         }
+        if budget::is_spent() {
+            sweep.campaign.postpone(Postponed::Measurement { scenario: scenario.name.clone() });
+            let name = failure_name(REGRESSION, &suite.choice.test_name(&scenario.name));
+            let known = failure_histories(earlier).into_iter().find(|known| known.name == name);
+            known
+                .iter()
+                .filter(|it| it.status.is_seen())
+                .for_each(|it| retries::postpone(sweep, it, night));
+            continue;
+        }
         if runs.is_empty() || interrupt::is_requested() {
             continue;
         }
-        let words = ["bench", &scenario.name, "--seeds", &format!("1..{SEEDS}")];
+        let words = ["bench", &address, "--seeds", &format!("1..{SEEDS}")];
         let text = scenario.text();
         let measured = Measured {
             scenario: scenario.name.clone(),
@@ -65,10 +74,41 @@ pub fn measure(sweep: &Sweep<'_>, recorder: &SweepRecorder, night: &mut Night) {
             binary: binaries(choice),
             script: text.lines().filter(|line| !line.starts_with('#')).map(str::to_owned).collect(),
             command: context.command(&words, &choice.arguments_for(scenario)),
-            baseline: night.number,
+            baseline: 0,
         };
         night.measured.insert(suite.choice.test_name(&scenario.name), measured);
     }
+}
+
+/// A scenario with the user's hardware and the defaults of `detsim bench`, so that the two give the
+/// same figures.
+fn benchmark(scenario: &Loaded, choice: &Choice) -> Result<Loaded, Usage> {
+    let plain = variant::benchmark(scenario, "")?;
+    let has_bandwidth = inputs::disk(&choice.amend(&plain.script)).bandwidth.is_some();
+    if has_bandwidth { Ok(plain) } else { variant::with_usual_disk(&plain, choice) }
+}
+
+/// Whether a test is slower tonight than its baseline.
+pub fn has_regressed(earlier: &[Night], night: &Night, test: &str) -> bool {
+    let baseline = since_baseline(earlier, night, test).first().map(|it| &it.measured[test]);
+    baseline.is_some_and(|then| is_slower(&night.measured[test], then))
+}
+
+/// Measures a scenario, and says whether it is slower than the baseline of a test. `None` if that
+/// cannot be told.
+pub fn is_slower_than_baseline(
+    (context, choice): (&Context, &Choice),
+    scenario: &Loaded,
+    (earlier, night, test): (&[Night], &Night, &str),
+) -> Option<bool> {
+    let (runs, _) = run_seeds(context, choice, &benchmark(scenario, choice).ok()?);
+    let then = &since_baseline(earlier, night, test).first()?.measured[test];
+    let is_complete = !budget::is_spent() && !interrupt::is_requested();
+    is_complete.then(|| is_slower(&Measured { runs, ..then.clone() }, then))
+}
+
+fn is_slower(now: &Measured, then: &Measured) -> bool {
+    compare(&subject(then).runs, &subject(now).runs).iter().any(|it| it.is_regression(TOLERANCE))
 }
 
 /// Runs a scenario with each seed. Returns the figures of the runs that have any, and the first
@@ -84,7 +124,9 @@ fn run_seeds(
         figures.retain(|key, _| COMPARED.iter().any(|figure| figure.key == key));
         (figures, (record.verdict > Verdict::Undecided).then_some(record))
     };
-    context.monitor.note(&format!("measuring {} with the seeds 1..{SEEDS}", scenario.name));
+    if !budget::is_spent() {
+        context.monitor.note(&format!("measuring {} with the seeds 1..{SEEDS}", scenario.name));
+    }
     // Runs in real time would slow each other down.
     let threads = if choice.is_deterministic() { context.threads } else { Some(1) };
     let goal = Goal { runs: Some(SEEDS), ..Goal::default() };
@@ -111,7 +153,10 @@ fn binaries(choice: &Choice) -> String {
 /// Compares the current figures with their baselines, and adds a failure for each regression. The
 /// baseline of a regression is saved with the report, because the command that reproduces the
 /// regression needs it. For any other measured test, an earlier regression counts as refuted.
+///
+/// Only a green nightly run becomes a baseline. A red one may be fast because it is wrong.
 pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
+    let mut may_be_baseline = Vec::new();
     for (number, (test, mut now)) in (1..).zip(night.measured.clone()) {
         let name = failure_name(REGRESSION, &test);
         let nights = since_baseline(earlier, night, &test);
@@ -128,9 +173,10 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             |change: &Change| change.is_better() && (change.ratio() - 1.0).abs() > TOLERANCE;
         // Keep the old baseline unless the figures have improved. An improvement becomes the new
         // baseline, so that losing it again counts as a regression.
-        let has_improved = worse.is_empty() && changes.iter().any(is_gain);
-        now.baseline =
-            nights.first().filter(|_| !has_improved).map_or(night.number, |old| old.number);
+        if nights.is_empty() || (worse.is_empty() && changes.iter().any(is_gain)) {
+            may_be_baseline.push(test.clone());
+        }
+        now.baseline = nights.first().map_or(0, |old| old.number);
         if worse.is_empty() {
             night.refuted.insert(name);
         } else {
@@ -142,6 +188,12 @@ pub fn judge(earlier: &[Night], night: &mut Night, recorder: &SweepRecorder) {
             night.failures.insert(name, failure);
         }
         night.measured.insert(test, now);
+    }
+    night.total();
+    if verdict(&[earlier, std::slice::from_ref(night)].concat()).is_green() {
+        for test in may_be_baseline {
+            night.measured.entry(test).and_modify(|measured| measured.baseline = night.number);
+        }
     }
 }
 
@@ -161,7 +213,7 @@ fn baseline_json(then: &Measured, now: &Measured) -> String {
 /// The earlier nightly runs that have measured a test, beginning with its baseline. The list is
 /// empty if the test has no baseline.
 fn since_baseline<'a>(earlier: &'a [Night], night: &Night, test: &str) -> Vec<&'a Night> {
-    let has_measured = |other: &&Night| other.measured.contains_key(test);
+    let has_measured = |other: &&Night| other.measured.get(test).is_some_and(|it| it.baseline > 0);
     // Another simulation version gives other figures for the same server.
     let simulation = night.measured[test].simulation;
     let last = earlier.iter().rfind(has_measured);

@@ -4,13 +4,15 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::engine::shrink::Task;
-use crate::engine::{Context, Goal, Loaded, Usage, interrupt, library};
+use crate::engine::{Context, Goal, Loaded, Usage, budget, interrupt, library};
 use detsim_outcomes::nights::{
-    Failure, FailureHistory, FailureStatus, Night, Warning, failure_histories, failure_name,
+    Failure, FailureHistory, FailureStatus, Night, Postponed, Warning, failure_histories,
+    failure_name,
 };
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{RunRecord, Verdict};
 
+use super::files::is_of_files;
 use super::tally;
 use crate::sweep::{self, Suite, Sweep, SweepRecorder};
 
@@ -27,17 +29,22 @@ const RELIABLE: u64 = 2;
 
 /// Retries each earlier failure that is not resolved and has not occurred in the current sweep. A
 /// failure that recurs is added to `night`. If it would very likely have recurred but did not, it
-/// is marked as refuted.
+/// is marked as refuted. If the budget ends first, it stays as it was.
 pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, night: &mut Night) {
     let Sweep { context, suite, .. } = *sweep;
     let tonight = tally::failures(recorder);
-    for known in failure_histories(earlier) {
-        if known.status == FailureStatus::Resolved {
-            continue;
-        }
+    let mut open = failure_histories(earlier);
+    open.retain(|known| known.status != FailureStatus::Resolved);
+    // The red failures come first. They take turns, so that a small budget reaches each in the end.
+    let red = open.partition_point(|known| known.is_red);
+    open[..red].rotate_left(night.number as usize % red.max(1));
+    for known in open {
         night.known.get_or_insert_default().insert(known.name.to_owned());
-        // Every nightly run measures performance again, so a regression needs no retry.
-        if tonight.contains_key(known.name) || known.failure.is_regression {
+        // Every nightly run measures performance and reads its files again, without a retry.
+        if tonight.contains_key(known.name)
+            || known.failure.is_regression
+            || is_of_files(known.name)
+        {
             continue;
         }
         let Ok(retry) = Retry::of(sweep, known.failure, recorder) else {
@@ -55,6 +62,7 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
             .map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));
         let (failed, was_tested) = run_until_recurrence(context, suite, &runs, &known);
+        let is_cut_short = budget::is_spent();
         let mut has_recurred = false;
         for (scenario, record) in failed {
             let case = suite.case(scenario, record.seed);
@@ -67,13 +75,23 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
                 }
             }
         }
-        if was_tested
+        if is_cut_short && !has_recurred {
+            postpone(sweep, &known, night);
+        } else if was_tested
             && !has_recurred
             && !interrupt::is_requested()
             && retry.would_recur(&known, earlier, is_deterministic)
         {
             night.refuted.insert(known.name.to_owned());
         }
+    }
+}
+
+/// Keeps a failure of the previous nightly run for which there is no time tonight.
+pub fn postpone(sweep: &Sweep<'_>, known: &FailureHistory<'_>, night: &mut Night) {
+    sweep.campaign.postpone(Postponed::Retry { failure: known.name.to_owned() });
+    if known.status.is_seen() {
+        night.failures.entry(known.name.to_owned()).or_insert_with(|| known.failure.carried());
     }
 }
 
@@ -209,7 +227,9 @@ fn run_until_recurrence<'a>(
         (is_known || is_server_bug(record.verdict)).then_some((scenario, record))
     };
     let left = runs.iter().take_while(|_| !has_recurred.load(Ordering::Relaxed));
-    context.monitor.note(&format!("retrying {}", known.name));
+    if !budget::is_spent() {
+        context.monitor.note(&format!("retrying {}", known.name));
+    }
     let goal = Goal { runs: Some(runs.len() as u64), ..Goal::default() };
     let results = context.workers().begin(goal).map(left, work, Option::is_some);
     (results.into_iter().flatten().collect(), was_tested.into_inner())

@@ -165,6 +165,13 @@ impl Subject<'_> {
         all
     }
 
+    /// The concerns about settings that have no effect.
+    pub fn ineffective(&self) -> Vec<Concern> {
+        let accepted = &self.conditions.accepted_variables;
+        let may_ignore = |name: &str| accepted.iter().any(|it| it == name || it == "all");
+        settings::concerns(self.deployment, self.server(), self.next_server(), &may_ignore)
+    }
+
     /// Advises removing a flag from all members.
     fn removal(&self, flag: &str) -> Remedy {
         Remedy::new(Advice::Remove { name: flag.to_string() }, self.deployment.set(flag, ""))
@@ -207,14 +214,7 @@ impl Subject<'_> {
                 all.extend(self.upgrade_requirements());
             }
             Step::Settings => {
-                let accepted = &self.conditions.accepted_variables;
-                let may_ignore = |name: &str| accepted.iter().any(|it| it == name || it == "all");
-                all.extend(settings::concerns(
-                    self.deployment,
-                    self.server(),
-                    self.next_server(),
-                    &may_ignore,
-                ));
+                all.extend(self.ineffective());
                 all.extend(EQUAL.into_iter().filter_map(|number| self.unequal(number)));
             }
             _ => {}

@@ -26,6 +26,16 @@ impl Concern {
         Concern::warning(why, Remedy::new(advice, []))
     }
 
+    /// Whether two versions of the files have the same concern. A reason that names a place begins
+    /// with the setting that it is about. Its other words may change, for example with the release.
+    pub fn is_like(&self, other: &Concern) -> bool {
+        let subject = |it: &Concern| {
+            it.why.text.split(' ').next().filter(|_| it.why.line > 0).map(str::to_owned)
+        };
+        self.remedy.advice == other.remedy.advice
+            && subject(self).zip(subject(other)).is_none_or(|(own, others)| own == others)
+    }
+
     /// Makes this concern fail its step.
     pub fn fatal(self) -> Concern {
         Concern { is_fatal: true, ..self }

@@ -5,11 +5,12 @@ use std::time::Duration;
 
 use crate::engine::Usage;
 use detsim::fault::{DiskModel, SyncTime};
-use detsim::language::value::{Value, ValueType, show_duration, show_size};
+use detsim::language::value::{Value, ValueType, show_size};
 
 use super::Options;
 use crate::disks::{USUAL_BANDWIDTH, usual_disks};
 use crate::engine::criteria::Criteria;
+use crate::engine::hardware::Hardware;
 use crate::settings::{self, ANY, Legal};
 use detsim_record::OmissionKind;
 
@@ -70,10 +71,8 @@ impl Conditions {
 
     /// The statements that describe the links and disks of these members.
     pub fn statements(&self, names: &[String]) -> impl Iterator<Item = String> {
-        let links = self.rtt.filter(|_| names.len() > 1).map(|rtt| {
-            format!("link {0} | {0} latency={1} usual", names.join(" "), show_duration(rtt / 2))
-        });
-        links.into_iter().chain(usual_disks(self.disk.clone()))
+        Hardware { model: self.disk.clone(), rtt: self.rtt, ..Hardware::default() }
+            .statements(names)
     }
 
     /// The heartbeat interval that suits these links and disks: a round trip plus a sync, and at

@@ -13,7 +13,9 @@ mod concern;
 mod conditions;
 mod decisions;
 mod file;
+pub(crate) mod gate;
 mod growth;
+mod neighbours;
 mod observed;
 mod rollout;
 mod round;
@@ -30,17 +32,19 @@ use std::time::Duration;
 
 use crate::engine::criteria::{CAVEATS, STEP, WARNINGS};
 use crate::engine::library::cluster;
-use crate::engine::{About, Campaign, Choice, Conclusion, Context, Seeds, Usage, interrupt, shown};
+use crate::engine::{
+    About, Campaign, Choice, Conclusion, Context, Files, Seeds, Usage, budget, interrupt, shown,
+};
 use detsim_deployment::{Deployment, Request, Topic};
 use detsim_outcomes::command;
 use detsim_outcomes::tally::Tally;
-use detsim_record::Verdict;
 use detsim_record::words::and;
+use detsim_record::{Located, OmissionKind, Verdict};
 use detsim_reports::rehearsal::{
     Cluster, Decision, Flaw, Outcome, Patch, Report, Rollout, Row, Unseen,
 };
 pub use detsim_servers::is_release;
-use detsim_servers::obtain_tools;
+use detsim_servers::{Server, obtain_tools};
 
 use self::backup::Backup;
 use self::conditions::Conditions;
@@ -74,6 +78,12 @@ pub struct Options {
     /// The files that are to replace `files`. If there are any, a running cluster gets them one
     /// member at a time, and the other steps run with them.
     pub to: Vec<PathBuf>,
+    /// A revision of Git. Only what the files have got since then is judged.
+    pub since: Option<String>,
+    /// The scenarios that run on the changed cluster, with `since`.
+    pub scenarios: Vec<String>,
+    /// The time of the whole command. With `since`, the default is four minutes.
+    pub budget: Option<Duration>,
     /// The size of the cluster, if it is larger than the files say.
     pub members: Option<u8>,
     /// The directory below which the configuration's certificates and other files are found.
@@ -105,6 +115,9 @@ impl Default for Options {
         Options {
             files: Vec::new(),
             to: Vec::new(),
+            since: None,
+            scenarios: Vec::new(),
+            budget: None,
             members: None,
             root: None,
             upgrade_to: None,
@@ -187,7 +200,11 @@ pub fn understand(context: &Context, options: &Options) -> Result<(Cluster, Stri
 }
 
 fn require_known_steps(context: &Context) -> Result<(), Usage> {
-    let Some(name) = context.criteria.accepted(STEP).find(|name| !STEPS.contains(name)) else {
+    let Some(name) = context
+        .criteria
+        .accepted(STEP)
+        .find(|name| !STEPS.contains(name) && *name != neighbours::STEP)
+    else {
         return Ok(());
     };
     Err(Usage(format!(
@@ -205,8 +222,14 @@ fn require_known_steps(context: &Context) -> Result<(), Usage> {
 /// backup is not an error, but part of the result.
 pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage> {
     require_known_steps(context)?;
-    let (old, mut deployment) = deployments(options)?;
-    let conditions = Conditions::of(options, &context.criteria)?;
+    let clusters = cluster::split(&options.files, options.root.as_deref());
+    if clusters.len() > 1 {
+        return neighbours::rehearse(context, options, &clusters);
+    }
+    if let Some(revision) = &options.since {
+        return gate::since(context, options, revision);
+    }
+    let _budget = budget::begin(options.budget);
     let campaign = Campaign::open(context, "rehearse", context.criteria.policy([])?)?;
     let mut backup = None;
     if let Some(path) = &options.backup {
@@ -218,22 +241,36 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
             }
         }
     }
-    let choice =
-        choose_servers(context, options, old.as_ref().unwrap_or(&deployment), &deployment)?;
+    let (report, verdict) = rehearse_in(context, options, &campaign, backup.as_ref())?;
+    Ok(conclude(context, &campaign, report, verdict.exit_code()))
+}
+
+/// Rehearses one cluster, and returns the report and the worst verdict.
+fn rehearse_in(
+    context: &Context,
+    options: &Options,
+    campaign: &Campaign,
+    backup: Option<&Backup>,
+) -> Result<(Report, Verdict), Usage> {
+    let (old, mut deployment) = deployments(options)?;
+    let conditions = Conditions::of(options, &context.criteria)?;
+    let current = old.as_ref().unwrap_or(&deployment);
+    let choice = servers(context, &releases(context, options, current, &deployment)?)?;
     let minors = choice.servers().iter().map(|server| server.release.map(|it| it.minor));
     deployment.rehearse_with(&Vec::from_iter(minors));
     let cluster = understood::cluster(&deployment, &conditions);
     let mut subject = Subject::new(&deployment, options, &conditions);
     subject.servers = choice.servers();
-    subject.backup = backup.as_ref();
+    subject.backup = backup;
     let shared = choice.with_checkpoints();
-    let stage = Stage { context, options, campaign: &campaign, choice: &choice, shared: &shared };
+    let (choice, shared) = (&choice, &shared);
+    let stage = Stage { context, options, campaign, choice, shared, files: Files::Report };
     context.monitor.announce(&format!("cluster: {}", cluster.summary));
-    let (report, verdict) = match &old {
-        None => rounds(stage, cluster, subject, None)?,
+    match &old {
+        None => rounds(stage, cluster, subject, None, |_, _| {}),
         Some(deployment) => {
             let old = Round::begin(stage, Subject { deployment, ..subject }, "-old", Step::ALL)?;
-            if !old.has_started() && !interrupt::is_requested() {
+            if !old.has_started() && !interrupt::is_requested() && !budget::is_spent() {
                 return Err(Usage(
                     "the current files do not create a cluster, so no change can be \
                     rehearsed: rehearse them without --to"
@@ -244,10 +281,9 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
             // The new files run with the release to upgrade to, if there is one.
             let server = subject.servers.len() - 1;
             let new = Subject { running: Some(&running), server, ..subject };
-            rounds(stage, cluster, new, Some(old))?
+            rounds(stage, cluster, new, Some(old), |_, _| {})
         }
-    };
-    Ok(conclude(context, &campaign, report, verdict.exit_code()))
+    }
 }
 
 fn fails_on_warnings(context: &Context) -> bool {
@@ -255,12 +291,14 @@ fn fails_on_warnings(context: &Context) -> bool {
 }
 
 /// Rehearses the files as they are, and then with the patch. With `--to`, `old` is the round of the
-/// files that are being replaced. Also returns the worst verdict without the patch.
+/// files that are being replaced, and `review` may judge the steps again. Also returns the worst
+/// verdict without the patch.
 fn rounds<'a>(
     stage: Stage<'a>,
     cluster: Cluster,
     subject: Subject<'a>,
     mut old: Option<Round<'a>>,
+    review: impl FnOnce(&Round<'_>, &mut [Judged]),
 ) -> Result<(Report, Verdict), Usage> {
     let steps = stage.options.steps(&subject)?;
     let mut first = Round::begin(stage, subject, "", &steps)?;
@@ -274,6 +312,7 @@ fn rounds<'a>(
     if let Some(old) = &mut old {
         old.excuse(&mut before)?;
     }
+    review(&first, &mut before);
     let first_start = outcome_of(&before, Step::FirstStart);
     leave_out_guard(&mut before, first_start, subject.deployment);
     let Advice { decisions, patch, after } = advise(&mut first, old.as_mut(), &before)?;
@@ -302,6 +341,7 @@ fn rounds<'a>(
         read: subject.deployment.files(),
         backup: subject.backup.map(|backup| backup.content.clone()),
         tally,
+        ..Report::default()
     };
     Ok((report, verdict))
 }
@@ -370,7 +410,11 @@ fn advise(
     let mut edit_count = 0;
     let mut after = Vec::new();
     for number in 1..=PATCHES_MAX {
-        if edits.is_empty() || stage.options.no_patch || interrupt::is_requested() {
+        if edits.is_empty()
+            || stage.options.no_patch
+            || interrupt::is_requested()
+            || budget::left() == Some(Duration::ZERO)
+        {
             break;
         }
         patched = patched.patched(&edits);
@@ -527,22 +571,26 @@ fn deployments(options: &Options) -> Result<(Option<Deployment>, Deployment), Us
         let new = deployment.read_next(&options.to).about("--to")?;
         old = Some(std::mem::replace(&mut deployment, new));
     }
+    Ok((old, with_doubts(deployment, options)))
+}
+
+/// Adds the guesses that the user's scripts and the release to upgrade to need.
+fn with_doubts(mut deployment: Deployment, options: &Options) -> Deployment {
     deployment.guesses.extend(options.runbook.guess(&deployment));
     if let Some(release) = options.upgrade_to.as_ref().filter(|_| options.to.is_empty()) {
         let doubts = deployment.doubts_about(release.trim_start_matches("etcd="));
         deployment.guesses.extend(doubts);
     }
-    Ok((old, deployment))
+    deployment
 }
 
-/// Selects the sandbox with the current release, and with the release to upgrade to if there is
-/// one.
-fn choose_servers(
+/// The current release, and the release to upgrade to if there is one, each as `etcd=…`.
+fn releases(
     context: &Context,
     options: &Options,
     old: &Deployment,
     new: &Deployment,
-) -> Result<Choice, Usage> {
+) -> Result<Vec<String>, Usage> {
     let Some(server) = context.server.first().or(old.release.as_ref()) else {
         return Err(Usage(
             "name the release that you run, for example with --server etcd=3.6".into(),
@@ -550,17 +598,22 @@ fn choose_servers(
     };
     let in_new_files = if new.release == old.release { None } else { new.release.as_ref() };
     let next = options.upgrade_to.as_ref().or(in_new_files);
-    let names = Vec::from_iter([Some(server), next].into_iter().flatten());
-    let named = |server: &&String| {
-        if server.contains('=') { (*server).clone() } else { format!("etcd={server}") }
+    let named = |server: &String| {
+        if server.contains('=') { server.clone() } else { format!("etcd={server}") }
     };
-    let server = names.iter().map(named).collect();
-    let choice = Choice::new(&Context { server, ..context.clone() })?;
-    for (name, server) in names.iter().zip(choice.servers()) {
+    Ok([Some(server), next].into_iter().flatten().map(named).collect())
+}
+
+/// Selects the sandbox with these releases and their tools.
+fn servers(context: &Context, releases: &[String]) -> Result<Choice, Usage> {
+    // The scenarios of the steps describe the hardware themselves.
+    let (server, hardware) = (releases.to_vec(), Default::default());
+    let choice = Choice::new(&Context { server, hardware, ..context.clone() })?;
+    for (name, server) in releases.iter().zip(choice.servers()) {
         let tool = server.utility();
         let release = name.trim_start_matches("etcd=");
         if !tool.is_file() && is_release(release) {
-            obtain_tools(release).map_err(|error| Usage(error.to_string()))?;
+            budget::exempt(|| obtain_tools(release)).map_err(|error| Usage(error.to_string()))?;
         }
         if !tool.is_file() {
             let tool = shown(&tool);
@@ -592,6 +645,21 @@ fn bad_backup_report(options: &Options, Flaw { kind, what, advice }: Flaw) -> Re
         decisions: vec![decision],
         ..Report::default()
     }
+}
+
+/// The mistakes in a deployment's settings for a server, each with whether it fails a rehearsal.
+pub(crate) fn ineffective_settings(
+    context: &Context,
+    deployment: &Deployment,
+    server: &Server,
+) -> Vec<(Located, bool)> {
+    let accepted = Vec::from_iter(context.criteria.accepted(OmissionKind::VARIABLE));
+    let may_ignore = |name: &str| accepted.contains(&name) || accepted.contains(&"all");
+    let is_allowed = context.criteria.accepted(STEP).any(|name| name == Step::Settings.name());
+    let concerns = settings::concerns(deployment, server, None, &may_ignore).into_iter();
+    concerns
+        .map(|it| (it.why, !is_allowed && (it.is_fatal || fails_on_warnings(context))))
+        .collect()
 }
 
 /// Writes the HTML report, and ends the campaign.

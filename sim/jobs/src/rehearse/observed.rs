@@ -26,6 +26,11 @@ const NOTABLE_WAIT_NS: u64 = 1_000_000_000;
 const LOSSES: [Rule; 4] =
     [Rule::LostWrite, Rule::LostUpdate, Rule::ReplicaDivergence, Rule::ModelDivergence];
 
+/// Whether the signature of a run says that acknowledged data is lost.
+pub fn is_loss(signature: &str) -> bool {
+    LOSSES.iter().any(|rule| rule.to_string() == signature)
+}
+
 /// What the last read of the key [`MARKER`] found.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Marker {
@@ -51,6 +56,8 @@ pub struct Observed {
     pub has_election: bool,
     /// A liveness probe has restarted a member.
     pub was_restarted_by_probe: bool,
+    /// The cluster has served at least one request.
+    pub has_begun: bool,
     pub marker: Marker,
     /// How long it took from the beginning of a restore until all members served.
     pub recovery: Option<Duration>,
@@ -87,6 +94,7 @@ impl Observed {
             has_exits: exit.is_some(),
             has_election: has_election(run),
             was_restarted_by_probe: probe_restart(run).is_some(),
+            has_begun: run.history.operations.iter().any(|request| request.has_succeeded()),
             marker: marker(run),
             recovery: recovery(run),
             scripts,

@@ -8,15 +8,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::engine::criteria::STEP;
 use crate::engine::{
-    Artifact, Campaign, Case, Choice, Context, Files, Keep, Loaded, Seeds, Series, Usage, header,
-    interrupt, shown,
+    Artifact, Campaign, Case, Choice, Context, Files, Keep, Loaded, Seeds, Series, Usage, budget,
+    header, interrupt, shown,
 };
 use detsim::language::value::show_duration;
 use detsim_deployment::{Guess, Topic};
 use detsim_outcomes::advice::Advice;
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
-use detsim_reports::rehearsal::{Downtime, Outcome, Replay, Row};
+use detsim_reports::rehearsal::{Downtime, Lost, Outcome, Replay, Row};
 
 use super::Options;
 use super::concern::Concern;
@@ -25,6 +25,7 @@ use super::steps::Step;
 use super::subject::Subject;
 
 const INTERRUPTED: &str = "The rehearsal was interrupted.";
+const NO_TIME: &str = "The step did not fit into the budget.";
 const CANNOT_START: &str = "The real cluster would not start: see the step first-start.";
 const UNRELIABLE: &str =
     "The result is not reliable, because detsim had to guess a setting that this step depends on.";
@@ -58,13 +59,19 @@ pub struct Judged {
 }
 
 impl Judged {
+    fn new(step: Step) -> Judged {
+        let row = Row { name: step.name(), story: step.story(), ..Row::default() };
+        Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new() }
+    }
+
     /// Adds a concern. The step's outcome can only get worse from it.
     fn add(&mut self, outcome: Outcome, concern: Concern) {
         self.worsen(outcome);
         self.concerns.push((outcome, concern));
     }
 
-    fn worsen(&mut self, outcome: Outcome) {
+    /// Makes the outcome at least this bad.
+    pub fn worsen(&mut self, outcome: Outcome) {
         self.row.outcome = self.row.outcome.max(outcome);
         self.verdict = self.verdict.max(match outcome {
             Outcome::Failed => Verdict::Unmet,
@@ -86,6 +93,12 @@ impl Judged {
         self.concerns.clear();
     }
 
+    /// Excuses the step, and puts the sentence first in its row.
+    pub fn allow_because(&mut self, sentence: &str) {
+        self.allow();
+        self.row.seen.insert(0, sentence.to_owned());
+    }
+
     /// Worsens the outcome, and puts the sentence first in the step's row.
     fn worsen_because(&mut self, outcome: Outcome, sentence: impl Into<String>) {
         self.worsen(outcome);
@@ -102,6 +115,8 @@ pub struct Stage<'a> {
     pub choice: &'a Choice,
     /// The same world with checkpoints, so that runs with the same beginning simulate it only once.
     pub shared: &'a Choice,
+    /// What is saved of each run.
+    pub files: Files,
 }
 
 /// The runs of all steps with one version of the user's files.
@@ -129,6 +144,28 @@ impl<'a> Round<'a> {
             round.subject.is_aged = round.has_passed(Step::Ageing);
         }
         Ok(round)
+    }
+
+    /// With how many seeds the run of a step fails with at least this verdict.
+    pub fn failing_seeds(
+        stage: Stage<'a>,
+        subject: Subject<'a>,
+        step: Step,
+        verdict: Verdict,
+    ) -> Result<u64, Usage> {
+        if subject.why_skipped(step).is_some() {
+            return Ok(0);
+        }
+        let mut round = Round { stage, subject, suffix: String::new(), runs: BTreeMap::new() };
+        round.run_steps(&[step], stage.shared)?;
+        let fails = |run: &&Run| {
+            let mut judged = Judged::new(step);
+            round.judge_run(step, run, &mut judged);
+            // A cluster that does not start ends the run early, and so shows nothing better.
+            let has_begun = step == Step::FirstStart || run.observed.has_begun;
+            judged.row.outcome == Outcome::Failed && (judged.verdict >= verdict || !has_begun)
+        };
+        Ok(round.runs.values().flatten().filter(fails).count() as u64)
     }
 
     /// Runs those `steps` that have not run yet, and returns the outcomes of all `steps`.
@@ -160,18 +197,21 @@ impl<'a> Round<'a> {
         let steps = Vec::from_iter(others.iter().map(|other| other.step));
         for (own, other) in self.judge_all(&steps)?.into_iter().zip(others) {
             let is_old = |(outcome, concern): &(Outcome, Concern)| {
-                own.concerns.iter().any(|(old_outcome, old)| {
-                    old_outcome >= outcome && old.remedy.advice == concern.remedy.advice
-                })
+                own.concerns
+                    .iter()
+                    .any(|(old_outcome, old)| old_outcome >= outcome && old.is_like(concern))
             };
             // With `--to`, an undecided step stays undecided, even if the old files needed the same
             // guess.
             let is_excusable =
                 other.row.outcome != Outcome::Undecided || self.stage.options.to.is_empty();
             other.concerns.retain(|concern| !(is_excusable && is_old(concern)));
-            if is_excusable && other.concerns.is_empty() && other.row.outcome <= own.row.outcome {
-                other.allow();
-                other.row.seen.insert(0, "The step goes no better with the old files.".to_owned());
+            if is_excusable
+                && other.concerns.is_empty()
+                && other.row.outcome <= own.row.outcome
+                && other.verdict <= own.verdict
+            {
+                other.allow_because("The step goes no better with the old files.");
             }
         }
         Ok(())
@@ -186,6 +226,17 @@ impl<'a> Round<'a> {
     /// Whether the step `first-start` has created a cluster that serves clients.
     pub fn has_started(&self) -> bool {
         self.has_passed(Step::FirstStart)
+    }
+
+    /// Whether the step `first-start` has run to its end, and has failed.
+    pub fn cannot_start(&self) -> bool {
+        self.worst(Step::FirstStart)
+            .is_some_and(|run| run.summary.judged_verdict() >= Verdict::Unmet)
+    }
+
+    /// The seed of a step's worst run.
+    pub fn worst_seed(&self, step: Step) -> u64 {
+        self.worst(step).map_or(self.stage.options.seeds.first, |run| run.summary.seed)
     }
 
     /// The seeds of a step. One with a large backup gets only the first, because its runs are slow.
@@ -252,7 +303,7 @@ impl<'a> Round<'a> {
         let html_report = Artifact::Report.of(&stem);
         let command =
             context.command_on_run("replay", scenario, seed, &choice.criteria.arguments());
-        let keep = Keep { name: Some(stem), ..Keep::always(Files::Report) };
+        let keep = Keep { name: Some(stem), ..Keep::always(self.stage.files) };
         let summary = campaign.add(&case, record, command, &keep).into_summary();
         let replay = Replay {
             scenario: Artifact::Scenario.of(&name),
@@ -274,8 +325,7 @@ impl<'a> Round<'a> {
 
     /// Decides the outcome of a step from its runs, its configuration and detsim's guesses.
     fn judge(&self, step: Step) -> Judged {
-        let row = Row { name: step.name(), story: step.story(), ..Row::default() };
-        let mut judged = Judged { step, row, verdict: Verdict::Passed, concerns: Vec::new() };
+        let mut judged = Judged::new(step);
         if let Some(why) = self.subject.why_skipped(step) {
             judged.worsen_because(Outcome::Skipped, why);
             return judged;
@@ -296,6 +346,7 @@ impl<'a> Round<'a> {
             None if interrupt::is_requested() => {
                 judged.worsen_because(Outcome::Undecided, INTERRUPTED)
             }
+            None if budget::is_spent() => judged.worsen_because(Outcome::Undecided, NO_TIME),
             None => judged.worsen_because(Outcome::Skipped, "The first start did not succeed."),
         }
         // If any setting may have been misread, the files prove nothing.
@@ -422,7 +473,8 @@ impl<'a> Round<'a> {
         judged.worsen(Outcome::Passed);
         judged.row.note = self.subject.lesson(step, observed);
         if self.seeds(step).count() != Some(runs.len() as u64) {
-            judged.worsen_because(Outcome::Undecided, INTERRUPTED);
+            let why = if interrupt::is_requested() { INTERRUPTED } else { NO_TIME };
+            judged.worsen_because(Outcome::Undecided, why);
         } else if let Some(run) = runs.iter().find(|run| run.overruled.is_some()) {
             judged.worsen_because(Outcome::Undecided, &run.explanation);
         }
@@ -431,12 +483,15 @@ impl<'a> Round<'a> {
     /// Fills a step's row with what its worst run has shown.
     fn describe(&self, step: Step, Run { summary, observed, replay }: &Run, row: &mut Row) {
         row.seen.clone_from(&observed.seen);
-        row.lost = observed.lost;
+        // Most steps begin with a restore, whose loss belongs to the step `ageing`.
+        let restores = matches!(step, Step::Ageing | Step::Restore | Step::Backup | Step::Runbook);
+        row.lost = observed.lost.filter(|lost| restores || !matches!(lost, Lost::SinceBackup(_)));
         row.run = Some(replay.clone());
         if let Step::Backup | Step::Runbook = step {
             let recovery = observed.recovery.filter(|_| summary.judged_verdict().is_green());
             row.outage = recovery.map(|lasts| Downtime { lasts, has_ended: true });
-        } else {
+        } else if step != Step::SecondCluster {
+            // In that step, the load has ended before the fault, so it cannot measure the outage.
             row.outage = observed.outage.map(Downtime::of);
             // Other classes of requests are sent too seldom to measure an outage.
             row.outages = observed

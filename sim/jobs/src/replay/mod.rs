@@ -122,7 +122,7 @@ fn command(
     is_as_recorded: bool,
 ) -> Command {
     let command = if is_as_recorded && is_bundle(Path::new(&source.name)) {
-        context.command(&["replay", &source.name], &case.choice.criteria.arguments())
+        context.command(&["replay", &source.name], &case.choice.amendments())
     } else {
         context.replay_command(case)
     };

@@ -1,7 +1,7 @@
 //! Does every run twice and compares the trace hashes. If they differ, both runs are repeated with
 //! full traces, to show the first event that differs.
 
-use crate::engine::{About, Campaign, Case, Context, Loaded, Store, Usage};
+use crate::engine::{About, Campaign, Case, Context, Loaded, Store, Usage, budget};
 use detsim::trace::{Difference, first_difference};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_process::Scratch;
@@ -44,7 +44,9 @@ pub fn check_determinism(
     options: &Options,
     mut on_run: impl FnMut(&RunSummary, &Compared),
 ) -> Result<Repeated, Usage> {
-    let (Selection { series, budget, choice, .. }, policy) = Selection::new(context, options)?;
+    let _budget = budget::begin(options.budget);
+    let (Selection { series, budget: time, choice, .. }, policy) =
+        Selection::new(context, options)?;
     choice.require_deterministic("--check-determinism")?;
     let hashing = choice.hashing_memory();
     // The working directory need not be writable.
@@ -56,7 +58,7 @@ pub fn check_determinism(
     let work = |scenario: &Loaded, seed| {
         (seed, compare(context, &Case { scenario, seed, choice: &hashing }))
     };
-    campaign.run(&series, budget, work, |scenario, (seed, compared)| {
+    campaign.run(&series, time, work, |scenario, (seed, compared)| {
         let (run, compared) = match compared {
             Ok(run) => {
                 let command = context.replay_command(&Case { scenario, seed, choice: &hashing });
@@ -70,10 +72,9 @@ pub fn check_determinism(
                 let name = &scenario.name;
                 let words = ["run", name, "--seed", &seed.to_string(), "--check-determinism"];
                 let command = context.command(&words, &choice.arguments_for(scenario));
-                (
-                    RunSummary { seed, command, ..RunSummary::of_job(name, Verdict::Harness, why) },
-                    compared,
-                )
+                let verdict =
+                    if budget::is_spent() { Verdict::Undecided } else { Verdict::Harness };
+                (RunSummary { seed, command, ..RunSummary::of_job(name, verdict, why) }, compared)
             }
         };
         on_run(&run, &compared);

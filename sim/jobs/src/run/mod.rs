@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::engine::progress::rough_duration;
 use crate::engine::{
-    Campaign, Case, Choice, Context, Files, Keep, Loaded, Probe, Seeds, Series, Usage, shown,
+    Campaign, Case, Choice, Context, Files, Keep, Loaded, Probe, Seeds, Series, Usage, budget,
+    shown,
 };
 use detsim_outcomes::outcome::Outcome;
 use detsim_outcomes::policy::UserPolicy;
@@ -35,7 +36,7 @@ pub struct Options {
     /// The seeds. Without seeds or a budget, the first five run for up to a minute. On an external
     /// cluster, only the first runs.
     pub seeds: Option<Seeds>,
-    /// No run starts after this time, but every scenario runs at least once.
+    /// The time of the whole command. A scenario of which no run fits is undecided.
     pub budget: Option<Duration>,
     /// For how long each kind of failure is shrunk.
     pub shrink: Duration,
@@ -115,9 +116,11 @@ impl Selection {
 ///
 /// If a scenario cannot be read, its world is not available, or the directory is not empty.
 pub fn run(context: &Context, options: &Options) -> Result<Runs, Usage> {
+    let _budget = budget::begin(options.budget);
     let (selection, policy) = Selection::new(context, options)?;
     let Selection { series, seeds, budget, choice, planted } = &selection;
-    let campaign = Campaign::open(context, "run", policy)?;
+    let mut campaign = Campaign::open(context, "run", policy)?;
+    campaign.after_failure = options.shrink;
     if selection.only_case().is_none() && !options.is_tour {
         context.monitor.note(&announcement(&campaign, series.len(), *seeds, *budget));
     }

@@ -22,7 +22,7 @@ use crate::engine::progress::rough_duration;
 use crate::engine::seeds::shard::Shard;
 use crate::engine::worlds::WorldKind;
 use crate::engine::{
-    Campaign, Case, Conclusion, Context, Goal, Seeds, Store, Usage, interrupt, shown,
+    Campaign, Case, Conclusion, Context, Goal, Seeds, Store, Usage, budget, interrupt, shown,
 };
 use detsim::capability::Capability;
 use detsim::check::Checker;
@@ -70,7 +70,8 @@ pub struct Options {
     pub apps: Apps,
     /// The seeds. `None` means all from 1 on.
     pub seeds: Option<Seeds>,
-    /// No run starts after this time. `None` means one minute, unless the seeds have an end.
+    /// The time of the whole command. Without it, runs start for one minute, unless the seeds have
+    /// an end.
     pub budget: Option<Duration>,
     /// The part of the seeds that runs here.
     pub shard: Option<Shard>,
@@ -134,13 +135,16 @@ impl Options {
 ///
 /// If a scenario cannot be read, the options do not fit the world, or the directory cannot be used.
 pub fn sweep(context: &Context, options: &Options) -> Result<Swept, Usage> {
+    let _budget = budget::begin(options.budget);
     let suite = Suite::new(context, options)?;
     if options.repeated_per_10k > 0 {
         suite.choice.require_deterministic("--check-determinism")?;
     }
     let (mut recorder, campaign) = open(context, options, &suite, &options.extent())?;
     let sweep = Sweep { context, options, suite: &suite, campaign: &campaign, left_out: 0..0 };
-    sweep.execute(&mut recorder, |_| {});
+    sweep.announce();
+    sweep.search(&mut recorder, |_| {});
+    sweep.conclude(&mut recorder, |_| true);
     let mut warned = save_warnings(&sweep, &recorder);
     shrink_failures(
         context,
@@ -163,7 +167,7 @@ fn save_warnings(sweep: &Sweep<'_>, recorder: &SweepRecorder) -> Vec<RunSummary>
     runs.sort_by_key(|run| run.operations);
     let mut seen = BTreeSet::new();
     let mut saved = Vec::new();
-    for run in runs.iter().take_while(|_| !interrupt::is_requested()) {
+    for run in runs.iter().take_while(|_| !interrupt::is_requested() && !budget::is_spent()) {
         let Some(scenario) = suite.scenarios.iter().find(|scenario| scenario.name == run.scenario)
         else {
             continue;
@@ -177,7 +181,8 @@ fn save_warnings(sweep: &Sweep<'_>, recorder: &SweepRecorder) -> Vec<RunSummary>
             };
             let script = failing_on(&suite.draw(scenario, run.seed).script, rule.name());
             let strict = scenario.drawn(script);
-            saved.push(sweep.perform(&Task::Example(suite.case(&strict, run.seed)), None).summary);
+            let example = Task::Example(suite.case(&strict, run.seed));
+            saved.extend(budget::attempt(true, || sweep.perform(&example, None).summary));
         }
     }
     saved
@@ -243,8 +248,9 @@ pub(crate) fn open(
     let spent = if options.resume { Duration::ZERO } else { spent.unwrap_or_default() };
     // A new sweep is marked as unfinished before it has a state file, so that the same command can
     // resume it after a kill at any time.
-    let campaign = Campaign::new(context.workers(), directory.clone(), suite.policy.clone())
+    let mut campaign = Campaign::new(context.workers(), directory.clone(), suite.policy.clone())
         .resumable(key, spent);
+    campaign.after_failure = options.shrink;
     Ok((resumed.map_or_else(|| SweepRecorder::begin(head, directory), Ok)?, campaign))
 }
 
@@ -259,26 +265,32 @@ pub(crate) struct Sweep<'a> {
 }
 
 impl Sweep<'_> {
-    /// Runs the seeds and shrinks the failures. `on_failure` is called whenever a scenario has
-    /// failed in a new way.
-    pub fn execute(&self, recorder: &mut SweepRecorder, on_failure: impl FnMut(&SweepRecorder)) {
-        let Sweep { context, options, suite, campaign, .. } = *self;
-        let extent = options.extent();
-        let threads = campaign.workers.threads;
-        let location = shown(campaign.directory.path());
-        context.monitor.note(&format!("{extent}, {threads} at a time; reports in {location}"));
+    /// Tells the user what will run.
+    pub fn announce(&self) {
+        let (extent, threads) = (self.options.extent(), self.campaign.workers.threads);
+        let location = shown(self.campaign.directory.path());
+        self.context.monitor.note(&format!("{extent}, {threads} at a time; reports in {location}"));
+    }
+
+    /// Does the runs that `recorder` does not have yet, for as long as the budget allows.
+    /// `on_failure` is called whenever a scenario has failed in a new way.
+    pub fn search(&self, recorder: &mut SweepRecorder, on_failure: impl FnMut(&SweepRecorder)) {
         run(self, recorder, on_failure);
+    }
+
+    /// Ends the search, and shrinks those failed runs whose cause `is_open`.
+    pub fn conclude(&self, recorder: &mut SweepRecorder, is_open: impl Fn(&RunSummary) -> bool) {
+        let Sweep { context, options, suite, campaign, .. } = *self;
         recorder.add_code(suite.meter.as_ref().map(code::Meter::totals));
         // A signal during shrinking leaves no seed undone, so this is decided before it.
         let is_finished = !interrupt::is_requested();
         let runs = &mut recorder.results.runs;
-        shrink_failures(
-            context,
-            runs,
-            campaign,
-            (&suite.choice, suite.base.as_ref()),
-            options.shrink,
-        );
+        let explained =
+            Vec::from_iter(runs.extract_if(.., |run| run.has_failed() && !is_open(run)));
+        let worlds = (&suite.choice, suite.base.as_ref());
+        shrink_failures(context, runs, campaign, worlds, options.shrink);
+        runs.extend(explained);
+        recorder.results.sort();
         recorder.log_shrunk_runs();
         if is_finished {
             recorder.finish();
@@ -295,7 +307,7 @@ impl Sweep<'_> {
     }
 }
 
-/// Does the runs that `recorder` does not have yet.
+/// See [`Sweep::search`].
 fn run(
     sweep: &Sweep<'_>,
     recorder: &mut SweepRecorder,
@@ -319,9 +331,9 @@ fn run(
         .count(seeds)
         .map(|count| count.saturating_mul(per_seed).saturating_add(fixed.len() as u64));
     let runs_left = runs_in_all.map(|all| all.saturating_sub(done.len() as u64));
-    // Each scenario runs once, whatever the budget.
-    let goal =
-        Goal { runs: runs_left, time: options.budget(), runs_min: per_seed + fixed.len() as u64 };
+    // Each scenario gets one run, which is undecided if it does not fit into the budget.
+    let runs_min = (per_seed + fixed.len() as u64).saturating_sub(done.len() as u64);
+    let goal = Goal { runs: runs_left, time: options.budget(), runs_min };
     let given =
         own_seeds().map(|seed| suite.cases_with_seed(seed)).take_while(|cases| !cases.is_empty());
     let is_case_left = |case: &Case<'_>| is_left(&case.scenario.name, case.seed);

@@ -16,7 +16,7 @@ use detsim_record::{Ending, Remark, RunRecord, Verdict};
 
 use super::{Suite, Sweep, apps, code};
 use crate::engine::library::Form;
-use crate::engine::{Artifact, Case, Context, Keep, Loaded, interrupt};
+use crate::engine::{Artifact, Case, Context, Keep, Loaded, budget, interrupt};
 use crate::repeat::{repeat, show_hash};
 
 /// One run of a sweep.
@@ -96,8 +96,7 @@ impl Sweep<'_> {
         let choice = case.world();
         // The criteria are written into a generated script, so that it fails without the sweep's
         // options.
-        let mut script =
-            scenario.is_drawn().then(|| choice.criteria.apply(&scenario.script).to_string());
+        let mut script = scenario.is_drawn().then(|| choice.amend(&scenario.script).to_string());
 
         let is_sampled = counts
             && choice.is_deterministic()
@@ -118,10 +117,13 @@ impl Sweep<'_> {
             record = Case { scenario: strict, ..case }.run();
             script = Some(strict.text());
         }
-        let repeated =
+        let mut repeated =
             is_sampled && record.trace_hash.is_some() && record.verdict != Verdict::Skipped;
         if repeated && !interrupt::is_requested() {
-            record = check_determinism(context, record, &case);
+            match budget::attempt(true, || repeat(context, &case, false)) {
+                Some(again) => record = compared(context, record, again.map(|(run, _)| run)),
+                None => repeated = false,
+            }
         }
         let blame = regression.map(|(why, _)| why);
         record.remarks.extend(blame.clone());
@@ -176,11 +178,15 @@ fn has_reached(
     by_function().or_else(by_goal)
 }
 
-/// Repeats a run. If the trace hash differs, the run is judged again with that observation.
-fn check_determinism(context: &Context, mut record: RunRecord, case: &Case<'_>) -> RunRecord {
-    let difference = match repeat(context, case, false) {
-        Ok((again, _)) if again.trace_hash == record.trace_hash => return record,
-        Ok((again, _)) => {
+/// If the trace hash of a repetition differs, judges the run again with that observation.
+fn compared(
+    context: &Context,
+    mut record: RunRecord,
+    again: Result<RunSummary, String>,
+) -> RunRecord {
+    let difference = match again {
+        Ok(again) if again.trace_hash == record.trace_hash => return record,
+        Ok(again) => {
             let [here, there] = [record.trace_hash, again.trace_hash].map(show_hash);
             format!("the trace hash was {here} here, but {there} in a fresh process")
         }

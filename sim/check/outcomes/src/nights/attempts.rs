@@ -72,7 +72,7 @@ impl Failure {
     /// else the one with a plan that later nightly runs can retry.
     fn absorb(&mut self, mut other: Failure) {
         let weight =
-            |failure: &Failure| (failure.verdict, failure.is_confirmed, !failure.plan.is_empty());
+            |it: &Failure| (!it.is_carried, it.verdict, it.is_confirmed, !it.plan.is_empty());
         if weight(&other) > weight(self) {
             swap(self, &mut other);
         }
@@ -116,6 +116,9 @@ impl Night {
             self.supersede(measured);
         }
         self.refuted.extend(other.refuted);
+        self.caused.extend(other.caused);
+        self.deployment = self.deployment.or(other.deployment);
+        keep_greater(&mut self.other_cpu_ns, other.other_cpu_ns);
         self.known.get_or_insert_default().extend(other.known.unwrap_or_default());
         self.is_blind |= other.is_blind;
         if self.found_defect.is_empty() {
@@ -147,7 +150,9 @@ impl Night {
     pub fn total(&mut self) {
         let parts = || self.parts.values();
         self.seeds = parts().map(|part| part.seeds).sum();
-        self.cpu_ns = parts().map(|part| part.cpu_ns).sum();
+        self.cpu_ns =
+            parts().map(|part| part.cpu_ns).chain(self.other_cpu_ns.values().copied()).sum();
+        self.failures.retain(|name, _| !self.caused.contains_key(name));
         self.tests.clear();
         for (test, runs) in parts().flat_map(|part| &part.tests) {
             *self.tests.entry(test.clone()).or_default() += runs;

@@ -15,7 +15,7 @@ use detsim_record::words::counted;
 use detsim_record::{Build, Environment, Verdict};
 use serde::{Deserialize, Serialize};
 
-pub use self::notes::{Gap, Warning};
+pub use self::notes::{Gap, Postponed, Warning};
 use crate::command::Command;
 use crate::tally::{GENERATED, Tally};
 
@@ -24,6 +24,8 @@ pub use self::origin::Origin;
 
 /// The signature of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
+/// The signature of a test that no longer runs.
+pub const GONE: &str = "gone";
 /// In the comment of a mute, this text precedes the number of the nightly run that suggested the
 /// mute.
 const SEEN_IN: &str = "seen in night ";
@@ -60,8 +62,18 @@ pub struct Night {
     pub seeds: u64,
     /// The number of runs of each test, without skipped runs.
     pub tests: BTreeMap<String, u64>,
-    /// CPU time of all runs, without that of the process world's servers.
+    /// CPU time of the whole nightly run. In format 1 and 2, it is only that of the new seeds.
     pub cpu_ns: u64,
+    /// The part of `cpu_ns` that each shard has used besides its new seeds.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub other_cpu_ns: BTreeMap<String, u64>,
+    /// A digest of the deployment files, if there are any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deployment: Option<u64>,
+    /// The failures that a change of those files has caused, each with the name of the failure
+    /// that stands for it.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub caused: BTreeMap<String, String>,
     /// Failures by `failure_name`.
     pub failures: BTreeMap<String, Failure>,
     /// The failures that the user has muted, with the reasons given.
@@ -128,7 +140,8 @@ pub struct Measured {
     pub script: Vec<String>,
     /// The command that measures the same scenario and shows the details.
     pub command: Command,
-    /// The number of the nightly run with which the next one is compared.
+    /// The number of the nightly run with which the next one is compared. It is 0 if no nightly run
+    /// that measured the test was green.
     pub baseline: u64,
 }
 
@@ -149,6 +162,12 @@ pub struct Failure {
     /// Whether this is a regression of the test's performance, and not a failure of its runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_regression: bool,
+    /// Whether the failure is that of the previous nightly run, and there was no time to retry it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_carried: bool,
+    /// The changed lines of deployment files that cause the failure, as a file and a line number.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<(String, usize)>,
     /// The worst verdict among the runs.
     pub verdict: Verdict,
     /// The number of failed runs. It is 0 if the failure occurred only in a retry or a measurement.
@@ -233,6 +252,12 @@ impl Failure {
     /// A failure of a test that has no run attached yet.
     pub fn new(test: &str, verdict: Verdict, explanation: String, command: Command) -> Failure {
         Failure { test: test.to_owned(), verdict, explanation, command, ..Failure::default() }
+    }
+
+    /// The same failure for a later nightly run that has no time to retry it.
+    #[must_use]
+    pub fn carried(&self) -> Failure {
+        Failure { is_carried: true, runs: 0, html_report: None, bundle: None, ..self.clone() }
     }
 }
 

@@ -49,7 +49,28 @@ pub enum Warning {
     NoBundle { failure: String, why: String },
     /// The servers are not those of an earlier nightly run.
     OtherServers { since: u64, change: String },
+    /// Some work did not fit into the budget.
+    Postponed(Postponed),
+    /// A setting in the deployment files deserves a look.
+    Setting { what: String },
+    /// The deployment files have changed, but could not be compared with their earlier version.
+    NotCompared { since: u64, why: String },
     /// A warning that has only words, from a file of format 1 or 2.
     #[serde(untagged)]
     Text(String),
+}
+
+/// Work that did not fit into a command's budget.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[allow(missing_docs, reason = "the sentences say what each field means")]
+pub enum Postponed {
+    /// An earlier failure was not retried.
+    Retry { failure: String },
+    /// A scenario's performance was not measured.
+    Measurement { scenario: String },
+    /// A failure was not traced to the changed lines of deployment files.
+    Attribution { failure: String },
+    /// A failure was not shrunk, or not to the end.
+    Shrinking { failure: String },
 }

@@ -10,6 +10,7 @@ use detsim::swarm::Cluster;
 use detsim_deployment::{Deployment, RUNNING, Request, Topic};
 use detsim_outcomes::nights::Warning;
 
+pub(crate) use super::split::split;
 use super::{Form, Loaded, has_deployment_extension};
 use crate::engine::paths::{has_script_extension, is_bundle, shown, tidy_path};
 use crate::engine::{About, Usage};
@@ -22,7 +23,7 @@ const LOAD: &str = "option accept=unfixed\nworkload kv rate=200/s\nwarm-up 1s\nr
 
 /// Whether `name` is a deployment file, or several that are separated by commas. Any file counts
 /// that is not one of detsim's own: a scenario, plan, record, report or bundle.
-pub(crate) fn is_deployment(name: &str) -> bool {
+pub fn is_deployment(name: &str) -> bool {
     name.split(',').map(Path::new).all(|path| {
         if has_script_extension(path) || !path.is_file() || is_bundle(path) {
             return false;
@@ -83,8 +84,8 @@ pub fn read(request: Request) -> Result<Deployment, Usage> {
     })
 }
 
-/// The first reason why runs of a deployment may not stand for the real cluster. They have no
-/// supervisor and keep their data, whatever the files say.
+/// The first reason why runs of a deployment may not stand for the real cluster. They keep their
+/// data, whatever the files say.
 fn doubt(deployment: &Deployment) -> Option<String> {
     use Topic::{Bootstrap, Data, Everything, FirstStart, Starts};
     let matters = |topic| matches!(topic, Everything | FirstStart | Starts | Bootstrap | Data);
@@ -96,30 +97,57 @@ fn doubt(deployment: &Deployment) -> Option<String> {
     guess.map(|it| it.what.to_string()).or(problem.map(ToString::to_string)).or(loss)
 }
 
-/// Loads the cluster that comma-separated deployment files describe, as a scenario. Each seed
-/// generates its own load and faults for that cluster. The `script` of the result is a benchmark of
-/// the cluster.
+/// The name of the cluster of some files. It does not depend on how their paths were typed.
+pub(crate) fn name_of(files: &[PathBuf]) -> String {
+    Vec::from_iter(files.iter().map(|file| tidy_path(&file.to_string_lossy()))).join(",")
+}
+
+/// Reads comma-separated deployment files. Also returns their name.
 ///
 /// # Errors
 ///
-/// As [`read`], and if the files have a setting that a scenario cannot express.
-pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
-    let name = Vec::from_iter(files.split(',').map(tidy_path)).join(",");
-    let files = files.split(',').map(PathBuf::from).collect();
+/// As [`read`].
+pub(crate) fn read_named(files: &str) -> Result<(String, Deployment), Usage> {
+    let files = Vec::from_iter(files.split(',').map(PathBuf::from));
+    let name = name_of(&files);
     let deployment = read(Request { files, ..Request::default() }).about(format!(
         "{name} is not a scenario, so detsim tried to read it as a deployment file"
     ))?;
-    let mut lines = vec!["# World: sandbox".to_owned()];
-    lines.extend(deployment.release.iter().map(|release| format!("# Server: etcd {release}")));
+    Ok((name, deployment))
+}
+
+/// The comments that select a deployment's world and release.
+pub(super) fn header(deployment: &Deployment) -> Vec<String> {
+    let server = deployment.release.iter().map(|release| format!("# Server: etcd {release}"));
+    ["# World: sandbox".to_owned()].into_iter().chain(server).collect()
+}
+
+/// The statements that declare and configure a deployment's members.
+pub(super) fn declarations(deployment: &Deployment) -> Vec<String> {
+    let mut lines = vec!["option exact-flags all-endpoints".to_owned()];
+    lines.extend(doubt(deployment).map(|why| format!("option doubt={}", quoted(&why))));
+    [lines, deployment.configuration()].concat()
+}
+
+/// A deployment as a scenario with this name. Each seed generates its own load and faults for the
+/// cluster. The `script` of the result is a benchmark of the cluster.
+///
+/// # Errors
+///
+/// If the files have a setting that a scenario cannot express.
+pub(crate) fn scenario(
+    name: &str,
+    deployment: &Deployment,
+    registry: Registry,
+) -> Result<Loaded, Usage> {
+    let mut lines = header(deployment);
     let guesses = deployment.guesses.iter().map(|guess| guess.what.to_string());
     let caveats = deployment.changes.iter().cloned().chain(guesses);
     lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
-    lines.push("option exact-flags all-endpoints".to_owned());
-    lines.extend(doubt(&deployment).map(|why| format!("option doubt={}", quoted(&why))));
-    lines.extend(deployment.configuration());
+    lines.extend(declarations(deployment));
     lines.extend(deployment.first_start(deployment.patience()));
     let setup = lines.join("\n");
-    let setup_lines = Loaded::composed(&name, &setup, registry)?.script.lines.into_iter();
+    let setup_lines = Loaded::composed(name, &setup, registry)?.script.lines.into_iter();
     let cluster = Cluster {
         setup: setup_lines.filter_map(|line| line.statement).collect(),
         members: deployment.members.len(),
@@ -128,7 +156,7 @@ pub(crate) fn load(files: &str, registry: Registry) -> Result<Loaded, Usage> {
     };
     Ok(Loaded {
         form: Form::Cluster(Arc::new(cluster)),
-        ..Loaded::composed(&name, &format!("{setup}\n{LOAD}"), registry)?
+        ..Loaded::composed(name, &format!("{setup}\n{LOAD}"), registry)?
     })
 }
 

@@ -20,7 +20,7 @@ use detsim_record::{Build, Caveat};
 use detsim_reports::run_report;
 use serde::Deserialize;
 
-use super::{EMBEDDED, has_deployment_extension, name_of};
+use super::{EMBEDDED, Library, has_deployment_extension, name_of};
 use crate::engine::paths::{is_bundle, shown};
 use crate::engine::{About, Usage, acceptable, header};
 
@@ -45,6 +45,8 @@ pub struct Loaded {
     pub caveat: Option<Caveat>,
     /// The workloads, nemeses and checkers with which the scenario is parsed and run.
     pub registry: Registry,
+    /// The deployment files from which the scenario has its cluster, separated by commas.
+    pub deployment: Option<String>,
 }
 
 /// How a scenario's script depends on the seed.
@@ -74,6 +76,7 @@ impl Loaded {
             recorded_by: None,
             caveat: None,
             registry,
+            deployment: None,
         }
     }
 
@@ -100,7 +103,13 @@ impl Loaded {
     /// Returns a scenario with the same name and another script.
     #[must_use]
     pub fn with_script(&self, script: Script) -> Loaded {
-        Loaded { caveat: self.caveat.clone(), ..Loaded::new(&self.name, script, self.registry) }
+        let (caveat, deployment) = (self.caveat.clone(), self.deployment.clone());
+        Loaded { caveat, deployment, ..Loaded::new(&self.name, script, self.registry) }
+    }
+
+    /// The word that selects this scenario, with its cluster, on a command line.
+    pub fn address(&self) -> String {
+        Vec::from_iter([&self.name].into_iter().chain(&self.deployment).cloned()).join(",")
     }
 
     /// A scenario that a sweep has generated.
@@ -192,19 +201,27 @@ impl Loaded {
     }
 }
 
-/// Like [`load`], for the file at `path`.
-pub(super) fn load_file(
-    name: &str,
-    path: &Path,
-    registry: Registry,
-    accepted: &BTreeSet<String>,
-) -> Result<Loaded, Usage> {
+/// Like [`load`], for the file at `path`. If that has no cluster, it gets the library's.
+pub(super) fn load_file(name: &str, path: &Path, library: &Library) -> Result<Loaded, Usage> {
+    let Library { registry, accepted, cluster, .. } = library;
     if is_bundle(path) {
         return Err(Usage(format!("{name} is a bundle: `detsim replay {name}` unpacks its plan")));
     }
     let text =
         text::read(path, bytes_max::unless_recorded(path, bytes_max::SCRIPT)).in_file(path)?;
-    load(name, &shown(path), &extract_plan(path, text)?, registry, accepted)
+    let (file, text) = (&shown(path), extract_plan(path, text)?);
+    let Some(composed) = cluster.as_ref().and_then(|cluster| cluster.around(&text)) else {
+        return load(name, file, &text, *registry, accepted);
+    };
+    let renumber = |number: u32| composed.own_number(number);
+    let (mut loaded, mut samples) =
+        parse_numbered(name, file, &composed.text, *registry, &renumber)?;
+    for line in samples.iter_mut().chain([&mut loaded.script]).flat_map(|script| &mut script.lines)
+    {
+        line.number = renumber(line.number);
+    }
+    loaded.deployment = cluster.as_ref().map(|cluster| cluster.name.clone());
+    vet(loaded, &samples, file, accepted)
 }
 
 /// Like [`parse`], but also refuses a script that could not test what it seems to test: it has a
@@ -218,12 +235,27 @@ pub(crate) fn load(
     accepted: &BTreeSet<String>,
 ) -> Result<Loaded, Usage> {
     let (loaded, samples) = parse(name, file, text, registry)?;
-    for script in &samples {
+    vet(loaded, &samples, file, accepted)
+}
+
+fn vet(
+    loaded: Loaded,
+    samples: &[Script],
+    file: &str,
+    accepted: &BTreeSet<String>,
+) -> Result<Loaded, Usage> {
+    let registry = loaded.registry;
+    // The lines that come from deployment files have no number, and are no slips of this file.
+    let refuse_own = |checked: Result<(), Vec<SyntaxError>>| {
+        let mut errors = checked.err().unwrap_or_default();
+        errors.retain(|error| error.line > 0 || loaded.deployment.is_none());
+        if errors.is_empty() { Ok(()) } else { Err(syntax_errors(file, &errors)) }
+    };
+    for script in samples {
         // A profile lacks the start and the faults that each seed generates. `SwarmProfile::new`
         // has done this check with placeholders for them.
         if !loaded.is_profile() {
-            refuse_idle(file, script, registry.vocabulary())
-                .map_err(|errors| syntax_errors(file, &errors))?;
+            refuse_own(refuse_idle(file, script, registry.vocabulary()))?;
         }
         if let Some(stray) = header::find_misplaced(script) {
             return Err(Usage(format!("{file}:{stray}")));
@@ -239,7 +271,7 @@ pub(crate) fn load(
         {
             let accepts =
                 |word: &str| accepted.contains(word) || options.accepted().any(|it| it == word);
-            refuse_slips(file, script, &accepts).map_err(|errors| syntax_errors(file, &errors))?;
+            refuse_own(refuse_slips(file, script, &accepts))?;
         }
     }
     Ok(loaded)
@@ -260,12 +292,26 @@ pub fn parse(
     text: &str,
     registry: Registry,
 ) -> Result<(Loaded, Vec<Script>), Usage> {
+    parse_numbered(name, file, text, registry, &|number| number)
+}
+
+/// Like [`parse`]. `renumber` gives the number in `file` of a line of `text`.
+fn parse_numbered(
+    name: &str,
+    file: &str,
+    text: &str,
+    registry: Registry,
+    renumber: &dyn Fn(u32) -> u32,
+) -> Result<(Loaded, Vec<Script>), Usage> {
     // This check comes first, because a truncated line would give a misleading syntax error.
     let StoredScript { text, recorded_by, caveat } = StoredScript::read(text).about(file)?;
     let vocabulary = registry.vocabulary();
-    let refuse = |errors: Vec<SyntaxError>| syntax_errors(file, &errors);
+    let refuse = |mut errors: Vec<SyntaxError>| {
+        errors.iter_mut().for_each(|error| error.line = renumber(error.line));
+        syntax_errors(file, &errors)
+    };
     let (form, samples) = match Template::read(file, &text, vocabulary).map_err(refuse)? {
-        None => (Form::Fixed, vec![Loaded::read(file, &text, registry)?.script]),
+        None => (Form::Fixed, vec![registry.parse(file, &text).map_err(refuse)?]),
         Some((template, samples)) if template.profile().is_some() => {
             let profile = SwarmProfile::new(file, template, &samples, vocabulary);
             (Form::Profile(Arc::new(profile.map_err(refuse)?)), samples)

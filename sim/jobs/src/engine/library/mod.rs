@@ -8,34 +8,40 @@
 pub mod cluster;
 mod loaded;
 mod misnamed;
+mod own_cluster;
+mod split;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use detsim::run::Registry;
+use detsim_deployment::Deployment;
 
 pub(crate) use self::loaded::load;
 use self::loaded::load_file;
 pub use self::loaded::{Form, Loaded, canonical, parse};
 pub use self::misnamed::FILE;
+use self::own_cluster::OwnCluster;
 use crate::engine::Usage;
-use crate::engine::paths::{DEFAULT_OUTPUT, SWEEP_LOG, has_script_extension};
+use crate::engine::paths::{DEFAULT_OUTPUT, SWEEP_LOG, has_script_extension, shown};
 
 /// The scenarios embedded at build time, by path.
 const EMBEDDED: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/scenarios.rs"));
 
 /// The available scenarios.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct Library {
     /// Sorted by name.
     entries: Vec<Entry>,
     registry: Registry,
     /// The words of `--accept`, some of which let a slip in a file pass.
     accepted: BTreeSet<String>,
+    /// The cluster of each scenario that has no `cluster` line.
+    cluster: Option<OwnCluster>,
 }
 
 /// A scenario that has been found, but not yet parsed.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct Entry {
     /// A name such as `disk/full`. If two scenarios would have the same name, each has its path
     /// instead.
@@ -46,7 +52,7 @@ struct Entry {
 }
 
 /// Where the text of a scenario is.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 enum Text {
     File(PathBuf),
     /// A file that looks like a scenario, but is not named like one.
@@ -71,7 +77,7 @@ impl Entry {
     fn load(&self, name: &str, library: &Library) -> Option<Result<Loaded, Usage>> {
         let Library { registry, accepted, .. } = library;
         match &self.text {
-            Text::File(path) => Some(load_file(name, path, *registry, accepted)),
+            Text::File(path) => Some(load_file(name, path, library)),
             Text::Misnamed(path) => misnamed::refusal(path, accepted).map(Err),
             Text::Embedded(text) => {
                 let file = format!("scenarios/{}.scenario", self.path);
@@ -131,13 +137,20 @@ impl Library {
         };
         let mut entries: Vec<Entry> = by_path.into_iter().map(entry).collect();
         entries.sort_by(|one, other| one.name.cmp(&other.name));
-        Library { entries, registry, accepted: BTreeSet::new() }
+        Library { entries, registry, accepted: BTreeSet::new(), cluster: None }
     }
 
     /// The same library, in whose files these words of `--accept` apply.
     #[must_use]
     pub fn accepting(self, accepted: BTreeSet<String>) -> Library {
         Library { accepted, ..self }
+    }
+
+    /// The same library, whose scenarios run on a deployment unless they have a `cluster` line.
+    /// `files` names that deployment.
+    #[must_use]
+    pub fn on(&self, deployment: &Deployment, files: &str) -> Library {
+        Library { cluster: Some(OwnCluster::of(deployment, files)), ..self.clone() }
     }
 
     /// The scenarios' names.
@@ -166,8 +179,8 @@ impl Library {
     }
 
     /// Loads scenarios by name, group (`planted`), subdirectory (`planted/raft`), file or
-    /// directory. If `sought` is empty, it loads all scenarios except the profiles. All deployment
-    /// files together become one scenario.
+    /// directory. If `sought` is empty, it loads all scenarios except the profiles. The deployment
+    /// files of a cluster become one scenario, and are the cluster of the scenarios that have none.
     ///
     /// # Errors
     ///
@@ -177,14 +190,29 @@ impl Library {
             let all = self.entries.iter().filter_map(|entry| entry.load(&entry.name, self));
             return all.filter(|loaded| !loaded.as_ref().is_ok_and(Loaded::is_profile)).collect();
         }
-        let (files, mut names): (Vec<_>, Vec<_>) =
+        let (files, names): (Vec<_>, Vec<_>) =
             sought.iter().cloned().partition(|name| cluster::is_deployment(name));
-        if !files.is_empty() {
-            names.push(files.join(","));
-        }
         let mut selected = Vec::new();
-        for name in names {
-            selected.extend(self.matching(&name)?);
+        if files.is_empty() {
+            for name in names {
+                selected.extend(self.matching(&name)?);
+            }
+            return Ok(selected);
+        }
+        let files = Vec::from_iter(files.iter().flat_map(|it| it.split(',')).map(PathBuf::from));
+        let mut library = self.clone();
+        let clusters = cluster::split(&files, None);
+        for own in &clusters {
+            let (name, deployment) =
+                cluster::read_named(&Vec::from_iter(own.iter().map(|it| shown(it))).join(","))?;
+            selected.push(cluster::scenario(&name, &deployment, self.registry)?);
+            // With several clusters, a scenario must declare its own.
+            if clusters.len() == 1 {
+                library = self.on(&deployment, &name);
+            }
+        }
+        if !names.is_empty() {
+            selected.splice(0..0, library.select(&names)?);
         }
         Ok(selected)
     }
@@ -213,8 +241,8 @@ impl Library {
     }
 
     /// Loads what one name selects. An ambiguous name means the first of these that exists: a
-    /// directory with scenarios, a scenario or group of this library, deployment files, any other
-    /// file, and a built-in scenario or group.
+    /// directory with scenarios, a scenario or group of this library, deployment files, a scenario
+    /// with deployment files after commas, any other file, and a built-in scenario or group.
     fn matching(&self, sought: &str) -> Result<Vec<Loaded>, Usage> {
         let path = Path::new(sought);
         // A directory of the user's takes precedence over a group with the same name.
@@ -231,10 +259,17 @@ impl Library {
             return Ok(found);
         }
         if cluster::is_deployment(sought) {
-            return Ok(vec![cluster::load(sought, self.registry)?]);
+            let (files, deployment) = cluster::read_named(sought)?;
+            return Ok(vec![cluster::scenario(&files, &deployment, self.registry)?]);
+        }
+        if let Some((scenario, files)) = sought.split_once(',')
+            && cluster::is_deployment(files)
+        {
+            let (files, deployment) = cluster::read_named(files)?;
+            return self.on(&deployment, &files).matching(scenario);
         }
         if path.is_file() {
-            return Ok(vec![load_file(sought, path, self.registry, &self.accepted)?]);
+            return Ok(vec![load_file(sought, path, self)?]);
         }
         // A directory of the user's own scenarios does not hide the shipped ones.
         let shipped = Library::embedded(self.registry).group(sought)?;

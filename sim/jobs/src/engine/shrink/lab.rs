@@ -6,6 +6,7 @@ use std::time::Duration;
 use detsim::language::{Script, Vocabulary};
 use detsim_record::{Ending, RunRecord};
 
+use crate::engine::budget;
 use crate::engine::case::{Case, Probe};
 use crate::engine::library::Loaded;
 use crate::engine::workers::{Pool, lock};
@@ -62,8 +63,8 @@ impl Lab<'_> {
             *left = left.saturating_sub(Duration::from_nanos(record.cpu_ns));
             // The other workers need not wait while this record is read.
             drop(left);
-            let is_cut_short =
-                cpu_time < cpu_time_max && matches!(record.execution.ending, Ending::Abandoned(_));
+            let is_cut_short = (cpu_time < cpu_time_max || budget::is_spent())
+                && matches!(record.execution.ending, Ending::Abandoned(_));
             (!is_cut_short).then(|| read(index, record))
         };
         // No run counts as a finding, because the display shows the size of the script instead.

@@ -141,7 +141,7 @@ impl Task<'_> {
         suspects.retain(|_| !controls.base_fails());
         shrunk.record.evidence.suspects = suspects;
         shrunk.record.plan = header::of_run(&shrunk.record.plan, &shrunk.record);
-        shrunk.script = choice.criteria.apply(&shrunk.script).into_owned();
+        shrunk.script = choice.amend(&shrunk.script).into_owned();
         Ok(Tested { shrunk, confirmation })
     }
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use detsim_record::ServerBinary;
 use detsim_servers::{Server, ServerError};
 
-use crate::engine::{About, Usage};
+use crate::engine::{About, Usage, budget};
 
 /// Describes a server binary for a run's record.
 ///
@@ -71,7 +71,7 @@ pub fn named(option: &str, given: &str) -> Result<PathBuf, Usage> {
         }
         Ok(program.to_owned())
     } else if name == "etcd" && detsim_servers::is_release(path) {
-        detsim_servers::obtain(path).about(option)
+        budget::exempt(|| detsim_servers::obtain(path)).about(option)
     } else {
         Err(Usage(format!("{option}: there is no program {path}")))
     }

@@ -5,12 +5,14 @@ mod binaries;
 mod generator;
 mod kinds;
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use detsim::capability::Capability;
 use detsim::defects::DEFECTS;
+use detsim::language::Script;
 use detsim::language::ast::Statement;
 use detsim::world::{World, WorldError};
 use detsim_outcomes::policy::Test;
@@ -28,6 +30,7 @@ pub use self::generator::Generation;
 use self::kinds::{EXTERNAL, names};
 pub use self::kinds::{LOOP, WORLDS, WorldKind};
 use crate::engine::criteria::Criteria;
+use crate::engine::hardware::Hardware;
 use crate::engine::library::{Form, Loaded};
 use crate::engine::paths::tidy_path;
 use crate::engine::{About, Context, MakeHosted, Usage, header};
@@ -88,6 +91,7 @@ pub struct Choice {
     hosted: Option<MakeHosted>,
     /// What counts as a failure in this world's runs.
     pub criteria: Criteria,
+    hardware: Hardware,
     /// A remark for each run if the command line has replaced the world or the server that the
     /// scenario's file names.
     pub replacement: Option<Remark>,
@@ -289,14 +293,21 @@ impl Choice {
         kind.check_option("--server", !context.server.is_empty(), WorldKind::has_servers)?;
         kind.check_option("--tls", context.tls, WorldKind::has_servers)?;
         kind.check_option("--hash-memory", context.hash_memory, WorldKind::simulates_servers)?;
-        let criteria = context.criteria.clone();
+        let (criteria, hardware) = (context.criteria.clone(), context.hardware.clone());
         let cpu = (kind.probe)()?;
         if !kind.has_servers() {
             let named = Environment { world: kind.name.to_owned(), ..Environment::default() };
             let environment = (kind.name != LOOP).then_some(named);
             let hosted = kind.is_hosted.then(|| (context.hosted)(kind.name)).transpose()?;
             let criteria = criteria.without_defects();
-            return Ok(Choice { kind, environment, hosted, criteria, ..Choice::default() });
+            return Ok(Choice {
+                kind,
+                environment,
+                hosted,
+                criteria,
+                hardware,
+                ..Choice::default()
+            });
         }
         let programs: Vec<PathBuf> = match (&*context.server, &*earlier.servers) {
             ([], []) => vec![detcd_beside_us(kind.name)?],
@@ -316,7 +327,8 @@ impl Choice {
             hashes_memory: context.hash_memory
                 || (earlier.hashes_memory && kind.simulates_servers()),
         };
-        Ok(Choice { kind, servers, environment: Some(environment), criteria, ..Choice::default() })
+        let environment = Some(environment);
+        Ok(Choice { kind, servers, environment, criteria, hardware, ..Choice::default() })
     }
 
     /// The kind of world.
@@ -402,6 +414,7 @@ impl Choice {
             return Choice::new(&Context {
                 server: vec![given.to_owned()],
                 criteria,
+                hardware: self.hardware.clone(),
                 ..Context::default()
             });
         }
@@ -448,15 +461,25 @@ impl Choice {
     pub fn arguments(&self) -> Vec<String> {
         let plain = || vec!["--world".to_owned(), self.kind.name.to_owned()];
         let mut arguments = self.environment().map_or_else(plain, Environment::arguments);
-        arguments.extend(self.criteria.arguments());
+        arguments.extend(self.amendments());
         arguments
+    }
+
+    /// Writes the user's criteria and hardware into a script.
+    pub fn amend<'a>(&self, script: &'a Script) -> Cow<'a, Script> {
+        self.hardware.apply(self.criteria.apply(script))
+    }
+
+    /// The options that make [`Choice::amend`] do the same.
+    pub fn amendments(&self) -> Vec<String> {
+        [self.criteria.arguments(), self.hardware.arguments()].concat()
     }
 
     /// The fewest options that select this world for a scenario.
     pub fn arguments_for(&self, scenario: &Loaded) -> Vec<String> {
         let own = self.of(&scenario.name);
         let is_default = own.environment.is_none() && !has_header(scenario);
-        let mut arguments = if is_default { own.criteria.arguments() } else { own.arguments() };
+        let mut arguments = if is_default { own.amendments() } else { own.arguments() };
         if scenario.is_drawn() {
             arguments.extend(own.generation.arguments());
         }
@@ -525,7 +548,6 @@ fn require_one_program(scenarios: &[Loaded]) -> Result<(), Usage> {
 mod tests {
     use std::time::Duration;
 
-    use detsim::language::Script;
     use detsim::run::Registry;
     use detsim::swarm::Cluster;
 

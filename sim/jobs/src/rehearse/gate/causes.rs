@@ -1,0 +1,164 @@
+//! Decides whether a failure is new, and undoes parts of the change until the failure is gone.
+
+use std::collections::BTreeMap;
+
+use detsim_reports::rehearsal::Effect;
+
+use super::parts::Applied;
+use super::statistics::{Finding, Rates, SAMPLES};
+use super::symptoms::{Symptom, Trials};
+use crate::engine::Seeds;
+
+/// The parts of a change without which some failures are gone.
+pub struct Cause {
+    pub parts: Applied,
+    /// Whether there was time to try without each of them.
+    pub is_narrowed: bool,
+    pub effects: Vec<Effect>,
+}
+
+/// What has become of a failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Explained {
+    /// It belongs to the cause with this index.
+    By(usize),
+    /// It is not shown to be new.
+    Not(Finding),
+    /// The budget has ended first.
+    Unknown,
+}
+
+/// The search for the causes of all failures of one change.
+pub struct Causes<'a> {
+    pub trials: Trials<'a>,
+    pub found: Vec<Cause>,
+}
+
+/// The seeds that follow the one with which a failure was found.
+fn fresh(symptom: &Symptom<'_>, after: u64, until: u64) -> Seeds {
+    let first = symptom.seed() + 1;
+    Seeds { first: first + after, last: Some(first + until - 1) }
+}
+
+impl Causes<'_> {
+    /// Adds a failure of the new files to the cause that it has, if the change is to blame.
+    pub fn explain(&mut self, symptom: &Symptom<'_>, mut effect: Effect) -> Explained {
+        let all = self.trials.versions.all();
+        let certain = Rates { old: 0, new: 2, seeds: 2 };
+        // Further failures with a known cause are common, and need fewer runs.
+        let is_certain = !self.found.is_empty()
+            && self.trials.failing(&all, symptom, fresh(symptom, 0, 2)) == Some(2);
+        let mut known = is_certain.then(|| self.known(symptom, certain)).flatten();
+        if known.is_none() {
+            let rates = match self.compare(symptom) {
+                Some((Finding::New, rates)) => rates,
+                Some((other, _)) => return Explained::Not(other),
+                None => return Explained::Unknown,
+            };
+            effect.rates = symptom.has_seeds().then_some([rates.new, rates.old, rates.seeds]);
+            known = self.known(symptom, rates).or_else(|| self.narrow(symptom, rates));
+        }
+        let index = known.expect("a new failure has a cause");
+        self.found[index].effects.push(effect);
+        Explained::By(index)
+    }
+
+    fn compare(&self, symptom: &Symptom<'_>) -> Option<(Finding, Rates)> {
+        let mut rates = Rates::default();
+        for seeds in SAMPLES {
+            let fresh = fresh(symptom, rates.seeds, seeds);
+            rates.new += self.trials.failing(&self.trials.versions.all(), symptom, fresh)?;
+            rates.old += self.trials.failing(&Applied::new(), symptom, fresh)?;
+            rates.seeds = seeds;
+            if let Some(finding) = rates.finding() {
+                return Some((finding, rates));
+            }
+        }
+        unreachable!("the last sample decides")
+    }
+
+    /// Whether the failure is gone if these parts are undone. `None` if time has run out.
+    fn is_fixed(&self, undone: &Applied, symptom: &Symptom<'_>, rates: Rates) -> Option<bool> {
+        let applied = &self.trials.versions.all() - undone;
+        let (seeds, needed) = rates.trial();
+        let failing = self.trials.failing(&applied, symptom, fresh(symptom, 0, seeds))?;
+        Some(failing < needed)
+    }
+
+    fn known(&self, symptom: &Symptom<'_>, rates: Rates) -> Option<usize> {
+        let explains = |cause: &Cause| self.is_fixed(&cause.parts, symptom, rates) == Some(true);
+        self.found.iter().position(explains)
+    }
+
+    /// Adds a cause, and returns its index. Hunks are tried before lines, because half of a hunk
+    /// often makes no sense.
+    fn narrow(&mut self, symptom: &Symptom<'_>, rates: Rates) -> Option<usize> {
+        let versions = self.trials.versions;
+        let mut results = BTreeMap::new();
+        let mut is_fixed = |undone: &Applied| {
+            let known = results.entry(undone.clone());
+            *known.or_insert_with(|| self.is_fixed(undone, symptom, rates))
+        };
+        let mut hunks = versions.parts.hunks();
+        hunks.extend(versions.upgrade().map(|part| Applied::from([part])));
+        let (wide, _) = fewest(hunks, &mut is_fixed);
+        let lines = wide.into_iter().map(|part| Applied::from([part])).collect();
+        let (parts, is_narrowed) = fewest(lines, &mut is_fixed);
+        self.found.push(Cause { parts, is_narrowed, effects: Vec::new() });
+        Some(self.found.len() - 1)
+    }
+}
+
+/// Some groups that `suffice` together, of which none can be left out. All groups together must
+/// suffice. If `suffice` gives no answer, the result still suffices, and the flag is false.
+fn fewest(
+    mut rest: Vec<Applied>,
+    suffice: &mut impl FnMut(&Applied) -> Option<bool>,
+) -> (Applied, bool) {
+    let union = |groups: &[&[Applied]]| groups.concat().into_iter().flatten().collect::<Applied>();
+    let mut needed: Vec<Applied> = Vec::new();
+    while !rest.is_empty() {
+        // The shortest beginning of `rest` that suffices ends with a group that is needed.
+        let (mut low, mut high) = (usize::from(needed.is_empty()), rest.len());
+        while low < high {
+            let middle = if low == 0 { 0 } else { low.midpoint(high) };
+            match suffice(&union(&[&needed, &rest[..middle]])) {
+                Some(true) => high = middle,
+                Some(false) => low = middle + 1,
+                None => return (union(&[&needed, &rest[..high]]), false),
+            }
+        }
+        rest.truncate(high);
+        needed.extend(rest.pop());
+    }
+    // A later group may have made an earlier one unnecessary.
+    for index in (0..needed.len().saturating_sub(1)).rev() {
+        match suffice(&union(&[&needed[..index], &needed[index + 1..]])) {
+            Some(true) => _ = needed.remove(index),
+            Some(false) => {}
+            None => return (union(&[&needed]), false),
+        }
+    }
+    (union(&[&needed]), true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_finds_every_needed_part_and_no_other() {
+        let singles = || Vec::from_iter((0..40).map(|part| Applied::from([part])));
+        for guilty in [&[0][..], &[39], &[3, 17, 31]].map(|it| Applied::from_iter(it.to_vec())) {
+            let mut tries = 0;
+            let found = fewest(singles(), &mut |undone| {
+                tries += 1;
+                Some(undone.is_superset(&guilty))
+            });
+            assert!(tries <= 8 * guilty.len(), "{tries}");
+            assert_eq!(found, (guilty, true));
+        }
+        let (unfinished, is_narrowed) = fewest(singles(), &mut |_| None);
+        assert_eq!((unfinished.len(), is_narrowed), (40, false));
+    }
+}

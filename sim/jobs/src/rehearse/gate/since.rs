@@ -1,0 +1,126 @@
+//! `detsim rehearse --since`: chooses the commit to compare with, and writes the reports.
+
+use std::time::Duration;
+
+use detsim_deployment::Replaced;
+use detsim_record::Verdict;
+use detsim_reports::rehearsal::{Report, Shortcut, Since};
+
+use super::versions::read;
+use super::{Gate, Repository, Scratch, Versions};
+use crate::engine::{About, Campaign, Context, Usage, budget};
+use crate::rehearse::{Options, Rehearsed, conclude, rehearse_in};
+
+/// With its overrun, this ends within five minutes.
+const DEFAULT_BUDGET: Duration = Duration::from_secs(240);
+/// The most versions that are tried in search of one that creates a cluster.
+const VERSIONS_MAX: usize = 5;
+
+struct Job<'a> {
+    context: &'a Context,
+    options: &'a Options,
+    repository: Repository,
+    campaign: Campaign,
+    /// The files that the new version reads.
+    files: Vec<String>,
+}
+
+/// Rehearses the change from a revision of Git to the working tree.
+pub fn since(context: &Context, options: &Options, revision: &str) -> Result<Rehearsed, Usage> {
+    let _budget = budget::begin(options.budget.or(Some(DEFAULT_BUDGET)));
+    let Some(first) = options.files.first() else {
+        return Err(Usage("--since needs the files that configure etcd".to_owned()));
+    };
+    let files = read(options, &Replaced::default())?.files();
+    let repository = Repository::around(first).about("--since")?;
+    let fork = repository.fork(revision).about("--since")?;
+    let names = options.scenarios.iter().map(String::as_str);
+    let selected = names.map(|name| {
+        context.library().select(&[format!(
+            "{name},{}",
+            crate::engine::library::cluster::name_of(&options.files)
+        )])
+    });
+    let selected = selected.collect::<Result<Vec<_>, _>>()?.concat();
+    let policy = context.criteria.policy_of_selection(&selected, &options.scenarios)?;
+    let campaign = Campaign::open(context, "rehearse", policy)?;
+    let job = Job { context, options, repository, campaign, files };
+    let (mut report, verdict) = job.against(fork)?;
+    report.subject = options.title();
+    let directory = &job.campaign.directory;
+    if let Some(since) = &mut report.since {
+        since.postponed = job.campaign.postponed();
+    }
+    directory.put_or_defer("summary.md", report.markdown());
+    directory.put_or_defer("gl-code-quality.json", report.code_quality());
+    Ok(conclude(context, &job.campaign, report, verdict.exit_code()))
+}
+
+impl Job<'_> {
+    /// Compares with the newest version up to `fork` that creates a cluster. If there is none, all
+    /// problems of the files count.
+    fn against(&self, fork: String) -> Result<(Report, Verdict), Usage> {
+        let earlier = |commit: &String| self.repository.before_last_change(commit, &self.files);
+        for commit in std::iter::successors(Some(fork.clone()), earlier).take(VERSIONS_MAX) {
+            let old = self.repository.version(&commit)?;
+            if read(self.options, &old).is_ok()
+                && let Some((mut report, verdict)) = self.compare(&commit, &old)?
+            {
+                let since = report.since.as_mut().expect("it was compared");
+                since.broken = Some(fork).filter(|fork| *fork != commit);
+                return Ok((report, verdict));
+            }
+        }
+        let (report, verdict) = rehearse_in(self.context, self.options, &self.campaign, None)?;
+        let since =
+            Since { revision: fork, shortcut: Some(Shortcut::NoOldCluster), ..Since::default() };
+        Ok((Report { since: Some(since), ..report }, verdict))
+    }
+
+    /// `None` if the `old` files create no cluster.
+    fn compare(&self, commit: &str, old: &Replaced) -> Result<Option<(Report, Verdict)>, Usage> {
+        let versions = Versions::new(self.context, self.options, [old, &Replaced::default()])?;
+        let shortcut = if versions.has_no_effect()? {
+            Some(Shortcut::NoEffect)
+        } else {
+            self.undone(commit, old)?.map(|to| Shortcut::Undoes { to })
+        };
+        if shortcut.is_some() {
+            let since = Some(Since { revision: commit.to_owned(), shortcut, ..Since::default() });
+            return Ok(Some((
+                Report { since, read: self.files.clone(), ..Report::default() },
+                Verdict::Passed,
+            )));
+        }
+        let scratch = Scratch::new(&versions)?;
+        let mut gate = Gate::new(&versions, &self.repository, &scratch);
+        let Some((report, verdict)) = gate.rehearse(&self.campaign)? else { return Ok(None) };
+        let runs = if verdict >= Verdict::Unmet {
+            Default::default()
+        } else {
+            gate.search(&self.campaign)?
+        };
+        let since = Since { runs, ..gate.findings(commit) };
+        let verdict = verdict.max(since.verdict());
+        Ok(Some((Report { since: Some(since), ..report }, verdict)))
+    }
+
+    /// The earlier commit to which the files return, if the change that they undo fails. That
+    /// change should never have reached the cluster, so its way back is not rehearsed.
+    fn undone(&self, commit: &str, old: &Replaced) -> Result<Option<String>, Usage> {
+        let Some(before) = self.repository.before_last_change(commit, &self.files) else {
+            return Ok(None);
+        };
+        let earlier = self.repository.version(&before)?;
+        let returning = Versions::new(self.context, self.options, [&earlier, &Replaced::default()]);
+        if !returning.and_then(|versions| versions.has_no_effect()).unwrap_or(false) {
+            return Ok(None);
+        }
+        let _half = budget::share(50);
+        let forward = Versions::new(self.context, self.options, [&earlier, old])?;
+        let scratch = Scratch::new(&forward)?;
+        let mut gate = Gate::new(&forward, &self.repository, &scratch);
+        gate.rehearse(&scratch.campaign)?;
+        Ok((!gate.causes.found.is_empty()).then_some(before))
+    }
+}

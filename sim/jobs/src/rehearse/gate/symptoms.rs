@@ -1,0 +1,143 @@
+//! Tries a failure of the new files on any version of them.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+
+use detsim_outcomes::run_summary::signature;
+use detsim_record::{RunRecord, Verdict};
+
+use super::parts::Applied;
+use super::versions::{Version, Versions};
+use crate::engine::case::draw;
+use crate::engine::{Campaign, Case, Choice, Files, Goal, Loaded, Seeds, budget, interrupt};
+use crate::rehearse::Options;
+use crate::rehearse::concern::Concern;
+use crate::rehearse::round::{Round, Stage};
+use crate::rehearse::steps::Step;
+
+/// Says whether a scenario is too slow in a world. `None` if that cannot be told.
+pub type IsSlow<'a> = &'a dyn Fn(&Loaded, &Choice) -> Option<bool>;
+
+/// A failure of the new files.
+pub enum Symptom<'a> {
+    /// A mistake that reading the files has shown.
+    Read(Step, Concern),
+    /// The run of a step has failed with this verdict, or a worse one.
+    Step { step: Step, verdict: Verdict, seed: u64, is_aged: bool },
+    /// A scenario has failed. If it is a generator, this seed has drawn its script.
+    Run { scenario: String, seed: u64, signature: String, verdict: Verdict },
+    /// A scenario has become slower.
+    Slow { scenario: String, is_slow: IsSlow<'a> },
+}
+
+impl Symptom<'_> {
+    pub fn seed(&self) -> u64 {
+        match self {
+            Symptom::Step { seed, .. } | Symptom::Run { seed, .. } => *seed,
+            Symptom::Read(..) | Symptom::Slow { .. } => 0,
+        }
+    }
+
+    /// Whether its result may differ between seeds.
+    pub fn has_seeds(&self) -> bool {
+        matches!(self, Symptom::Step { .. } | Symptom::Run { .. })
+    }
+
+    /// Equal symptoms have equal keys.
+    fn key(&self) -> String {
+        match self {
+            Symptom::Read(step, concern) => format!("{step:?} {}", concern.why.text),
+            Symptom::Step { step, verdict, is_aged, .. } => {
+                format!("{step:?} {verdict:?} {is_aged}")
+            }
+            Symptom::Run { scenario, seed, signature, .. } => {
+                format!("{scenario} {seed} {signature}")
+            }
+            Symptom::Slow { scenario, .. } => scenario.clone(),
+        }
+    }
+}
+
+/// The runs that only answer a question. They leave no files.
+pub struct Trials<'a> {
+    pub versions: &'a Versions<'a>,
+    /// Its directory is temporary.
+    pub campaign: &'a Campaign,
+    /// Whether the step `ageing` passes with the old files.
+    pub is_old_aged: bool,
+    /// The result for the effects of a version, a symptom and some seeds.
+    pub known: RefCell<BTreeMap<(Vec<String>, String), u64>>,
+}
+
+impl Trials<'_> {
+    /// With how many seeds the old files with some parts of the change have a failure. A version
+    /// that cannot be read has every failure. `None` if time has run out.
+    pub fn failing(&self, applied: &Applied, symptom: &Symptom<'_>, seeds: Seeds) -> Option<u64> {
+        let all = seeds.count().expect("a trial has an end");
+        let Ok(version) = self.versions.with(applied) else { return Some(all) };
+        let mut question = symptom.key();
+        question.extend(symptom.has_seeds().then(|| format!(" {seeds}")));
+        let key = (self.versions.effects(&version), question);
+        let known = self.known.borrow().get(&key).copied();
+        let count = known.or_else(|| self.run(&version, symptom, seeds))?;
+        self.known.borrow_mut().insert(key, count);
+        Some(if symptom.has_seeds() { count } else { count * all })
+    }
+
+    fn run(&self, version: &Version, symptom: &Symptom<'_>, seeds: Seeds) -> Option<u64> {
+        let _overtime = budget::overtime();
+        let Versions { context, options, .. } = *self.versions;
+        let mut running = self.versions.running(version);
+        running.is_aged = self.is_old_aged;
+        let mut subject = version.after(&running);
+        let count = match symptom {
+            Symptom::Read(step, concern) => {
+                let applies = subject.why_skipped(*step).is_none();
+                let has = applies && subject.concerns(*step).iter().any(|it| it.is_like(concern));
+                return Some(u64::from(has));
+            }
+            &Symptom::Step { step, verdict, is_aged, .. } => {
+                subject.is_aged = is_aged;
+                let options = &Options { seeds, ..options.clone() };
+                let (campaign, choice) = (self.campaign, &version.choice);
+                let stage = Stage {
+                    context,
+                    options,
+                    campaign,
+                    choice,
+                    shared: choice,
+                    files: Files::None,
+                };
+                Round::failing_seeds(stage, subject, step, verdict).ok()
+            }
+            Symptom::Run { scenario, seed, signature: sought, verdict } => {
+                let is_same = |record: RunRecord| {
+                    signature(&record) == *sought
+                        || (record.verdict, *verdict) == (Verdict::Safety, Verdict::Safety)
+                };
+                let drawn = self.scenario(version, scenario).and_then(|(loaded, choice)| {
+                    Some((draw(&choice, &loaded, *seed).ok()?.into_owned(), choice))
+                });
+                drawn.map(|(ref scenario, ref choice)| {
+                    let work = |seed| is_same(Case { scenario, seed, choice }.run());
+                    let mut pool = context.workers().begin(Goal::default());
+                    pool.map(seeds.iter(), work, |_| false).into_iter().map(u64::from).sum()
+                })
+            }
+            Symptom::Slow { scenario, is_slow } => {
+                let Some((loaded, choice)) = self.scenario(version, scenario) else {
+                    return Some(1);
+                };
+                return is_slow(&loaded, choice.of(scenario)).map(u64::from);
+            }
+        };
+        // A scenario that does not fit a version has not passed with it.
+        count.or(seeds.count()).filter(|_| !budget::is_spent() && !interrupt::is_requested())
+    }
+
+    fn scenario(&self, version: &Version, name: &str) -> Option<(Loaded, Choice)> {
+        let (all, choice) = self.versions.scenarios(version).ok()?;
+        let is_named = |it: &Loaded| crate::engine::paths::tidy_path(&it.name) == name;
+        Some((all.into_iter().find(is_named)?, choice))
+    }
+}

@@ -8,8 +8,9 @@ lint() { sed -E 's,OWNER/REPO(.*)@TAG,.\1,' | actionlint -stdin-filename "$1" -;
 
 actionlint .github/workflows/*.yml
 for sample in scripts/farm/*-matrix.yaml; do lint "$sample" <<<"$(<"$sample")"; done
-guide=docs/nightly-ci.md
-awk '/^```/ && within { exit } within; /^```yaml/ { within = 1 }' $guide | lint $guide
+for guide in docs/nightly-ci.md docs/pull-requests.md; do
+    awk '/^```/ && within { exit } within; /^```yaml/ { within = 1 }' $guide | lint $guide
+done
 # It does not read the steps of an action, so each is rewritten as a reusable workflow.
 for action in .github/actions/*/action.yml; do
     sed -E '/^description:/d; /^inputs:/,$ s/^/    /

@@ -410,7 +410,11 @@ impl Report {
             None if worst == Outcome::Allowed => {
                 "The only steps that failed are those that you allowed to fail.".to_owned()
             }
-            None if self.unseen.is_empty() => "Nothing needs to change.".to_owned(),
+            None if self.unseen.is_empty()
+                && self.clusters.iter().all(|(_, it)| it.unseen.is_empty()) =>
+            {
+                "Nothing needs to change.".to_owned()
+            }
             None => "No step has failed, but detsim could not see everything.".to_owned(),
         }
     }

@@ -18,6 +18,10 @@ mod demands;
 mod demonstrations;
 #[cfg(test)]
 mod evidence;
+// These tests need the sandbox.
+#[cfg(test)]
+#[cfg(all(target_os = "linux", target_arch = "x86_64"))]
+mod gates;
 #[cfg(test)]
 mod guides;
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! Tests of `detsim nightly`, and of sweeps over the user's own scenarios.
 
+mod budgets;
 mod deployments;
 #[cfg(target_os = "linux")]
 mod faults;

@@ -97,11 +97,13 @@ pub struct Growth<'a> {
 
 impl<'a> Growth<'a> {
     pub fn of(subject: &'a Subject<'a>) -> Growth<'a> {
+        // The member with the least room, and among those the one that keeps the most history.
+        let kept = |member| retained_by(member, 1.0).map_or(0, |revisions| revisions as u64);
         let member = subject
             .deployment
             .understood
             .iter()
-            .min_by_key(|member| quota(member))
+            .min_by_key(|member| (quota(member), std::cmp::Reverse(kept(member))))
             .expect("there is a member");
         let is_of_kubernetes =
             matches!(member.launcher.kind, LauncherKind::StaticPod | LauncherKind::Rancher);

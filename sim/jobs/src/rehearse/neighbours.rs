@@ -143,7 +143,7 @@ fn conclusion(first: &Deployment, second: &Deployment, ids: [Option<u64>; 2]) ->
     let has_one_token = first.members[0].get(TOKEN) == second.members[0].get(TOKEN);
     if one == other {
         let why = format!(
-            "Both clusters get the ID {one:x}, from the same token and peer URLs. If a member of one reaches the other, it is taken for a member, and their logs are mixed."
+            "Both clusters get the ID {one:x}, from the same token and peer URLs. So a member of one that reaches the other is not refused."
         );
         return (Outcome::Failed, why);
     }

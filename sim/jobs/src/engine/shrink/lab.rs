@@ -37,7 +37,9 @@ impl Lab<'_> {
 
     /// Whether more than `reserve` is left of the budget, and no signal has arrived.
     pub fn has_time(&self, reserve: Duration) -> bool {
-        self.cpu_time_left > reserve && self.pool.has_time()
+        // On a busy machine, the command's real time ends first.
+        let left = self.cpu_time_left.min(budget::left_at_most().unwrap_or(Duration::MAX));
+        left > reserve && self.pool.has_time()
     }
 
     /// Does the experiments that are still needed when their turn comes, and leaves `reserve` of the

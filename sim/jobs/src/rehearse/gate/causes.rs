@@ -70,6 +70,9 @@ impl Causes<'_> {
             rates.new += self.trials.failing(&self.trials.versions.all(), symptom, fresh)?;
             rates.old += self.trials.failing(&Applied::new(), symptom, fresh)?;
             rates.seeds = seeds;
+            if !symptom.has_seeds() && rates.new == 0 {
+                return Some((Finding::Old, rates));
+            }
             if let Some(finding) = rates.finding() {
                 return Some((finding, rates));
             }

@@ -46,7 +46,7 @@ impl Repository {
         let file = file.canonicalize().in_file(file)?;
         let directory = file.parent().expect("a file is in a directory");
         let top = output(git(directory).args(["rev-parse", "--show-toplevel"]), &[])?;
-        let scratch = TempDir::with_prefix("detsim-git").about("cannot create a directory")?;
+        let scratch = super::private_directory()?;
         Ok(Repository { top: OsStr::from_bytes(top.trim_ascii_end()).into(), scratch })
     }
 

@@ -13,6 +13,8 @@ mod statistics;
 mod symptoms;
 mod versions;
 
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use detsim_outcomes::nights::Postponed;
@@ -54,9 +56,16 @@ pub(crate) struct Scratch {
     _directory: TempDir,
 }
 
+/// A temporary directory that only this user can read, because the user's files may hold secrets.
+fn private_directory() -> Result<TempDir, Usage> {
+    let mut builder = tempfile::Builder::new();
+    let private = builder.prefix("detsim-change").permissions(Permissions::from_mode(0o700));
+    private.tempdir().about("cannot create a temporary directory")
+}
+
 impl Scratch {
     pub fn new(versions: &Versions<'_>) -> Result<Scratch, Usage> {
-        let directory = TempDir::with_prefix("detsim-trials").about("cannot create a directory")?;
+        let directory = private_directory()?;
         let store = Store::open(Some(directory.path()), "rehearse")?;
         let context = versions.context;
         let campaign = Campaign::new(context.workers(), store, Default::default());

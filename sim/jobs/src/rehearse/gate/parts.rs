@@ -68,7 +68,7 @@ impl Parts {
         versions: [&Replaced; 2],
         texts: &BTreeMap<String, [Option<String>; 2]>,
     ) -> Result<Parts, Usage> {
-        let scratch = TempDir::with_prefix("detsim-parts").about("cannot create a directory")?;
+        let scratch = super::private_directory()?;
         let mut all =
             Parts { new: versions[1].clone(), files: Vec::new(), parts: Vec::new(), scratch };
         for (path, [old, new]) in texts {

@@ -8,6 +8,7 @@ use detsim_reports::rehearsal::{Report, Shortcut, Since};
 
 use super::versions::read;
 use super::{Gate, Repository, Scratch, Versions};
+use crate::engine::library::cluster;
 use crate::engine::{About, Campaign, Context, Usage, budget};
 use crate::rehearse::{Options, Rehearsed, conclude, rehearse_in};
 
@@ -31,20 +32,15 @@ pub fn since(context: &Context, options: &Options, revision: &str) -> Result<Reh
     let Some(first) = options.files.first() else {
         return Err(Usage("--since needs the files that configure etcd".to_owned()));
     };
-    let files = read(options, &Replaced::default())?.files();
+    let deployment = read(options, &Replaced::default())?;
     let repository = Repository::around(first).about("--since")?;
     let fork = repository.fork(revision).about("--since")?;
-    let names = options.scenarios.iter().map(String::as_str);
-    let selected = names.map(|name| {
-        context.library().select(&[format!(
-            "{name},{}",
-            crate::engine::library::cluster::name_of(&options.files)
-        )])
-    });
-    let selected = selected.collect::<Result<Vec<_>, _>>()?.concat();
+    let library = context.library().on(&deployment, &cluster::name_of(&options.files));
+    let names = &options.scenarios;
+    let selected = if names.is_empty() { Vec::new() } else { library.select(names)? };
     let policy = context.criteria.policy_of_selection(&selected, &options.scenarios)?;
     let campaign = Campaign::open(context, "rehearse", policy)?;
-    let job = Job { context, options, repository, campaign, files };
+    let job = Job { context, options, repository, campaign, files: deployment.files() };
     let (mut report, verdict) = job.against(fork)?;
     report.subject = options.title();
     let directory = &job.campaign.directory;

@@ -14,6 +14,7 @@ use crate::rehearse::Options;
 use crate::rehearse::concern::Concern;
 use crate::rehearse::round::{Round, Stage};
 use crate::rehearse::steps::Step;
+use crate::rehearse::subject::Subject;
 
 /// Says whether a scenario is too slow in a world. `None` if that cannot be told.
 pub type IsSlow<'a> = &'a dyn Fn(&Loaded, &Choice) -> Option<bool>;
@@ -92,9 +93,19 @@ impl Trials<'_> {
         let mut subject = version.after(&running);
         let count = match symptom {
             Symptom::Read(step, concern) => {
-                let applies = subject.why_skipped(*step).is_none();
-                let has = applies && subject.concerns(*step).iter().any(|it| it.is_like(concern));
-                return Some(u64::from(has));
+                let concerns = |subject: Subject<'_>| match subject.why_skipped(*step) {
+                    None => subject.concerns(*step),
+                    Some(_) => Vec::new(),
+                };
+                let unchanged = self.versions.with(&Applied::new()).ok()?;
+                let old = concerns(unchanged.after(&self.versions.running(&unchanged)));
+                // The same mistake in another member's file may be worded otherwise.
+                let is_same = |it: &Concern| {
+                    it.remedy.advice == concern.remedy.advice
+                        && it.is_fatal >= concern.is_fatal
+                        && old.iter().all(|old| !old.is_like(it) || (it.is_fatal && !old.is_fatal))
+                };
+                return Some(u64::from(concerns(subject).iter().any(is_same)));
             }
             &Symptom::Step { step, verdict, is_aged, .. } => {
                 subject.is_aged = is_aged;

@@ -198,7 +198,12 @@ impl Reader<'_> {
                 volume belongs to root.";
             self.guess(&text.at(user.line), Topic::FirstStart, what, "Try it on a new volume.");
         }
-        let settings = [take_all(service, OF_HOST), take_all(deploy, "resources")].concat();
+        let mut settings = [take_all(service, OF_HOST), take_all(deploy, "resources")].concat();
+        // etcd starts no other program, so it cannot gain privileges anyway.
+        let is_idle =
+            |option: &Node| option.raw().is_some_and(|it| it.starts_with("no-new-privileges"));
+        settings
+            .retain(|(key, _)| *key != "security_opt" || !service.peek(key).items().all(is_idle));
         self.note_unsimulated(&text.at(0), settings);
     }
 

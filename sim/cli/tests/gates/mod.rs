@@ -1,0 +1,155 @@
+//! Tests of the commands that judge the user's own cluster, and changes of its files.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::rehearsals::detcd;
+use super::{Workdir, has_sandbox, text};
+
+const UNIT: &str = include_str!("../../../../tests/fixtures/rehearsals/sound/etcd.service");
+/// It has no `cluster` line. The supervisor must bring the member back.
+const CRASH: &str = "start all\nput k v\nkill db2\nwait 10s\nget k via=db2; expect value=v\n";
+
+fn git(workdir: &Workdir, line: &str) {
+    let mut command = Command::new("git");
+    command.args(["-c", "user.name=test", "-c", "user.email=test@example.com"]);
+    let output = command.args(line.split(' ')).current_dir(&workdir.0).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+}
+
+/// Commits the unit with further lines, which get the numbers from 2 on.
+fn commit(workdir: &Workdir, lines: &[&str]) {
+    let lines: String = lines.iter().map(|line| format!("{line}\n")).collect();
+    workdir.write("etcd.service", &UNIT.replace("[Service]\n", &format!("[Service]\n{lines}")));
+    git(workdir, "add --all");
+    git(workdir, "commit --quiet --allow-empty --message change");
+}
+
+fn repository(name: &str) -> Option<Workdir> {
+    let workdir = has_sandbox().then(|| Workdir::new(name))?;
+    git(&workdir, "init --quiet");
+    workdir.write("crash.scenario", CRASH);
+    commit(&workdir, &[]);
+    Some(workdir)
+}
+
+fn gate(more: &str) -> String {
+    format!("rehearse etcd.service --server {} --since HEAD^ {more}", detcd())
+}
+
+#[test]
+fn a_scenario_without_a_cluster_runs_on_the_deployment_with_its_supervisor_and_hardware() {
+    let Some(workdir) = repository("own-cluster") else { return };
+    let replay = format!("replay crash.scenario,etcd.service --seed 1 --server {}", detcd());
+    workdir.check(&replay, 0, &["passed"]);
+    workdir.write("etcd.service", &UNIT.replace("Restart=on-failure", "Restart=no"));
+    workdir.check(&replay, 7, &["line 5"]);
+    workdir.write("crash.scenario", &CRASH.replace("db2\n", "db9\n"));
+    workdir.check(&replay, 2, &["crash.scenario:3:"]);
+
+    let fast =
+        "cluster n1 n2 n3\nstart all\nworkload kv rate=20/s\nrun 2s\nexpect p50 put < 40ms\n";
+    workdir.write("fast.scenario", fast);
+    workdir.check("run fast.scenario --seed 1", 0, &[]);
+    for hardware in ["--rtt 80ms", "--sync 60ms..60ms"] {
+        let printed =
+            workdir.check(&format!("run fast.scenario --seed 1 --shrink 0s {hardware}"), 7, &[]);
+        let (_, replay) = printed.lines().last().unwrap().split_once(" replay ").unwrap();
+        workdir.check(&format!("replay {replay}"), 7, &[]);
+    }
+}
+
+#[test]
+fn a_comment_is_green_a_misspelt_setting_is_red_at_its_line_and_its_revert_is_green() {
+    let Some(workdir) = repository("gate-settings") else { return };
+    let gate = gate("--only settings");
+    commit(&workdir, &["# Ours."]);
+    workdir.check(&gate, 0, &["has no effect"]);
+
+    let typo = "Environment=ETCD_QUOTA_BACKEND_BYTE=8000000000";
+    commit(&workdir, &["# Ours.", "Environment=ETCD_LOG_LEVEL=warn", typo, "Nice=-5"]);
+    let script = concat!(env!("CARGO_MANIFEST_DIR"), "/../../.github/actions/change/change.sh");
+    let programs = Path::new(env!("CARGO_BIN_EXE_detsim")).parent().unwrap().display();
+    let output = Command::new(script)
+        .current_dir(&workdir.0)
+        .env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()))
+        .env("ARGS", format!("etcd.service --server {} --only settings", detcd()))
+        .envs([("SINCE", "HEAD^"), ("OUT", "out"), ("GITHUB_ACTIONS", "true")])
+        .env("GITHUB_STEP_SUMMARY", "summary")
+        .output()
+        .unwrap();
+    assert_eq!(output.status.code(), Some(7), "{output:?}");
+    let errors = Vec::from_iter(
+        text(&output.stdout).lines().filter(|it| it.starts_with("::error")).map(str::to_owned),
+    );
+    assert!(
+        matches!(&errors[..], [only] if only.starts_with("::error file=etcd.service,line=4,")),
+        "{output:?}"
+    );
+    assert!(workdir.read("summary").contains(&format!("etcd.service:4: + {typo}")));
+    let issues: serde_json::Value =
+        serde_json::from_str(&workdir.read("out/gl-code-quality.json")).unwrap();
+    assert_eq!(
+        issues[0]["location"],
+        serde_json::json!({"path": "etcd.service", "lines": {"begin": 4}})
+    );
+
+    commit(&workdir, &["# Ours."]);
+    workdir.check(&gate, 0, &["undoes a change that fails"]);
+    workdir.check(&gate.replace("HEAD^", "origin/main"), 2, &["fetch-depth: 0"]);
+}
+
+#[test]
+#[ignore = "many runs: .ci/full sweep-tests"]
+fn only_a_failure_that_the_old_files_lack_counts() {
+    let Some(workdir) = repository("gate-scenario") else { return };
+    workdir.write("wrong.scenario", "put k v\nget k; expect value=w\n");
+    let gate = gate("crash.scenario wrong.scenario --only settings --budget 20s");
+    commit(&workdir, &["Environment=ETCD_LOG_LEVEL=warn"]);
+    workdir.check(&gate, 0, &["has broken nothing", "The old files fail too: wrong.scenario"]);
+    let slow = UNIT.replace("RestartSec=2", "RestartSec=25").replace("1h", "2h");
+    workdir.write("etcd.service", &slow);
+    git(&workdir, "commit --quiet --all --message slow");
+    let lines =
+        ["The change of etcd.service:4 fails crash.scenario.", "4 of 4 other seeds fail, and 0"];
+    let printed = workdir.check(&gate, 7, &lines);
+    let (_, replay) =
+        printed.lines().find_map(|line| line.trim().split_once("detsim replay ")).unwrap();
+    workdir.check(&format!("replay {replay}"), 7, &[]);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_night_has_one_failure_for_a_harmful_line_and_its_revert_is_green() {
+    let Some(workdir) = repository("night-change") else { return };
+    workdir.write(
+        "power.scenario",
+        "put k v\npower-loss all\nstart all\nwait 20s\nget k; expect value=v\n",
+    );
+    let etcd = scripts::peers::etcd();
+    let night =
+        format!("nightly etcd.service power.scenario --seeds 2 --server etcd={}", etcd.display());
+    workdir.check(&night, 0, &["Night 1: green"]);
+    commit(&workdir, &["Environment=ETCD_LOG_LEVEL=warn", "Environment=ETCD_UNSAFE_NO_FSYNC=true"]);
+    let output = workdir.run(&Vec::from_iter(night.split(' ')));
+    let printed = text(&output.stdout);
+    for part in ["Night 2: red, 1 new failure", "The change of etcd.service:3 ", "power.scenario"] {
+        assert!(printed.contains(part), "{printed}");
+    }
+    commit(&workdir, &[]);
+    workdir.check(&night, 0, &["Night 3: green", "Resolved: change/power-loss"]);
+
+    workdir.write("etcd.service", &UNIT.replace("Type=", "Environment=ETCD_QUOTA=1\nType="));
+    let first = format!("{night} --archive other --accept variable=ETCD_OTHER");
+    workdir.check(&first, 7, &["settings/no-effect", "etcd.service:2: "]);
+}
+
+#[test]
+fn two_clusters_fail_only_if_they_get_one_id() {
+    let Some(workdir) = repository("two-clusters") else { return };
+    let line = format!("rehearse etcd.service other.service --server {} --only settings", detcd());
+    workdir.write("other.service", &UNIT.replace("10.1.", "10.2."));
+    workdir.check(&line, 0, &["2 clusters", "The shared token does no harm"]);
+    workdir.write("other.service", UNIT);
+    workdir.check(&line, 7, &["Both clusters get the ID", "other.service: No step has failed"]);
+}

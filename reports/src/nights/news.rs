@@ -2,7 +2,8 @@
 //! what to do about them, and what else has changed.
 
 use detsim_outcomes::nights::{
-    FailureHistory, FailureStatus, Lapse, Night, failure_histories, failure_name, test_title,
+    CHANGE, FailureHistory, FailureStatus, Lapse, Night, failure_histories, failure_name,
+    test_title,
 };
 use detsim_record::words::{and, counted, seconds};
 
@@ -169,7 +170,9 @@ impl<'a> Report<'a> {
                 " The budget left no time to retry it, so it stays.".to_owned()
             }
             // Without a count or a report, nothing is known about the runs that failed.
-            0 if history.failure.html_report.is_none() => String::new(),
+            0 if history.failure.html_report.is_none() || history.name.starts_with(CHANGE) => {
+                String::new()
+            }
             0 => " Tonight it occurred only in a retry or a measurement.".to_owned(),
             failed => format!(" It failed {failed} of {}.", counted(runs.max(failed), "runs")),
         };

@@ -90,8 +90,8 @@ pub fn sentence(advice: &Advice) -> String {
         TryScriptOnHost => "Try the script on a real host, or without that part.",
         AnswerScript => "Give the script its arguments, and its answers with --answer.",
         NameSnapshot => {
-            "Give the script its arguments, or name its snapshot with --backup-dir and \
-             --backup-name."
+            "Give the script its arguments, or name its snapshot with --backup-dir \
+             DIR,name=FILE."
         }
         FixScript => "Fix the script.",
         AvoidChange => "Do not make this change as it is: detsim knows no safe way.",

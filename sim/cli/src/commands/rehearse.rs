@@ -33,7 +33,7 @@ pub struct Rehearse {
     /// only the problems that the old files did not have count.
     #[arg(long, value_name = "NEW", num_args = 1..)]
     to: Vec<String>,
-    /// Judge the change since this revision of Git: `origin/main`.
+    /// Judge the change since this Git revision.
     ///
     /// detsim rehearses the change, and then runs your scenarios and random faults on the new files.
     /// It fails only for what the old files do not have, and names the lines that cause it.
@@ -119,13 +119,12 @@ struct RunbookArgs {
     backup_script: Option<String>,
     /// The directory on the hosts in which the scripts keep backups. detsim copies it to all
     /// members.
-    #[arg(long, value_name = "DIR", default_value = Runbook::BACKUP_DIR, value_parser = absolute)]
+    ///
+    /// Without a backup script, detsim saves a snapshot there as `snapshot.db`. `DIR,name=FILE` gives
+    /// it another name.
+    #[arg(long, value_name = "DIR", default_value = Runbook::BACKUP_DIR, value_parser = backups)]
     #[arg(requires = "restore_script")]
-    backup_dir: String,
-    /// The file name of the snapshot that detsim saves if there is no backup script.
-    #[arg(long, value_name = "NAME", default_value = Runbook::BACKUP_NAME)]
-    #[arg(requires = "restore_script")]
-    backup_name: String,
+    backup_dir: (String, String),
     /// What the operator types when a script asks a question. Can be repeated. Default: yes, or y.
     #[arg(long, value_name = "TEXT", requires = "restore_script")]
     answer: Vec<String>,
@@ -146,16 +145,23 @@ fn script(text: &str) -> Result<String, String> {
     Ok(if needs_prefix { format!("./{text}") } else { text.to_owned() })
 }
 
-fn absolute(text: &str) -> Result<String, &'static str> {
-    if text.starts_with('/') { Ok(text.to_owned()) } else { Err("expected an absolute path") }
+/// Returns the directory of backups, and the file name of detsim's own snapshot.
+fn backups(text: &str) -> Result<(String, String), &'static str> {
+    let (directory, name) = text.split_once(",name=").unwrap_or((text, Runbook::BACKUP_NAME));
+    let both = directory.starts_with('/').then(|| (directory.to_owned(), name.to_owned()));
+    both.ok_or("expected an absolute path")
 }
 
 pub fn rehearse(context: &Context, command: Rehearse) -> Result<u8, Usage> {
     let Rehearse { files, members, root, backup, no_patch, only, seeds, since, budget, .. } =
         command;
     let ConditionArgs { max_outage, rtt, load, disks } = command.conditions;
-    let RunbookArgs { restore_script, backup_script, backup_dir, backup_name, answer } =
-        command.runbook;
+    let RunbookArgs {
+        restore_script,
+        backup_script,
+        backup_dir: (backup_dir, backup_name),
+        answer,
+    } = command.runbook;
     // A value of `--to` is a release only if no file has that name.
     let names_release =
         |name: &String| !Path::new(name).exists() && (name.contains('=') || is_release(name));

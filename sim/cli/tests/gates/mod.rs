@@ -43,7 +43,7 @@ fn a_scenario_without_a_cluster_runs_on_the_deployment_with_its_supervisor_and_h
     let replay = format!("replay crash.scenario,etcd.service --seed 1 --server {}", detcd());
     workdir.check(&replay, 0, &["passed"]);
     workdir.write("etcd.service", &UNIT.replace("Restart=on-failure", "Restart=no"));
-    workdir.check(&replay, 7, &["line 5"]);
+    workdir.check(&replay, 7, &["db2 does not run"]);
     workdir.write("crash.scenario", &CRASH.replace("db2\n", "db9\n"));
     workdir.check(&replay, 2, &["crash.scenario:3:"]);
 
@@ -54,7 +54,7 @@ fn a_scenario_without_a_cluster_runs_on_the_deployment_with_its_supervisor_and_h
     for hardware in ["--rtt 80ms", "--sync 60ms..60ms"] {
         let printed =
             workdir.check(&format!("run fast.scenario --seed 1 --shrink 0s {hardware}"), 7, &[]);
-        let (_, replay) = printed.lines().last().unwrap().split_once(" replay ").unwrap();
+        let (_, replay) = printed.lines().find_map(|line| line.split_once(" replay ")).unwrap();
         workdir.check(&format!("replay {replay}"), 7, &[]);
     }
 }
@@ -152,4 +152,33 @@ fn two_clusters_fail_only_if_they_get_one_id() {
     workdir.check(&line, 0, &["2 clusters", "The shared token does no harm"]);
     workdir.write("other.service", UNIT);
     workdir.check(&line, 7, &["Both clusters get the ID", "other.service: No step has failed"]);
+}
+
+#[test]
+#[ignore = "needs etcd: .ci/full etcd-tests"]
+fn a_volume_may_be_mounted_elsewhere_but_a_downgrade_needs_more_than_restarts() {
+    let Some(workdir) = repository("gate-compose") else { return };
+    let commit = |tag: &str, path: &str, more: &str| {
+        let service = |name| {
+            format!(
+                "  {name}:\n    image: quay.io/coreos/etcd:{tag}\n    restart: always\n{more}    \
+                 volumes: ['{name}:{path}']\n    command: etcd --name {name} --data-dir {path} \
+                 --listen-peer-urls http://0.0.0.0:2380 --listen-client-urls http://0.0.0.0:2379 \
+                 --initial-advertise-peer-urls http://{name}:2380 \
+                 --advertise-client-urls http://{name}:2379 \
+                 --initial-cluster a=http://a:2380,b=http://b:2380,c=http://c:2380\n"
+            )
+        };
+        let services = ["a", "b", "c"].map(service).concat();
+        workdir
+            .write("compose.yaml", &format!("services:\n{services}volumes: {{a: , b: , c: }}\n"));
+        git(&workdir, "add --all");
+        git(&workdir, "commit --quiet --message change");
+    };
+    let gate = "rehearse compose.yaml --since HEAD^ --only settings --budget";
+    commit("v3.7.5", "/data", "");
+    commit("v3.7.5", "/var/lib/etcd", "    security_opt: ['no-new-privileges:true']\n");
+    workdir.check(&format!("{gate} 15s"), 0, &["The change since"]);
+    commit("v3.6.18", "/var/lib/etcd", "");
+    workdir.check(&format!("{gate} 2m"), 4, &["fails restarts-only", "downgrade enable 3.6"]);
 }

@@ -82,16 +82,17 @@ fn shards_that_are_merged_late_neither_resolve_a_newer_failure_nor_replace_a_new
     workdir.write("ci/bad.scenario", PASSES);
     workdir.write("ci/load.scenario", &load("1ms..2ms"));
     workdir.check(&nightly("ci --seeds 4 --shard 1/1 --out old"), 0, &[]);
-    workdir.write("ci/bad.scenario", FAILS);
     workdir.write("ci/load.scenario", &load("9ms..11ms"));
-    workdir.check(&nightly("ci --seeds 1"), 7, &["Night 1: red"]);
-    let first = workdir.archived(1);
-    workdir.check("merge old", 0, &["Night 2: green", "began before nightly run 1"]);
-    assert_eq!(workdir.archived(1), first);
+    workdir.check(&nightly("ci --seeds 1"), 0, &["Night 1: green"]);
+    workdir.write("ci/bad.scenario", FAILS);
+    workdir.check(&nightly("ci --seeds 1"), 7, &["Night 2: red"]);
+    let newer = [1, 2].map(|number| workdir.archived(number));
+    workdir.check("merge old", 0, &["Night 3: green", "began before nightly run 1"]);
+    assert_eq!([1, 2].map(|number| workdir.archived(number)), newer);
     workdir.check(
         &nightly("ci --seeds 1"),
         7,
-        &["Night 3: red, 1 ongoing failure\n", "seeds: 5..5"],
+        &["Night 4: red, 1 ongoing failure\n", "seeds: 5..5"],
     );
 }
 

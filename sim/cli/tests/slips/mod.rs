@@ -153,7 +153,7 @@ fn a_variable_that_the_server_ignores_is_not_green() {
     let unit =
         "[Service]\nEnvironment=ETCD_QUOTA_BACKEND_BYTE=1\nExecStart=/usr/bin/etcd --name a\n";
     workdir.write("etcd.service", unit);
-    for (command, code) in [("nightly --seeds 1 --faults 1s", 6), ("rehearse --only settings", 7)] {
+    for (command, code) in [("nightly --seeds 1 --faults 1s", 7), ("rehearse --only settings", 7)] {
         let line = format!("{command} etcd.service --server {}", detcd());
         workdir.check(&line, code, &["ETCD_QUOTA_BACKEND_BYTE"]);
         workdir.check(&format!("{line} --accept variable=ETCD_QUOTA_BACKEND_BYTE"), 0, &[]);

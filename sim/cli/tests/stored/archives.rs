@@ -128,12 +128,15 @@ fn an_archive_stays_whole_when_a_night_is_added() {
     let mut losses = Losses::default();
     for release in Release::all("added") {
         let stored = Contents::of(&release);
-        // In 0.2.0, the earlier failures would have made this night red. The changelog says why.
-        let report = add_night(&release, "ci/passed.scenario", 0);
+        // The scenarios that are left out are its only red failures.
+        let report = add_night(&release, "ci/passed.scenario", 6);
+        let is_gone = |it: &&Value| it["signature"].as_str().unwrap().starts_with("gone in ");
+        let (gone, others): (Vec<_>, Vec<_>) = items(&report["failures"]).iter().partition(is_gone);
+        assert!(!gone.is_empty() && others.iter().all(|it| it["fails_the_night"] == false));
         assert_eq!(report["night"]["number"], stored.nights.len() + 1);
         assert_eq!(report["night"]["first_seed"], stored.last_night()["next_seed"]);
         let failures = stored.failures();
-        assert_eq!(items(&report["failures"]).len(), failures.len());
+        assert_eq!(others.len(), failures.len());
         for (name, history) in &failures {
             losses.compare(&release.name, history, reported(&report, name));
         }
@@ -157,7 +160,7 @@ fn old_runs_expire_by_their_night_and_the_nights_stay() {
     for release in Release::all("expired") {
         let stored = Contents::of(&release);
         let line = "nightly ci/passed.scenario --seeds 1 --shrink 0s --keep-runs 2";
-        release.workdir.check(line, 0, &[]);
+        release.workdir.check(line, 6, &["gone in ci/load.scenario"]);
         let after = Contents::of(&release);
         assert_eq!(after.nights[..stored.nights.len()], stored.nights);
         for (key, run) in &stored.runs {

@@ -93,6 +93,21 @@ impl Member {
 }
 
 impl Deployment {
+    /// The sandbox has no mounts. So a member keeps its earlier `data-dir` there, if the same
+    /// directory of the same volume is merely mounted at another path.
+    pub(crate) fn follow_mounts(&mut self, earlier: &[Member]) {
+        for member in self.members.iter_mut().filter(|member| member.data.volume.is_some()) {
+            let is_own =
+                |old: &&Member| old.name() == member.name() && old.data.is_same(&member.data);
+            let path = earlier.iter().find(is_own).and_then(|old| old.get("data-dir"));
+            if let Some(path) = path.filter(|path| Some(path) != member.get("data-dir").as_ref()) {
+                member.set("data-dir", &path);
+                self.changes
+                    .push("The data stays in its volume, so it keeps its earlier path.".to_owned());
+            }
+        }
+    }
+
     /// Completes what is known about a member's data, after all of its settings have been read.
     /// `is_literal` says whether the user's files have a text as it stands.
     pub(crate) fn locate_data(&mut self, member: &mut Member, is_literal: impl Fn(&str) -> bool) {

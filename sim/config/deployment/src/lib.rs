@@ -221,6 +221,7 @@ impl Deployment {
             .extend(with_files.filter_map(|it| machine::foreign_address(it, has_peers)));
         deployment.understood = deployment.members.clone();
         adapt::to_sandbox(&mut deployment)?;
+        deployment.follow_mounts(&self.members);
         certificates::assume_missing(&mut deployment);
         // The changes so far describe the built-in configuration, which the user has never seen, so
         // one sentence replaces them.

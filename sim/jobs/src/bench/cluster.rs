@@ -8,7 +8,7 @@ use detsim::language::value::{Value, show_duration, show_percent, show_size};
 use detsim::run::CpuCosts;
 
 use super::processor::Processor;
-use crate::disks::{Disk, usual_disks};
+use crate::engine::disks::{Disk, usual_disks};
 
 /// The options that describe a cluster. The default is three members in one data centre.
 #[derive(Clone, Debug, Default, PartialEq)]

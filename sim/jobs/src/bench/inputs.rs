@@ -16,7 +16,7 @@ use detsim::workload::KV;
 use detsim_record::words::{and, counted};
 use detsim_settings::Config;
 
-use crate::disks::USUAL_BANDWIDTH;
+use crate::engine::disks::USUAL_BANDWIDTH;
 
 const FIO: &str =
     "run the fio command that `detsim bench disk` prints, and give its result to --disk";

@@ -10,7 +10,7 @@ use detsim::run::Registry;
 use detsim_record::words::counted;
 
 use super::cluster::{Cluster, ClusterOptions, Preload, Zone};
-use crate::settings::{self, ANY, Legal};
+use crate::engine::settings::{self, ANY, Legal};
 
 /// A cluster and its load.
 #[derive(Clone, Debug, Default, PartialEq)]

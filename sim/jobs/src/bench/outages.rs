@@ -339,7 +339,7 @@ pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Re
 mod tests {
     use super::super::{Distance, Preload};
     use super::*;
-    use crate::disks::Disk;
+    use crate::engine::disks::Disk;
 
     fn ms(count: u64) -> Duration {
         Duration::from_millis(count)

@@ -26,7 +26,7 @@ use detsim_servers::Server;
 use detsim_servers::tls::Tls;
 
 use super::{Measured, Rendered, conclude};
-use crate::settings::{self, Legal};
+use crate::engine::settings::{self, Legal};
 
 /// The time limit for electing the first leader.
 const STARTS_WITHIN: Duration = Duration::from_secs(30);

@@ -7,7 +7,7 @@ use detsim::language::value::show_size;
 use detsim::run::Options;
 
 use super::inputs;
-use crate::disks::USUAL_BANDWIDTH;
+use crate::engine::disks::USUAL_BANDWIDTH;
 
 /// Returns the scenario with `option benchmark` and with a variant applied. An empty variant
 /// changes nothing.

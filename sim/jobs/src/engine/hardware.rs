@@ -8,8 +8,8 @@ use detsim::language::ast::{Action, Line, Statement};
 use detsim::language::value::show_duration;
 use detsim::language::{Script, Vocabulary};
 
-use crate::disks::{Disk, usual_disks};
 use crate::engine::Usage;
+use crate::engine::disks::{Disk, usual_disks};
 
 /// The default changes no scenario.
 #[derive(Clone, Debug, Default)]

@@ -8,12 +8,13 @@ use detsim_deployment::{Deployment, Replaced};
 use detsim_outcomes::command::Command;
 use detsim_outcomes::groups::groups;
 use detsim_outcomes::nights::{
-    Failure, FailureStatus, Night, REGRESSION, Warning, failure_histories, failure_name, verdict,
+    CHANGE, Failure, FailureHistory, FailureStatus, Night, REGRESSION, Warning, failure_histories,
+    failure_name, verdict,
 };
 use detsim_record::Verdict;
-use detsim_reports::rehearsal::{Cause, Effect, Report};
+use detsim_reports::rehearsal::{Cause, Effect, Outcome, Report};
 
-use super::files::{CHANGE, settings_failure};
+use super::files::settings_failure;
 use super::{performance, retries};
 use crate::engine::library::{Form, cluster};
 use crate::engine::{Campaign, Choice, Context, Loaded, Store, Usage, budget, interrupt};
@@ -103,7 +104,7 @@ fn give_up(
 /// Refutes the harmful changes of earlier nightly runs if the files `were_compared`, and otherwise
 /// keeps them. One that recurs tonight stays a failure.
 fn settle_earlier(sweep: &Sweep<'_>, earlier: &[Night], night: &mut Night, were_compared: bool) {
-    let is_open = |it: &detsim_outcomes::nights::FailureHistory<'_>| {
+    let is_open = |it: &FailureHistory<'_>| {
         it.name.starts_with(CHANGE) && it.status != FailureStatus::Resolved
     };
     for known in failure_histories(earlier).into_iter().filter(is_open) {
@@ -190,7 +191,7 @@ impl Changed {
         let name = failure_name(&format!("{CHANGE}{kind}"), &self.test);
         let new = || Failure {
             html_report: Some(page.to_owned()),
-            ..Failure::new(&self.test, Verdict::Unmet, String::new(), self.command(context))
+            ..Failure::new(&self.test, cause.verdict(), String::new(), self.command(context))
         };
         let failure = night.failures.entry(name.clone()).or_insert_with(new);
         let quoted = cause.lines.iter().filter_map(|line| line.text.as_ref());
@@ -203,7 +204,6 @@ impl Changed {
             [cause.heading()].into_iter().chain(quoted).chain(cause.sentences()).chain(replay);
         let before = Some(failure.explanation.clone()).filter(|it| !it.is_empty());
         failure.explanation = Vec::from_iter(before.into_iter().chain(sentences)).join(" ");
-        failure.verdict = failure.verdict.max(cause.verdict());
         let places = cause.lines.iter().filter_map(|line| line.annotated());
         failure.lines.extend(places.map(|(file, line)| (file.to_owned(), line)));
         name
@@ -235,12 +235,9 @@ impl Changed {
         if night.failures.keys().any(|name| name.starts_with(CHANGE)) {
             return;
         }
-        let why = match report.and_then(|report| {
-            report
-                .rows
-                .iter()
-                .find(|it| it.outcome == detsim_reports::rehearsal::Outcome::Undecided)
-        }) {
+        let why = match report
+            .and_then(|report| report.rows.iter().find(|it| it.outcome == Outcome::Undecided))
+        {
             Some(row) => format!(
                 "{}: {}",
                 row.name,

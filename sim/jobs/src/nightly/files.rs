@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use detsim_outcomes::nights::{
-    Failure, GONE, Night, Warning, failure_histories, failure_name, test_title,
+    CHANGE, Failure, GONE, Night, Warning, failure_histories, failure_name, test_title,
 };
 use detsim_record::Verdict;
 
@@ -15,8 +15,6 @@ use crate::sweep::{self, Sweep};
 
 /// The signature of a setting without an effect.
 const NO_EFFECT: &str = "settings/no-effect";
-/// The signature of a harmful change begins with this.
-pub const CHANGE: &str = "change/";
 
 /// Whether a failure comes from a check of the files, and not from a run that could be retried.
 pub fn is_of_files(name: &str) -> bool {

@@ -206,7 +206,7 @@ fn work(
     if night
         .failures
         .iter()
-        .all(|(name, it)| !name.starts_with(files::CHANGE) || it.lines.is_empty() || it.is_carried)
+        .all(|(name, it)| !name.starts_with(nights::CHANGE) || it.lines.is_empty() || it.is_carried)
     {
         search(recorder, night);
     }

@@ -8,10 +8,10 @@ use detsim::fault::{DiskModel, SyncTime};
 use detsim::language::value::{Value, ValueType, show_size};
 
 use super::Options;
-use crate::disks::{USUAL_BANDWIDTH, usual_disks};
 use crate::engine::criteria::Criteria;
+use crate::engine::disks::{USUAL_BANDWIDTH, usual_disks};
 use crate::engine::hardware::Hardware;
-use crate::settings::{self, ANY, Legal};
+use crate::engine::settings::{self, ANY, Legal};
 use detsim_record::OmissionKind;
 
 const LOAD: [Legal; 2] =

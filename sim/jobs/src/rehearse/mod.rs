@@ -56,7 +56,7 @@ use self::runbook::RESTORE_APP;
 pub use self::runbook::Runbook;
 use self::steps::Step;
 use self::subject::Subject;
-use crate::disks::Disk;
+use crate::engine::disks::Disk;
 
 /// The exit code for a backup that is not usable.
 const BAD_BACKUP: u8 = 8;

@@ -195,7 +195,10 @@ impl<'a> Subject<'a> {
             Step::RestartsOnly | Step::Change if self.running.is_none() => {
                 "Use --to to name the new files."
             }
-            Step::RestartsOnly if !self.plan(step).has_further_steps() => {
+            Step::RestartsOnly
+                if !self.plan(step).has_further_steps()
+                    && self.downgrade_target(0, self.server).is_none() =>
+            {
                 "The change needs nothing but restarts."
             }
             Step::Upgrade if self.server > 0 => "The step `change` already includes the upgrade.",

@@ -24,6 +24,8 @@ pub use self::origin::Origin;
 
 /// The signature of a performance regression.
 pub const REGRESSION: &str = "performance/regression";
+/// The signature of a harmful change of deployment files begins with this.
+pub const CHANGE: &str = "change/";
 /// The signature of a test that no longer runs.
 pub const GONE: &str = "gone";
 /// In the comment of a mute, this text precedes the number of the nightly run that suggested the

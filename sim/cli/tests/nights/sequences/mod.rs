@@ -317,7 +317,12 @@ impl Sequence {
         let known = last["failures"].as_array().unwrap().iter();
         let known =
             BTreeSet::from_iter(known.map(|failure| failure["signature"].as_str().unwrap()));
-        assert_eq!(known, self.model.failures());
+        // The last nightly run adds its own failures for the scenarios that it leaves out.
+        let lasting = |all: BTreeSet<&str>| {
+            Vec::from_iter(all.into_iter().filter(|it| !it.starts_with("gone ")).map(str::to_owned))
+        };
+        assert!(known.is_superset(&self.model.failures()), "{known:?}");
+        assert_eq!(lasting(known), lasting(self.model.failures()));
         assert_eq!(last["night"]["number"], self.nights.len() + 1);
         let highest = order.iter().flat_map(|index| self.seeds(*index)).max();
         assert!(last["night"]["first_seed"].as_u64() > highest);

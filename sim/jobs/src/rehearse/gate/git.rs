@@ -1,10 +1,9 @@
 //! Gets earlier versions of the user's files from Git. It changes nothing in the repository.
 
 use std::ffi::OsStr;
-use std::io::Write;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use detsim_deployment::Replaced;
 use tempfile::TempDir;
@@ -14,6 +13,9 @@ use crate::engine::{About, Usage};
 const FETCH: &str = "In CI, fetch the history too: `fetch-depth: 0` on GitHub, and `GIT_DEPTH: 0` \
     on GitLab";
 
+/// So many paths fit on any command line.
+const ARGUMENTS_MAX: usize = 200;
+
 /// A working tree of Git.
 pub struct Repository {
     /// Its top directory.
@@ -22,13 +24,8 @@ pub struct Repository {
     scratch: TempDir,
 }
 
-/// The output of a command of Git, which gets `input`.
-fn output(command: &mut Command, input: &[u8]) -> Result<Vec<u8>, Usage> {
-    command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-    let mut child = command.spawn().about("cannot run git")?;
-    // If Git has ended early, its own message says why.
-    let _ = child.stdin.take().expect("it is piped").write_all(input);
-    let output = child.wait_with_output().about("cannot run git")?;
+fn output(command: &mut Command) -> Result<Vec<u8>, Usage> {
+    let output = command.output().about("cannot run git")?;
     let message = String::from_utf8_lossy(&output.stderr);
     let why = message.lines().next().unwrap_or("it found nothing");
     if output.status.success() { Ok(output.stdout) } else { Err(Usage(format!("git: {why}"))) }
@@ -45,13 +42,13 @@ impl Repository {
     pub fn around(file: &Path) -> Result<Repository, Usage> {
         let file = file.canonicalize().in_file(file)?;
         let directory = file.parent().expect("a file is in a directory");
-        let top = output(git(directory).args(["rev-parse", "--show-toplevel"]), &[])?;
+        let top = output(git(directory).args(["rev-parse", "--show-toplevel"]))?;
         let scratch = super::private_directory()?;
         Ok(Repository { top: OsStr::from_bytes(top.trim_ascii_end()).into(), scratch })
     }
 
     fn line(&self, command: &mut Command) -> Result<String, Usage> {
-        Ok(String::from_utf8_lossy(&output(command, &[])?).trim().to_owned())
+        Ok(String::from_utf8_lossy(&output(command)?).trim().to_owned())
     }
 
     /// The abbreviated hash of a revision.
@@ -94,21 +91,27 @@ impl Repository {
             command.env("GIT_INDEX_FILE", directory.with_extension("index"));
             command
         };
-        output(with_index().args(["read-tree", commit]), &[])?;
+        output(with_index().args(["read-tree", commit]))?;
         // With the commit as the index, a file that is new counts as untracked.
-        let list = |which: &[&str]| output(with_index().args(["ls-files", "-z"]).args(which), &[]);
+        let list = |which: &[&str]| output(with_index().args(["ls-files", "-z"]).args(which));
         let (changed, added) = (list(&["--modified"])?, list(&["--others", "--exclude-standard"])?);
         let mut prefix = directory.clone().into_os_string();
         prefix.push("/");
-        let words = ["checkout-index", "--force", "-z", "--stdin", "--prefix"];
-        output(with_index().args(words).arg(prefix), &changed)?;
+        let words = ["checkout-index", "--force", "--prefix"];
+        for some in names(&changed).chunks(ARGUMENTS_MAX) {
+            output(with_index().args(words).arg(&prefix).arg("--").args(some))?;
+        }
         let mut replaced = Replaced::default();
-        for (names, exists) in [(changed, true), (added, false)] {
-            for name in names.split(|byte| *byte == 0).filter(|name| !name.is_empty()) {
-                let name = OsStr::from_bytes(name);
+        for (list, exists) in [(changed, true), (added, false)] {
+            for name in names(&list) {
                 replaced.insert(&self.top.join(name), exists.then(|| directory.join(name)));
             }
         }
         Ok(replaced)
     }
+}
+
+/// The paths in a list in which a zero byte ends each.
+fn names(list: &[u8]) -> Vec<&OsStr> {
+    list.split(|byte| *byte == 0).filter(|name| !name.is_empty()).map(OsStr::from_bytes).collect()
 }

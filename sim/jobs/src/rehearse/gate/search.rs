@@ -11,8 +11,9 @@ use super::{Gate, Symptom};
 use crate::engine::case::draw;
 use crate::engine::paths::tidy_path;
 use crate::engine::{
-    Artifact, Campaign, Case, Choice, Goal, Keep, Loaded, Usage, budget, interrupt,
+    Artifact, Campaign, Case, Choice, Context, Goal, Keep, Loaded, Usage, budget, interrupt,
 };
+use crate::sweep::add_expectations;
 
 /// The percentage of its time that the search leaves for explaining a late failure.
 const RESERVE: u32 = 30;
@@ -32,7 +33,7 @@ pub(crate) fn symptom_of(run: &RunSummary, name: String) -> (Symptom<'static>, E
         run: replay,
         rates: None,
     };
-    let (scenario, signature) = (tidy_path(&run.scenario), run.signature.clone());
+    let (scenario, signature) = (tidy_path(&run.scenario), run.failure().to_owned());
     (Symptom::Run { scenario, seed: run.seed, signature, verdict: run.verdict }, effect)
 }
 
@@ -61,11 +62,12 @@ impl Gate<'_> {
             let mut failed = Vec::new();
             campaign.run_each(due, Goal { runs_min, ..Goal::default() }, work, |run| {
                 let verdict = run.verdict;
-                if verdict >= Verdict::Unmet
-                    && seen.insert((run.scenario.clone(), run.signature.clone()))
-                {
-                    has_failed.store(true, Relaxed);
-                    failed.push(run.clone());
+                // An old failure of a run must not hide a new one.
+                for own in run.by_failure().into_iter().filter(|_| verdict >= Verdict::Unmet) {
+                    if seen.insert((own.scenario.clone(), own.failure().to_owned())) {
+                        has_failed.store(true, Relaxed);
+                        failed.push(own);
+                    }
                 }
                 runs.push(run);
                 verdict
@@ -99,7 +101,7 @@ fn title(scenarios: &[Loaded], name: &str) -> String {
 }
 
 fn run(
-    context: &crate::engine::Context,
+    context: &Context,
     campaign: &Campaign,
     (scenario, choice): (&Loaded, &Choice),
     seed: u64,
@@ -107,5 +109,8 @@ fn run(
     let drawn = draw(choice, scenario, seed);
     let case = Case { scenario: drawn.as_deref().unwrap_or(scenario), seed, choice };
     let keep = Keep { replay_from: Some(Artifact::Plan), ..Keep::default() };
-    campaign.add(&case, case.run(), context.replay_command(&case), &keep).into_summary()
+    let outcome = campaign.add(&case, case.run(), context.replay_command(&case), &keep);
+    let (record, mut summary) = outcome.into_parts();
+    add_expectations(&mut summary, case.scenario, &record);
+    summary
 }

@@ -58,12 +58,13 @@ impl Rates {
     }
 
     /// With how many seeds a version is tried, and how many of them must fail for it to have the
-    /// new failure. The new files would fail about three of them, or all.
+    /// new failure. A failure that always occurs is not confused with a stray one. For any other,
+    /// the new files would fail about three of the seeds.
     pub fn trial(self) -> (u64, u64) {
-        if self.old == 0 {
-            let seeds =
-                if self.new == self.seeds { 2 } else { (3 * self.seeds).div_ceil(self.new) };
-            (seeds, 1)
+        if (self.old, self.new) == (0, self.seeds) {
+            (3, 2)
+        } else if self.old == 0 {
+            ((3 * self.seeds).div_ceil(self.new), 1)
         } else {
             (self.seeds, (self.old + self.new).div_ceil(2))
         }

@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use detsim_outcomes::run_summary::signature;
+use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{RunRecord, Verdict};
 
 use super::parts::Applied;
@@ -15,6 +15,7 @@ use crate::rehearse::concern::Concern;
 use crate::rehearse::round::{Round, Stage};
 use crate::rehearse::steps::Step;
 use crate::rehearse::subject::Subject;
+use crate::sweep::add_expectations;
 
 /// Says whether a scenario is too slow in a world. `None` if that cannot be told.
 pub type IsSlow<'a> = &'a dyn Fn(&Loaded, &Choice) -> Option<bool>;
@@ -122,15 +123,19 @@ impl Trials<'_> {
                 Round::failing_seeds(stage, subject, step, verdict).ok()
             }
             Symptom::Run { scenario, seed, signature: sought, verdict } => {
-                let is_same = |record: RunRecord| {
-                    signature(&record) == *sought
-                        || (record.verdict, *verdict) == (Verdict::Safety, Verdict::Safety)
+                let is_same = |scenario: &Loaded, record: RunRecord| {
+                    let mut summary = RunSummary::of(&record);
+                    add_expectations(&mut summary, scenario, &record);
+                    // One wrong state violates different safety rules with different seeds.
+                    summary.by_failure().iter().any(|run| {
+                        run.failure() == sought || [run.verdict, *verdict] == [Verdict::Safety; 2]
+                    })
                 };
                 let drawn = self.scenario(version, scenario).and_then(|(loaded, choice)| {
                     Some((draw(&choice, &loaded, *seed).ok()?.into_owned(), choice))
                 });
                 drawn.map(|(ref scenario, ref choice)| {
-                    let work = |seed| is_same(Case { scenario, seed, choice }.run());
+                    let work = |seed| is_same(scenario, Case { scenario, seed, choice }.run());
                     let mut pool = context.workers().begin(Goal::default());
                     pool.map(seeds.iter(), work, |_| false).into_iter().map(u64::from).sum()
                 })

@@ -10,7 +10,7 @@ use detsim::language::value::{ValueType, value_for, words};
 use detsim::measure::disk::{self, Measurements};
 use detsim_record::text::{self, bytes_max};
 
-use crate::settings::{self, ANY, Legal};
+use crate::engine::settings::{self, ANY, Legal};
 
 /// The default bandwidth of a disk in bytes per second, which is that of Amazon's gp3 volumes.
 pub(crate) const USUAL_BANDWIDTH: u64 = 125 << 20;

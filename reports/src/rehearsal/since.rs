@@ -88,8 +88,9 @@ pub enum Edit {
     Changed,
     Added,
     Removed,
-    /// The file is new, is gone, or is not compared by lines.
+    /// The file is new, or is not compared by lines.
     WholeFile,
+    FileGone,
     /// It is no line, but the release of `--to`.
     Release,
 }
@@ -115,7 +116,7 @@ impl ChangedLine {
     fn place(&self) -> String {
         match self.edit {
             Edit::Release => "the new release".to_owned(),
-            Edit::WholeFile => self.file.clone(),
+            Edit::WholeFile | Edit::FileGone => self.file.clone(),
             _ => format!("{}:{}", self.file, self.line),
         }
     }
@@ -129,10 +130,10 @@ impl ChangedLine {
 /// Formats the part like a line of a diff: `etcd.service:7: + Restart=no`.
 impl fmt::Display for ChangedLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let sign = if self.edit == Edit::Removed { '-' } else { '+' };
+        let sign = if matches!(self.edit, Edit::Removed | Edit::FileGone) { '-' } else { '+' };
         let text = match (&self.text, self.edit) {
             (Some(text), _) => cut(text, QUOTED_MAX),
-            (None, Edit::WholeFile) => "(the whole file)".to_owned(),
+            (None, Edit::WholeFile | Edit::FileGone) => "(the whole file)".to_owned(),
             (None, _) => "(not shown, because it may hold a secret)".to_owned(),
         };
         write!(f, "{}: {sign} {text}", self.place())
@@ -243,7 +244,7 @@ impl Since {
         }));
         if matches!(self.shortcut, Some(Shortcut::NoOldCluster)) {
             notes.push(format!(
-                "No version up to {} creates a cluster, so every problem counts.",
+                "In no version up to {} do these files exist and create a cluster, so every problem counts.",
                 self.revision
             ));
         }

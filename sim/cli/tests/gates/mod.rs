@@ -182,3 +182,32 @@ fn a_volume_may_be_mounted_elsewhere_but_a_downgrade_needs_more_than_restarts() 
     commit("v3.6.18", "/var/lib/etcd", "");
     workdir.check(&format!("{gate} 2m"), 4, &["fails restarts-only", "downgrade enable 3.6"]);
 }
+
+#[test]
+fn a_unit_gets_its_own_environment_file_also_after_a_move_and_a_new_scenario_is_run() {
+    let Some(workdir) = repository("gate-layout") else { return };
+    let unit = UNIT.replace("Type=", "EnvironmentFile=/etc/etcd/etcd.env\nType=");
+    for directory in ["etcd", "staging"] {
+        std::fs::create_dir(workdir.0.join(directory)).unwrap();
+        workdir.write(&format!("{directory}/etcd.service"), &unit);
+        workdir.write(&format!("{directory}/etcd.env"), &format!("# Of {directory}.\n"));
+    }
+    commit(&workdir, &[]);
+    let gate =
+        |files: &str| format!("rehearse {files} --server {} --since HEAD --only settings", detcd());
+    git(&workdir, "mv staging test");
+    workdir.check(&gate("test/etcd.service crash.scenario"), 0, &["has no effect"]);
+    workdir.write("new.scenario", "put k v\nget k; expect value=w\n");
+    let line = gate("test/etcd.service new.scenario --budget 1s");
+    assert_eq!(workdir.run(&Vec::from_iter(line.split(' '))).status.code(), Some(6));
+    workdir.write("test/etcd.env", "# Of staging.\nETCD_QUOTA=1\n");
+    commit(&workdir, &[]);
+    workdir.write("test/etcd.env", "# Of staging.\nETCD_QUOTA=1\nETCD_SIZE=1\n");
+    workdir.check(
+        &gate("test/etcd.service"),
+        7,
+        &["The change of test/etcd.env:3 fails settings."],
+    );
+    std::fs::remove_file(workdir.0.join("test/etcd.env")).unwrap();
+    workdir.check(&gate("test/etcd.service"), 2, &["etcd.env"]);
+}

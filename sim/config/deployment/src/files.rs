@@ -208,7 +208,7 @@ impl Files {
 
     /// Finds the local copy of a file that `owner` refers to by its path on the host. It looks
     /// below the host's root first. It then tries ever shorter suffixes of the path in the
-    /// directory of `owner` and in its parent.
+    /// directory of `owner`, and after that in its parent.
     pub fn find(&self, owner: &Path, named: &str) -> Option<PathBuf> {
         let parts = Vec::from_iter(
             Path::new(named).components().filter(|part| matches!(part, Component::Normal(_))),
@@ -221,14 +221,14 @@ impl Files {
             _ => directory.join(".."),
         };
         let mut candidates = Vec::from_iter(self.root_of(owner).map(|root| root.join(suffix(0))));
-        for skipped in 0..parts.len() {
-            candidates.push(directory.join(suffix(skipped)));
-            // In the parent directory, a match of the file name alone is too likely to be a
-            // coincidence.
-            if skipped + 1 < parts.len() {
-                candidates.push(above.join(suffix(skipped)));
-            }
-        }
+        candidates.extend((0..parts.len()).map(|skipped| directory.join(suffix(skipped))));
+        // In the parent directory, a match of the file name alone is too likely to be a
+        // coincidence. A directory with a namesake of `owner` belongs to another member or cluster.
+        let is_free = |path: &PathBuf| {
+            owner.file_name().is_none_or(|name| !self.exists(&path.with_file_name(name)))
+        };
+        let nearby = (1..parts.len()).map(|length| above.join(suffix(length - 1)));
+        candidates.extend(nearby.filter(is_free));
         candidates.into_iter().find(|path| self.exists(path))
     }
 }

@@ -83,6 +83,21 @@ impl Repository {
         Some(absolute.strip_prefix(&self.top).ok()?.to_owned())
     }
 
+    /// Like [`Repository::version`]. If the commit has none of the `named` files, they have moved
+    /// since, so each renamed file gets its earlier content.
+    pub fn version_of(&self, commit: &str, named: &[PathBuf]) -> Result<Replaced, Usage> {
+        let mut replaced = self.version(commit)?;
+        if named.iter().all(|file| replaced.locate(file).is_none()) {
+            let words =
+                ["diff", "-z", "--name-status", "--find-renames", "--diff-filter=R", commit, "--"];
+            let renames = output(git(&self.top).args(words))?;
+            for [_, from, to] in names(&renames).as_chunks().0 {
+                replaced.insert(&self.top.join(to), replaced.locate(&self.top.join(from)));
+            }
+        }
+        Ok(replaced)
+    }
+
     /// How a commit differs from the working tree. Ignored files belong to both.
     pub fn version(&self, commit: &str) -> Result<Replaced, Usage> {
         let directory = self.scratch.path().join(commit);

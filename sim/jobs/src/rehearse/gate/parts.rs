@@ -169,6 +169,11 @@ impl Parts {
         let Part { file, old, new, number, .. } = &self.parts[index];
         let path = &self.files[*file].path;
         let edit = match (old, new) {
+            (None, None)
+                if self.files[*file].contents[1].as_ref().is_none_or(|it| !it.exists()) =>
+            {
+                Edit::FileGone
+            }
             (None, None) => Edit::WholeFile,
             (None, Some(_)) => Edit::Added,
             (Some(_), None) => Edit::Removed,

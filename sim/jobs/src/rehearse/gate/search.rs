@@ -17,6 +17,8 @@ use crate::sweep::add_expectations;
 
 /// The percentage of its time that the search leaves for explaining a late failure.
 const RESERVE: u32 = 30;
+/// The search ends if each scenario has had this many runs, and none was decided.
+const HOPELESS: usize = 10;
 
 /// A failed run as a symptom, with its description.
 pub(crate) fn symptom_of(run: &RunSummary, name: String) -> (Symptom<'static>, Effect) {
@@ -54,9 +56,9 @@ impl Gate<'_> {
         let mut seen = BTreeSet::new();
         while self.causes.found.is_empty() && !interrupt::is_requested() {
             let runs_min = scenarios.len().saturating_sub(runs.len()) as u64;
-            let has_failed = AtomicBool::new(false);
+            let must_pause = AtomicBool::new(false);
             let due =
-                std::iter::from_fn(|| if has_failed.load(Relaxed) { None } else { cases.next() });
+                std::iter::from_fn(|| if must_pause.load(Relaxed) { None } else { cases.next() });
             let work =
                 |(scenario, seed)| run(versions.context, campaign, (scenario, &choice), seed);
             let mut failed = Vec::new();
@@ -65,11 +67,15 @@ impl Gate<'_> {
                 // An old failure of a run must not hide a new one.
                 for own in run.by_failure().into_iter().filter(|_| verdict >= Verdict::Unmet) {
                     if seen.insert((own.scenario.clone(), own.failure().to_owned())) {
-                        has_failed.store(true, Relaxed);
+                        must_pause.store(true, Relaxed);
                         failed.push(own);
                     }
                 }
                 runs.push(run);
+                let is_undecided = |run: &RunSummary| run.verdict == Verdict::Undecided;
+                if runs.len() >= HOPELESS * scenarios.len() && runs.iter().all(is_undecided) {
+                    must_pause.store(true, Relaxed);
+                }
                 verdict
             });
             if failed.is_empty() {

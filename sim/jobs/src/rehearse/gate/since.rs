@@ -1,15 +1,18 @@
 //! `detsim rehearse --since`: chooses the commit to compare with, and writes the reports.
 
+use std::path::Path;
 use std::time::Duration;
 
 use detsim_deployment::Replaced;
 use detsim_record::Verdict;
+use detsim_record::text::{self, bytes_max};
 use detsim_reports::rehearsal::{Report, Shortcut, Since};
 
 use super::versions::read;
 use super::{Gate, Repository, Scratch, Versions};
 use crate::engine::library::cluster;
 use crate::engine::{About, Campaign, Context, Usage, budget};
+use crate::rehearse::steps::Step;
 use crate::rehearse::{Options, Rehearsed, conclude, rehearse_in};
 
 /// With its overrun, this ends within five minutes.
@@ -24,13 +27,18 @@ struct Job<'a> {
     campaign: Campaign,
     /// The files that the new version reads.
     files: Vec<String>,
+    /// The names of the user's scenarios.
+    scenarios: Vec<String>,
 }
 
 /// Rehearses the change from a revision of Git to the working tree.
 pub fn since(context: &Context, options: &Options, revision: &str) -> Result<Rehearsed, Usage> {
     let _budget = budget::begin(options.budget.or(Some(DEFAULT_BUDGET)));
     let Some(first) = options.files.first() else {
-        return Err(Usage("--since needs the files that configure etcd".to_owned()));
+        return Err(Usage(
+            "--since needs the files that configure etcd: name each, and not their directory"
+                .to_owned(),
+        ));
     };
     let deployment = read(options, &Replaced::default())?;
     let repository = Repository::around(first).about("--since")?;
@@ -40,7 +48,8 @@ pub fn since(context: &Context, options: &Options, revision: &str) -> Result<Reh
     let selected = if names.is_empty() { Vec::new() } else { library.select(names)? };
     let policy = context.criteria.policy_of_selection(&selected, &options.scenarios)?;
     let campaign = Campaign::open(context, "rehearse", policy)?;
-    let job = Job { context, options, repository, campaign, files: deployment.files() };
+    let scenarios = selected.into_iter().map(|scenario| scenario.name).collect();
+    let job = Job { context, options, repository, campaign, files: deployment.files(), scenarios };
     let (mut report, verdict) = job.against(fork)?;
     report.subject = options.title();
     let directory = &job.campaign.directory;
@@ -52,13 +61,23 @@ pub fn since(context: &Context, options: &Options, revision: &str) -> Result<Reh
     Ok(conclude(context, &job.campaign, report, verdict.exit_code()))
 }
 
+/// Whether a scenario's file has other statements than in the `old` version.
+fn is_edited(name: &str, old: &Replaced) -> bool {
+    let statements = |file: &Path| {
+        let text = text::read(file, bytes_max::SCRIPT).ok()?;
+        let lines = text.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
+        Some(Vec::from_iter(lines.map(str::to_owned)))
+    };
+    statements(name.as_ref()) != old.locate(name.as_ref()).and_then(|file| statements(&file))
+}
+
 impl Job<'_> {
     /// Compares with the newest version up to `fork` that creates a cluster. If there is none, all
     /// problems of the files count.
     fn against(&self, fork: String) -> Result<(Report, Verdict), Usage> {
         let earlier = |commit: &String| self.repository.before_last_change(commit, &self.files);
         for commit in std::iter::successors(Some(fork.clone()), earlier).take(VERSIONS_MAX) {
-            let old = self.repository.version(&commit)?;
+            let old = self.repository.version_of(&commit, &self.options.files)?;
             if read(self.options, &old).is_ok()
                 && let Some((mut report, verdict)) = self.compare(&commit, &old)?
             {
@@ -76,7 +95,10 @@ impl Job<'_> {
     /// `None` if the `old` files create no cluster.
     fn compare(&self, commit: &str, old: &Replaced) -> Result<Option<(Report, Verdict)>, Usage> {
         let versions = Versions::new(self.context, self.options, [old, &Replaced::default()])?;
-        let shortcut = if versions.has_no_effect()? {
+        let edited = Vec::from_iter(self.scenarios.iter().filter(|name| is_edited(name, old)));
+        let shortcut = if !edited.is_empty() {
+            None
+        } else if versions.has_no_effect()? {
             Some(Shortcut::NoEffect)
         } else {
             self.undone(commit, old)?.map(|to| Shortcut::Undoes { to })
@@ -90,13 +112,21 @@ impl Job<'_> {
         }
         let scratch = Scratch::new(&versions)?;
         let mut gate = Gate::new(&versions, &self.repository, &scratch);
-        let Some((report, verdict)) = gate.rehearse(&self.campaign)? else { return Ok(None) };
+        let Some((mut report, verdict)) = gate.rehearse(&self.campaign)? else { return Ok(None) };
         let runs = if verdict >= Verdict::Unmet {
             Default::default()
         } else {
             gate.search(&self.campaign)?
         };
-        let since = Since { runs, ..gate.findings(commit) };
+        let mut since = Since { runs, ..gate.findings(commit) };
+        // The old commit did not have this scenario, so it does not excuse its failure.
+        for mut effect in since.old.extract_if(.., |effect| edited.contains(&&effect.name)) {
+            effect.what.insert_str(0, "It is new or edited, and fails with the old files too. ");
+            since.undecided.push(effect);
+        }
+        // Instructions for the rollout help only if the lack of them is a failure.
+        let effects = Vec::from_iter(since.causes.iter().flat_map(|cause| &cause.effects));
+        report.rollout.take_if(|_| effects.iter().any(|it| it.name != Step::RestartsOnly.name()));
         let verdict = verdict.max(since.verdict());
         Ok(Some((Report { since: Some(since), ..report }, verdict)))
     }

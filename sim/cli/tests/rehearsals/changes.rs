@@ -70,7 +70,9 @@ fn the_tag_of_an_image_changes_the_release() {
     };
     change("3.6", "3.7").assert(0, &["The change is safe. ", "you can roll back"]);
     change("3.5", "3.6").assert(0, &["if you act on the warning", "etcdutl check v2store"]);
-    change("3.7", "3.6").assert(0, &["only with the steps below", "downgrade enable 3.6"]);
+    let downgrade =
+        ["only with the steps below", "downgrade enable 3.6", "failed    restarts-only"];
+    change("3.7", "3.6").assert(4, &downgrade);
     change("3.5", "3.7").assert(7, &["is not safe", "one minor version at a time"]);
 }
 

@@ -104,6 +104,7 @@ fn a_comment_is_green_a_misspelt_setting_is_red_at_its_line_and_its_revert_is_gr
 fn only_a_failure_that_the_old_files_lack_counts() {
     let Some(workdir) = repository("gate-scenario") else { return };
     workdir.write("wrong.scenario", "put k v\nget k; expect value=w\n");
+    commit(&workdir, &[]);
     let gate = gate("crash.scenario wrong.scenario --only settings --budget 20s");
     commit(&workdir, &["Environment=ETCD_LOG_LEVEL=warn"]);
     workdir.check(&gate, 0, &["has broken nothing", "The old files fail too: wrong.scenario"]);

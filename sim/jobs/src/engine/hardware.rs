@@ -24,9 +24,21 @@ pub struct Hardware {
 impl Hardware {
     /// # Errors
     ///
-    /// If the disk's settings are malformed, or its file cannot be read.
+    /// If the disk's settings are malformed, its file cannot be read, or a scenario could not
+    /// have these values.
     pub fn new(disk: Disk, rtt: Option<Duration>) -> Result<Hardware, Usage> {
-        Ok(Hardware { model: disk.model(None)?, disk, rtt })
+        let hardware = Hardware { model: disk.model(None)?, disk, rtt };
+        hardware.script(&["n1".to_owned(), "n2".to_owned()])?;
+        Ok(hardware)
+    }
+
+    /// A script that declares each of these members on a line, and then has their statements.
+    fn script(&self, names: &[String]) -> Result<Script, Usage> {
+        let keywords = std::iter::once("cluster").chain(std::iter::repeat("member"));
+        let declared = keywords.zip(names).map(|(keyword, name)| format!("{keyword} {name}"));
+        let text = Vec::from_iter(declared.chain(self.statements(names))).join("\n");
+        detsim::language::parse("", &text, Vocabulary::default())
+            .map_err(|errors| Usage(format!("--rtt, --sync or --disk: {}", errors[0].problem)))
     }
 
     /// The statements that give these members the links and the disks.
@@ -52,11 +64,12 @@ impl Hardware {
             Some(Statement::Member { name, .. }) => vec![name.clone()],
             _ => Vec::new(),
         }));
-        let cluster = format!("cluster {}", names.join(" "));
-        let text = Vec::from_iter([cluster].into_iter().chain(self.statements(&names))).join("\n");
-        // A script without members has no hardware.
-        let own = detsim::language::parse("", &text, Vocabulary::default()).unwrap_or_default();
-        for statement in own.statements().skip(1) {
+        if names.is_empty() {
+            return script;
+        }
+        let own =
+            self.script(&names).expect("the values were checked, and the names are a script's");
+        for statement in own.statements().skip(names.len()) {
             if !script.has(|other| other == statement) {
                 script = Cow::Owned(script.with_above(statement.clone(), is_start));
             }

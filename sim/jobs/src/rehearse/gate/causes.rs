@@ -1,7 +1,5 @@
 //! Decides whether a failure is new, and undoes parts of the change until the failure is gone.
 
-use std::collections::BTreeMap;
-
 use detsim_reports::rehearsal::Effect;
 
 use super::parts::Applied;
@@ -24,7 +22,7 @@ pub enum Explained {
     By(usize),
     /// It is not shown to be new.
     Not(Finding),
-    /// The budget has ended first.
+    /// The budget has ended first, or the failure cannot be tried with the old files.
     Unknown,
 }
 
@@ -48,17 +46,17 @@ impl Causes<'_> {
         // Further failures with a known cause are common, and need fewer runs.
         let is_certain = !self.found.is_empty()
             && self.trials.failing(&all, symptom, fresh(symptom, 0, 2)) == Some(2);
-        let mut known = is_certain.then(|| self.known(symptom, certain)).flatten();
-        if known.is_none() {
+        let index = if is_certain && let Some(index) = self.known(symptom, certain) {
+            index
+        } else {
             let rates = match self.compare(symptom) {
                 Some((Finding::New, rates)) => rates,
                 Some((other, _)) => return Explained::Not(other),
                 None => return Explained::Unknown,
             };
             effect.rates = symptom.has_seeds().then_some([rates.new, rates.old, rates.seeds]);
-            known = self.known(symptom, rates).or_else(|| self.narrow(symptom, rates));
-        }
-        let index = known.expect("a new failure has a cause");
+            self.known(symptom, rates).unwrap_or_else(|| self.narrow(symptom, rates))
+        };
         self.found[index].effects.push(effect);
         Explained::By(index)
     }
@@ -95,20 +93,16 @@ impl Causes<'_> {
 
     /// Adds a cause, and returns its index. Hunks are tried before lines, because half of a hunk
     /// often makes no sense.
-    fn narrow(&mut self, symptom: &Symptom<'_>, rates: Rates) -> Option<usize> {
+    fn narrow(&mut self, symptom: &Symptom<'_>, rates: Rates) -> usize {
         let versions = self.trials.versions;
-        let mut results = BTreeMap::new();
-        let mut is_fixed = |undone: &Applied| {
-            let known = results.entry(undone.clone());
-            *known.or_insert_with(|| self.is_fixed(undone, symptom, rates))
-        };
+        let mut is_fixed = |undone: &Applied| self.is_fixed(undone, symptom, rates);
         let mut hunks = versions.parts.hunks();
         hunks.extend(versions.upgrade().map(|part| Applied::from([part])));
         let (wide, _) = fewest(hunks, &mut is_fixed);
         let lines = wide.into_iter().map(|part| Applied::from([part])).collect();
         let (parts, is_narrowed) = fewest(lines, &mut is_fixed);
         self.found.push(Cause { parts, is_narrowed, effects: Vec::new() });
-        Some(self.found.len() - 1)
+        self.found.len() - 1
     }
 }
 

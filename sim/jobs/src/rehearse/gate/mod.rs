@@ -36,7 +36,7 @@ use super::round::{Judged, Round, Stage};
 use super::steps::Step;
 use super::subject::Subject;
 use super::{Options, rounds, understood};
-use crate::engine::{About, Campaign, Files, Store, Usage};
+use crate::engine::{About, Campaign, Files, Store, Usage, budget};
 
 /// The trials of one change, and what they have shown.
 pub(crate) struct Gate<'a> {
@@ -158,7 +158,7 @@ impl<'a> Gate<'a> {
         let explained = self.causes.explain(symptom, effect.clone());
         let is_unfinished = match explained {
             Explained::By(index) => !self.causes.found[index].is_narrowed,
-            other => other == Explained::Unknown,
+            other => other == Explained::Unknown && budget::is_spent(),
         };
         if is_unfinished {
             campaign.postpone(Postponed::Attribution { failure: effect.name.clone() });

@@ -71,21 +71,30 @@ pub struct Trials<'a> {
     pub known: RefCell<BTreeMap<(Vec<String>, String), u64>>,
 }
 
+fn has_time() -> bool {
+    !budget::is_spent() && !interrupt::is_requested()
+}
+
 impl Trials<'_> {
     /// With how many seeds the old files with some parts of the change have a failure. A version
-    /// that cannot be read has every failure. `None` if time has run out.
+    /// that cannot be tried has every failure, so that it counts as no fix. `None` if time has run
+    /// out, or if that version is the old one, because it would then excuse the failure.
     pub fn failing(&self, applied: &Applied, symptom: &Symptom<'_>, seeds: Seeds) -> Option<u64> {
         let all = seeds.count().expect("a trial has an end");
-        let Ok(version) = self.versions.with(applied) else { return Some(all) };
+        let untried = |count| (!applied.is_empty()).then_some(count);
+        let Ok(version) = self.versions.with(applied) else { return untried(all) };
         let mut question = symptom.key();
         question.extend(symptom.has_seeds().then(|| format!(" {seeds}")));
         let key = (self.versions.effects(&version), question);
         let known = self.known.borrow().get(&key).copied();
-        let count = known.or_else(|| self.run(&version, symptom, seeds))?;
+        let Some(count) = known.or_else(|| self.run(&version, symptom, seeds)) else {
+            return untried(all).filter(|_| has_time());
+        };
         self.known.borrow_mut().insert(key, count);
         Some(if symptom.has_seeds() { count } else { count * all })
     }
 
+    /// `None` if the version cannot be tried, or time has run out.
     fn run(&self, version: &Version, symptom: &Symptom<'_>, seeds: Seeds) -> Option<u64> {
         let _overtime = budget::overtime();
         let Versions { context, options, .. } = *self.versions;
@@ -141,14 +150,11 @@ impl Trials<'_> {
                 })
             }
             Symptom::Slow { scenario, is_slow } => {
-                let Some((loaded, choice)) = self.scenario(version, scenario) else {
-                    return Some(1);
-                };
+                let (loaded, choice) = self.scenario(version, scenario)?;
                 return is_slow(&loaded, choice.of(scenario)).map(u64::from);
             }
         };
-        // A scenario that does not fit a version has not passed with it.
-        count.or(seeds.count()).filter(|_| !budget::is_spent() && !interrupt::is_requested())
+        count.filter(|_| has_time())
     }
 
     fn scenario(&self, version: &Version, name: &str) -> Option<(Loaded, Choice)> {

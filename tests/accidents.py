@@ -334,6 +334,11 @@ def restored_below():
         cluster.kill("e1")
         code, report = diagnose(cluster, {"e1": data(cluster, "e1")})
         assert code == 1 and "`x/member`, which etcd does not use. It has 20 keys" in report["contradictions"][0]
+        whole = stray.read_bytes()
+        stray.write_bytes(bytes(len(whole)))
+        code, report = diagnose(cluster, {"e1": data(cluster, "e1")})
+        assert code == 1 and "Its database cannot be read" in report["contradictions"][0]
+        stray.write_bytes(whole)
         recover(cluster, {"best": "Restore all members from the backup", "kept": 20}, backup=stray)
 
 

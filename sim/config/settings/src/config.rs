@@ -63,6 +63,8 @@ pub struct Config {
     pub compaction_sleep: Duration,
     pub backend_batch_interval: Duration,
     pub progress_interval: Duration,
+    /// `grpc-keepalive-interval`, if it is set and turns the pings on.
+    pub keepalive_interval: Option<Duration>,
     pub auth_token_ttl_s: u64,
     /// Whether `auth-token` is `simple`.
     pub has_simple_tokens: bool,
@@ -112,6 +114,7 @@ impl Default for Config {
             compaction_sleep: Duration::from_millis(recorded.compaction_sleep_ms),
             backend_batch_interval: Duration::from_millis(100),
             progress_interval: Duration::from_secs(600),
+            keepalive_interval: None,
             auth_token_ttl_s: recorded.auth_token_ttl_s,
             has_simple_tokens: true,
             signs_tokens: false,
@@ -191,6 +194,9 @@ impl Config {
             "watch-progress-notify-interval" => {
                 const MINIMUM: Duration = Duration::from_millis(100);
                 self.progress_interval = time(self.progress_interval)?.max(MINIMUM);
+            }
+            "grpc-keepalive-interval" => {
+                self.keepalive_interval = Some(go_duration(value)?).filter(|it| !it.is_zero());
             }
             "auth-token-ttl" => self.auth_token_ttl_s = above_zero(self.auth_token_ttl_s)?,
             "auth-token" => {

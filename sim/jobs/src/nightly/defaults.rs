@@ -1,6 +1,8 @@
 //! Tries the random faults that have failed the user's cluster on one with etcd's defaults. A failure
 //! that occurs there too still fails the nightly run, but the user cannot fix it in the files.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use detsim::language::Script;
 use detsim::language::ast::Statement;
 use detsim::swarm::Cluster;
@@ -51,13 +53,16 @@ fn exported(
     let mut script: Script = choice.swarm()?.draw_for(&cluster.with_defaults(), failed.seed).script;
     script.lines.retain(|line| !matches!(line.statement, Some(Statement::Seed(_))));
     let scenario = &Loaded::generated(choice.amend(&script).into_owned(), context.registry);
+    let has_failed = AtomicBool::new(false);
     let fails = |seed| {
         let record = Case { scenario, seed, choice }.run();
-        let is_same =
-            RunSummary::of(&record).by_failure().iter().any(|it| it.failure() == failed.failure());
-        is_same.then_some(record)
+        let is_same = |it: &RunSummary| it.failure() == failed.failure();
+        let is_found = RunSummary::of(&record).by_failure().iter().any(is_same);
+        has_failed.fetch_or(is_found, Ordering::Relaxed);
+        is_found.then_some(record)
     };
     let seeds = (0..SEEDS).map(|nth| failed.seed.wrapping_add(nth));
+    let seeds = seeds.take_while(|_| !has_failed.load(Ordering::Relaxed));
     let results = context.workers().begin(Goal::default()).map(seeds, fails, Option::is_some);
     let Some(record) = results.into_iter().flatten().next() else { return Ok(None) };
     let name = recorder.directory.reserve(format!("with-defaults-{}", failed.seed));

@@ -58,7 +58,14 @@ pub fn retry(sweep: &Sweep<'_>, earlier: &[Night], recorder: &SweepRecorder, nig
         let original_runs = scripts
             .iter()
             .map(|script| (*script, script.planned_seed().unwrap_or(known.failure.seed)));
-        let is_undone = is_deterministic && is_of_undone_change(&known, earlier, night);
+        // The files cannot explain a failure on any other cluster.
+        let is_on_files = |it: &Loaded| {
+            (it.own_deployment().is_some() || it.deployment.is_some())
+                && suite.choice.test_name(&it.name) == known.failure.test
+        };
+        let is_undone = is_deterministic
+            && suite.scenarios.iter().any(is_on_files)
+            && is_of_undone_change(&known, earlier, night);
         let other_runs = (1..=if is_undone { 0 } else { other_seeds(last, is_deterministic) })
             .map(|nth| (last, night.number * SEED_STRIDE + nth));
         let runs = Vec::from_iter(original_runs.chain(other_runs));

@@ -13,6 +13,7 @@ use detsim_record::{Blob, Call, RunRecord, Verdict};
 use detsim_reports::rehearsal::{Cluster, Decision, Outcome, Replay, Report, Row};
 use detsim_settings::url;
 
+use super::accident::TOKEN;
 use super::observed::Observed;
 use super::{Options, Rehearsed, conclude, deployments, releases, servers};
 use crate::engine::library::cluster::name_of;
@@ -24,7 +25,6 @@ use crate::engine::{
 pub const STEP: &str = "neighbours";
 /// The keys through which the first and the second cluster are asked for their IDs.
 const KEYS: [&str; 2] = ["/detsim-first", "/detsim-second"];
-const TOKEN: &str = "initial-cluster-token";
 
 /// Rehearses each cluster in a directory of its own, and then each pair.
 pub fn rehearse(

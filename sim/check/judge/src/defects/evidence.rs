@@ -87,8 +87,12 @@ impl<'a> Case<'a> {
     /// Whether a cited request has lost its connection soon after its member's wall clock has
     /// jumped. A fault of that kind may step back when it begins, or when it ends.
     pub fn connection_ended_after_a_clock_step(&self) -> bool {
-        /// A short keepalive interval, and the default timeout of 20 s.
+        const INTERVAL_MAX_MS: u64 = 5_000;
+        /// That interval, and the default timeout of 20 s.
         const KEEPALIVE: Duration = Duration::from_secs(25);
+        if self.history.settings.keepalive_interval_ms.is_none_or(|it| it > INTERVAL_MAX_MS) {
+            return false;
+        }
         self.cited().filter(|it| error_of(it) == Some(CONNECTION_LOST)).any(|lost| {
             let recently = lost.completed.before(KEEPALIVE)..=lost.completed;
             let mut clocks = self.facts().faults.of_kind(FaultKind::Clock);

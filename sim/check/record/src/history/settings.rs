@@ -35,6 +35,9 @@ pub struct Settings {
     pub watch_batch_revisions: u64,
     /// How many watchers that are behind catch up at a time.
     pub watchers_per_sync: u64,
+    /// The shortest `--grpc-keepalive-interval` of any member that sets one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keepalive_interval_ms: Option<u64>,
 }
 
 impl Default for Settings {
@@ -52,6 +55,7 @@ impl Default for Settings {
             auth_token_ttl_s: 300,
             watch_batch_revisions: 1_000,
             watchers_per_sync: 512,
+            keepalive_interval_ms: None,
         }
     }
 }

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use detsim::hosts::stored::first_id;
 use detsim_deployment::{Deployment, Member, Problem, Topic};
 use detsim_record::MemberEntry;
+use detsim_record::words::and;
 use detsim_settings::url;
 
 use super::found::Found;
@@ -42,6 +43,24 @@ pub fn unheard(member: &Member) -> Option<String> {
             member.place_of("initial-advertise-peer-urls"),
             member.name(),
             listened.join(",")
+        )
+    })
+}
+
+/// A sentence on the members that [`unheard`] cannot check, because they advertise a host name.
+pub fn unresolved(deployment: &Deployment) -> Option<String> {
+    let address = |url: &str| url::host(url).parse::<IpAddr>().ok();
+    let is_unchecked = |member: &&Member| {
+        let (advertised, listened) = (member.peer_url(), member.list("listen-peer-urls"));
+        let is_specific = |url: &String| address(url).is_some_and(|it| !it.is_unspecified());
+        address(&advertised).is_none() && !listened.is_empty() && listened.iter().all(is_specific)
+    };
+    let names = Vec::from_iter(deployment.understood.iter().filter(is_unchecked).map(Member::name));
+    (!names.is_empty()).then(|| {
+        format!(
+            "detsim resolves no host names. For {}, it has not checked that the advertised name leads to \
+             the address in `listen-peer-urls`.",
+            and(names)
         )
     })
 }

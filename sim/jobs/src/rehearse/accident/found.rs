@@ -37,8 +37,9 @@ pub struct Found {
     pub damage: Vec<String>,
     /// The index of each `.snap` file. `None` stands for a damaged one.
     pub snapshots: Vec<Option<u64>>,
-    /// The other databases below its directory, each with its path from there.
-    pub strays: Vec<(PathBuf, Keys)>,
+    /// The other databases below its directory, each with its path from there. `None` stands for one
+    /// that cannot be read.
+    pub strays: Vec<(PathBuf, Option<Keys>)>,
     pub logged: Option<Logged>,
 }
 
@@ -122,8 +123,7 @@ impl Found {
         let is_known = |path: &PathBuf| path.to_string_lossy().contains(&format!("member{ASIDE}"));
         for path in directory.strays()?.into_iter().filter(|path| !is_known(path)) {
             let below = path.strip_prefix(&directory.root).expect("it was found there").to_owned();
-            // One that cannot be read has nothing to offer.
-            self.strays.extend(keys_in(&path.join("snap/db")).ok().map(|keys| (below, keys)));
+            self.strays.push((below, keys_in(&path.join("snap/db")).ok()));
         }
         self.snapshots = stored::snapshots(&disk, "snap");
         self.snapshots.extend(directory.has_broken_snapshot().then_some(None));

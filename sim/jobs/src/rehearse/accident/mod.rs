@@ -28,7 +28,8 @@ use detsim_reports::rehearsal::accident::{
 use detsim_reports::rehearsal::advice::sentence;
 
 use self::diagnosis::Diagnosis;
-use self::files::{doubts, mistakes};
+pub(super) use self::files::TOKEN;
+use self::files::{doubts, mistakes, unresolved};
 use self::found::{Found, Saved};
 use self::losses::DataSets;
 use self::plan::{Plan, Way};
@@ -100,6 +101,7 @@ pub fn rehearse(context: &Context, options: &Options) -> Result<Rehearsed, Usage
     }
     accident.sides = sides(&diagnosis, (&members, &deployment.understood), &sets);
     accident.notes.extend(notes(&members, saved.as_ref()));
+    accident.notes.extend(unresolved(&deployment));
     if accident.procedure.is_empty() {
         accident.notes.extend(
             doubts(&deployment).map(|it| format!("The real members may start otherwise. {it}")),
@@ -153,7 +155,7 @@ fn newer_data(lab: &Lab<'_>) -> Option<String> {
     let minors = lab.members.iter().filter_map(|it| Some((it.database.as_ref()?.minor?, &it.name)));
     let (minor, name) = minors.max().filter(|(minor, _)| *minor > own)?;
     Some(format!(
-        "The data of {name} is of etcd 3.{minor}, which 3.{own} refuses. It is not damaged by that. Install 3.{minor} \
+        "The data of {name} is of etcd 3.{minor}, which 3.{own} refuses. The refused start has not changed the data. Install 3.{minor} \
          again, and run this with `--server etcd=3.{minor}`. To go back later, begin with `etcdctl downgrade enable`."
     ))
 }

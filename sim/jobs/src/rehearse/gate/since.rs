@@ -157,8 +157,8 @@ impl Job<'_> {
         // The rollout alone shows most harm, and needs few steps.
         let rollout =
             &Options { only: vec![Step::FirstStart.name().to_owned()], ..self.options.clone() };
-        for options in [rollout, self.options] {
-            let _half = budget::share(50);
+        for (options, percent) in [(rollout, 25), (self.options, 60)] {
+            let _share = budget::share(percent);
             let forward = Versions::new(self.context, options, [&earlier, old])?;
             let scratch = Scratch::new(&forward)?;
             if Gate::new(&forward, &self.repository, &scratch).does_harm(&scratch.campaign)? {

@@ -47,6 +47,7 @@ fn settings(config: &Config, of_run: &Settings) -> Settings {
         compaction_batch_limit: config.compaction_batch_limit,
         compaction_sleep_ms: sleep.as_millis() as u64,
         auth_token_ttl_s: config.auth_token_ttl_s,
+        keepalive_interval_ms: config.keepalive_interval.map(|it| it.as_millis() as u64),
         ..*of_run
     }
 }
@@ -105,6 +106,7 @@ fn covering(one: &Settings, other: &Settings) -> Settings {
         compaction_batch_limit: one.compaction_batch_limit.min(other.compaction_batch_limit),
         compaction_sleep_ms: one.compaction_sleep_ms.max(other.compaction_sleep_ms),
         auth_token_ttl_s: one.auth_token_ttl_s.min(other.auth_token_ttl_s),
+        keepalive_interval_ms: [one, other].iter().filter_map(|it| it.keepalive_interval_ms).min(),
         ..*one
     }
 }

@@ -685,8 +685,9 @@ fn compacted() -> WatchMessage {
 
 #[test]
 fn only_a_recent_step_of_its_own_clock_explains_that_a_member_closes_a_connection() {
-    let script = |member, stepped| {
+    let script = |member, stepped, keepalive_ms| {
         let mut script = Script::new();
+        script.history.settings.keepalive_interval_ms = keepalive_ms;
         script.internals.raft = vec![leads(0, 0, 1)];
         script.put(S, S + 1, "a", "1", 2);
         script.nemesis_event(stepped, member, &[begins(0, FaultKind::Clock, member)]);
@@ -698,6 +699,12 @@ fn only_a_recent_step_of_its_own_clock_explains_that_a_member_closes_a_connectio
         script.history.survivors = vec![MemberIndex(0)];
         script
     };
-    let scripts = [script(0, 50 * S), script(1, 50 * S), script(0, 20 * S)];
+    let scripts = [
+        script(0, 50 * S, Some(1_000)),
+        script(1, 50 * S, Some(1_000)),
+        script(0, 20 * S, Some(1_000)),
+        script(0, 50 * S, Some(60_000)),
+        script(0, 50 * S, None),
+    ];
     only_first("keepalive-clock", ("3.7.5", "recovery"), scripts);
 }

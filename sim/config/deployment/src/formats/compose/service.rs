@@ -46,10 +46,10 @@ fn may_need_capabilities(member: &Member) -> bool {
         |it: &Mount| matches!(it.volume, Volume::Named { .. } | Volume::Scratch | Volume::Memory);
     let urls =
         ["listen-peer-urls", "listen-client-urls", "listen-metrics-urls"].map(|it| member.list(it));
-    let mut ports = urls.iter().flatten().filter_map(|it| url::port(it)?.parse().ok());
+    let mut ports = urls.iter().flatten().map(|it| url::port(it)?.parse().ok());
     !member.has_official_image()
         || member.container.as_ref().is_none_or(|it| !it.mounts.iter().all(is_own))
-        || ports.any(|port| PRIVILEGED.contains(&port))
+        || ports.any(|port| port.is_none_or(|port| PRIVILEGED.contains(&port)))
 }
 
 /// Splits a command that is written as one string. Compose uses no shell for that. Returns `None`

@@ -81,7 +81,18 @@ fn fullness(database: &Database, files: &Member) -> String {
 }
 
 /// A sentence on a database below a member's directory, if it has keys that the member's own lacks.
-fn stray(member: &Found, (path, keys): &(PathBuf, Keys)) -> Option<String> {
+fn stray(member: &Found, (path, keys): &(PathBuf, Option<Keys>)) -> Option<String> {
+    let second = format!(
+        "{} has a second data directory, `{}`, which etcd does not use.",
+        member.name,
+        path.display()
+    );
+    let Some(keys) = keys else {
+        return Some(format!(
+            "{second} Its database cannot be read, so it may have keys that the member lacks. If you do not \
+             need it, move it away and run this again."
+        ));
+    };
     let own = member.database.as_ref().map(|it| it.keys.clone()).unwrap_or_default();
     let agreement = keys.agreement(&own);
     let is_earlier =
@@ -89,10 +100,8 @@ fn stray(member: &Found, (path, keys): &(PathBuf, Keys)) -> Option<String> {
     let lost = count(keys.lost_in(&own, agreement.last_shared));
     (!is_earlier && lost.total() > 0).then(|| {
         format!(
-            "{} has a second data directory, `{}`, which etcd does not use. It has {} that the member lacks. \
-             A restore may have gone there. To recover from it, pass its `snap/db` with --backup.",
-            member.name,
-            path.display(),
+            "{second} It has {} that the member lacks. A restore may have gone there. To recover from it, pass \
+             its `snap/db` with --backup.",
             lost.describe()
         )
     })

@@ -495,12 +495,15 @@ fn an_id_that_a_member_chooses_is_free() {
 
 #[test]
 fn a_deposed_leader_need_not_know_a_grant_of_its_term_that_its_successor_has_committed() {
-    let with_election_at = |elected| {
+    let with_election_at = |elected, denied_in| {
         let mut script = granted();
-        renew(&mut script, 2 * S, 0);
+        let denial = renew(&mut script, 2 * S, 0);
         let later = read(&mut script, 4 * S, &[], 2);
-        if let Some(Outcome::Ok(reply)) = &mut script.history.operations[later.0 as usize].outcome {
-            reply.header.raft_term = 3;
+        for (op, term) in [(denial, denied_in), (later, 3)] {
+            if let Some(Outcome::Ok(reply)) = &mut script.history.operations[op.0 as usize].outcome
+            {
+                reply.header.raft_term = term;
+            }
         }
         let leads = |at, member, term| RaftState {
             member: MemberIndex(member),
@@ -513,6 +516,8 @@ fn a_deposed_leader_need_not_know_a_grant_of_its_term_that_its_successor_has_com
         let report = super::check(history, None, &Health::of(history, internals, &[]));
         Vec::from_iter(report.findings.into_iter().map(|finding| finding.rule.name().to_owned()))
     };
-    assert_eq!(with_election_at(1), [""; 0]);
-    assert_eq!(with_election_at(S), ["expired-early"]);
+    assert_eq!(with_election_at(1, 2), [""; 0]);
+    assert_eq!(with_election_at(S, 2), ["expired-early"]);
+    // The successor itself has no excuse.
+    assert_eq!(with_election_at(1, 3), ["expired-early"]);
 }

@@ -12,8 +12,8 @@ mod tallies;
 mod tests;
 
 use detsim_record::{
-    Body, Call, CheckReport, History, Internals, MemberIndex, Metrics, Operation, PerMember,
-    RaftRole, RaftState, Reason, Rule, Time,
+    Body, Call, CheckReport, FaultKind, History, Internals, MemberIndex, Metrics, Operation,
+    PerMember, RaftRole, RaftState, Reason, Rule, Time,
 };
 use detsim_spec::deadlines::TIMER_DELAY;
 
@@ -96,7 +96,10 @@ fn check_member(
         }
         check_not_negative(scrape, report);
         let answered = calls.iter().filter(|(_, process)| *process == Some(began));
-        if !internals.is_some_and(|it| may_show_reset_store(history, it, scrape)) {
+        if internals.is_some_and(|it| may_show_reset_store(history, it, scrape)) {
+            let what = "monitoring: a revision of 1, shown while the member loaded a snapshot";
+            report.not_checked(Reason::NotSpecified, what);
+        } else {
             check_revision(scrape, answered.map(|(call, _)| *call), report);
         }
         check_leadership(scrape, &states, report);
@@ -157,8 +160,16 @@ fn may_show_reset_store(
     (request, metrics): Scrape<'_>,
 ) -> bool {
     let faults = history.facts().faults.lasting.iter();
-    let delays = faults
-        .filter(|it| it.fault.members.contains(&request.member) && it.from <= request.completed);
+    // Only these can hold a member up between the two steps.
+    let is_delay = |kind| {
+        use FaultKind::{Disk, Hang, Pause, Processor, Stall};
+        matches!(kind, Disk | Hang | Pause | Processor | Stall)
+    };
+    let delays = faults.filter(|it| {
+        is_delay(it.fault.kind)
+            && it.fault.members.contains(&request.member)
+            && it.from <= request.completed
+    });
     let until =
         delays.map(|it| it.felt_until).fold(request.completed, Time::max).after(TIMER_DELAY);
     let is_during = |&(member, at): &(MemberIndex, Time)| {

@@ -592,6 +592,20 @@ fn a_forced_member_may_lead_a_term_that_it_has_missed() {
 }
 
 #[test]
+fn a_forced_start_excuses_no_write_of_the_cluster_before_a_restore() {
+    let puts = "put a 1\n".repeat(12);
+    for token in ["first", "second"] {
+        let lines = format!(
+            "option forced-loss\ncluster n1 token=first\nstart n1\n{puts}save s\nkill n1\n\
+             restore n1 wipe from=s token={token}\nstart n1\nput b 1\nkill n1\n\
+             start n1 force-new-cluster=true\nget a\ncheck all\n"
+        );
+        let run = simulate(&lines, 1);
+        assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    }
+}
+
+#[test]
 fn a_key_must_not_vanish_before_its_renewed_lease_ends() {
     // The keep-alive is answered after the entry of the expiry was written.
     let text = "cluster n1 n2 n3\nstart all\nexpect all ready\nmove-leader n1\n\

@@ -56,9 +56,18 @@ impl Forced {
 /// `--force-new-cluster`.
 fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclusive<Time>> {
     let (forced, commit) = history.forced_commit?;
-    let applied = internals.committed.iter().filter(|it| it.index > commit).map(|it| it.at);
+    let host = history.facts().processes.forced().find(|up| up.from >= forced)?.host;
+    let own = internals.syncs.iter().rfind(|it| it.member == host && it.at <= forced);
+    // Other clusters have logs of their own, and so has an earlier one with the same ID.
+    let is_own = |cluster| own.is_none_or(|own| own.cluster == cluster);
+    let entries = internals.committed.iter().filter(|it| is_own(it.cluster) && it.at <= forced);
+    let generation = entries.clone().map(|it| it.generation).max();
+    let entries = entries.filter(|it| Some(it.generation) == generation);
+    let began = entries.clone().map(|it| it.at).min().unwrap_or_default();
+    let applied = entries.filter(|it| it.index > commit).map(|it| it.at);
+    let syncs = internals.syncs.iter().filter(|it| is_own(it.cluster) && it.at >= began);
     // `last` is the term and the index of a WAL's last entry.
-    let synced = internals.syncs.iter().filter(|it| it.last.1 > commit).map(|it| it.at);
+    let synced = syncs.filter(|it| it.last.1 > commit).map(|it| it.at);
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)
 }
 

@@ -26,6 +26,9 @@ const GATES: [(&str, &str); 6] = [
     ("TxnModeWriteWithSharedBuffer", "experimental-txn-mode-write-with-shared-buffer"),
 ];
 
+/// Flags about the v2 store and its `.snap` files, which releases after 3.7 do not have.
+const OF_V2_STORE: [&str; 2] = ["max-snapshots", "v2-deprecation"];
+
 /// The name, directory and URLs that a world gives a member, unless the scenario sets them.
 #[derive(Clone, Debug)]
 pub struct Place {
@@ -182,8 +185,11 @@ impl Spelling<'_> {
                 return Ok(vec![(spelled.to_owned(), value.to_owned())]);
             }
         }
+        let is_obsolete =
+            OF_V2_STORE.contains(&name) && self.server.release.is_some_and(|it| it.minor > 7);
         match GATES.iter().find(|(_, flag)| *flag == name) {
             Some((gate, _)) => Ok(vec![self.translate_gate(gate, value)?]),
+            None if is_obsolete => Ok(Flags::new()),
             None => Err(self.lacks(&format!("flag --{name}"))),
         }
     }

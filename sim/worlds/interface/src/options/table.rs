@@ -85,8 +85,8 @@ pub const OPTIONS: &[Parameter] = &[
     switch(
         "translate-flags",
         "renames each flag to match the real server's release, as with `experimental-` prefixes, \
-         and skips the run if the release lacks the flag. `nemesis reconfigure` implies this \
-         option",
+         and skips the run if the release lacks the flag. After 3.7, the flags of the v2 store \
+         are left out. `nemesis reconfigure` implies this option",
     ),
     switch(
         "exact-flags",

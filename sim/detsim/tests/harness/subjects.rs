@@ -12,11 +12,11 @@ const SEEDS_MAX: usize = 8;
 
 fn each_reaches_its_goal(scale: &'static Scale) {
     let swarm = Swarm::new(scale, Capabilities::of(loop_world::CAPABILITIES));
-    let owners = Vec::from_iter((1..=1_000).map(|seed| swarm.combine(seed, seed).profiles));
+    let owners = Vec::from_iter((1..=2_000).map(|seed| swarm.draw(seed).profiles));
     let misses = |profile: &&SwarmProfile| {
         let is_own = |seed: &u64| owners[*seed as usize - 1].iter().any(|it| it.0 == profile.name);
-        !(1..=1_000).filter(is_own).take(SEEDS_MAX).any(|seed| {
-            let script = &swarm.combine(seed, seed).script;
+        !(1..=2_000).filter(is_own).take(SEEDS_MAX).any(|seed| {
+            let script = &swarm.draw(seed).script;
             let record =
                 run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
             assert_eq!(

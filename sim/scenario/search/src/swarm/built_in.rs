@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use detsim_harness::run::VOCABULARY;
-use detsim_kernel::seed::Streams;
 use detsim_language::ast::{Action, Expect, Flag, Statement};
 use detsim_language::choices::Template;
 use detsim_language::value::Value;
 use detsim_language::{Script, needs, parse};
 
-use super::profiles::ProfileLines;
-use super::{Drawn, FILES, Swarm, script};
+use super::{Drawn, FILES, Swarm};
 
 const DIRECTORIES: [&str; 3] = ["bootstrap/", "disaster/", "membership/"];
 /// A scenario with more statements, or that waits for longer, would cost too much.
@@ -41,11 +39,8 @@ impl Swarm {
             };
             self.suits(&script).then_some((name, script))
         })?;
-        let given = ProfileLines { keeps_limits: true, ..ProfileLines::default() };
-        let options = self.server_options(&Streams::new(seed), &given);
-        let recovery = Statement::option("recovery", Value::Duration(RECOVERY));
-        let story = format!("Generated from seed {seed}: the built-in scenario {name}.");
-        let mut script = script(story, [vec![Statement::Seed(seed), recovery], options].concat());
+        let mut script = self.head(seed, &format!("the built-in scenario {name}"));
+        script.lines.push(Statement::option("recovery", Value::Duration(RECOVERY)).into());
         script.lines.extend(body.lines);
         Some(Drawn {
             script,

@@ -21,6 +21,8 @@ enum Kind {
     OtherSize,
     /// A scripted procedure, and then one family of faults.
     Procedure,
+    /// A scripted procedure, and no fault phase.
+    OnlyProcedure,
     /// An expensive profile that is combined with no other.
     Whole,
 }
@@ -29,9 +31,9 @@ enum Kind {
 const ROTATION: [Kind; 25] = {
     use Kind::{Chaos, OtherSize, Procedure, Whole};
     [
-        Chaos, Procedure, Chaos, Procedure, Chaos, OtherSize, Chaos, Procedure, Chaos, Procedure,
-        Chaos, Procedure, Chaos, Whole, Chaos, Chaos, Chaos, Procedure, Chaos, OtherSize, Chaos,
-        Procedure, Chaos, Procedure, Chaos,
+        Chaos, Procedure, Chaos, Chaos, Chaos, OtherSize, Chaos, Procedure, Chaos, Chaos, Chaos,
+        Procedure, Chaos, Whole, Chaos, Chaos, Chaos, Procedure, Chaos, OtherSize, Chaos, Chaos,
+        Chaos, Procedure, Chaos,
     ]
 };
 /// The length of a series of seeds. Each series covers the pairs of parts anew.
@@ -81,18 +83,7 @@ pub struct Lineup<'a> {
 impl<'a> Lineup<'a> {
     /// The lineup of a seed.
     pub fn of(seed: u64, scale: &'a Scale) -> Lineup<'a> {
-        // Sweeps begin with seed 1.
-        let series = seed.wrapping_sub(1) / SERIES;
-        let nth = seed.wrapping_sub(1) % SERIES;
-        let kind = |row: u64| ROTATION[row as usize % ROTATION.len()];
-        let pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
-        let mut rota = Rota { scale, pairs, series };
-        // A choice depends on the earlier ones of its series, so those are repeated first.
-        for row in 0..nth {
-            rota.next(kind(row));
-        }
-        let mut lineup = rota.next(kind(nth));
-
+        let (mut lineup, kind) = Rota::replay(seed, scale, &ROTATION);
         let streams = Streams::new(seed);
         // Of two features that exclude each other, the rarer one wins.
         let mut features = Vec::from_iter(scale.parts(Part::Feature));
@@ -106,13 +97,18 @@ impl<'a> Lineup<'a> {
         }
 
         let mut stream = streams.stream("swarm/families");
-        lineup.overlapping = match kind(nth) {
+        lineup.overlapping = match kind {
             Kind::Chaos => *stream.pick(&[2, 3]),
             Kind::OtherSize | Kind::Procedure => 1,
-            Kind::Whole => 0,
+            Kind::OnlyProcedure | Kind::Whole => 0,
         };
         lineup.families = Lineup::families(&mut stream, scale, lineup.members);
         lineup
+    }
+
+    /// The `nth` procedure that runs without a fault phase, with its start.
+    pub fn only_procedure(nth: u64, scale: &'a Scale) -> Lineup<'a> {
+        Rota::replay(nth, scale, &[Kind::OnlyProcedure]).0
     }
 
     /// The families of faults for a cluster of this size, in a random order.
@@ -153,6 +149,21 @@ struct Rota<'a> {
 }
 
 impl<'a> Rota<'a> {
+    /// The lineup and the kind of a seed, if consecutive seeds have these kinds.
+    fn replay(seed: u64, scale: &'a Scale, kinds: &[Kind]) -> (Lineup<'a>, Kind) {
+        // Sweeps begin with seed 1.
+        let series = seed.wrapping_sub(1) / SERIES;
+        let nth = seed.wrapping_sub(1) % SERIES;
+        let kind = |row: u64| kinds[row as usize % kinds.len()];
+        let pairs = Pairs::new(Streams::new(series).stream("swarm/lineup"));
+        let mut rota = Rota { scale, pairs, series };
+        // A choice depends on the earlier ones of its series, so those are repeated first.
+        for row in 0..nth {
+            rota.next(kind(row));
+        }
+        (rota.next(kind(nth)), kind(nth))
+    }
+
     /// The number that stands in `pairs` for a procedure without a start.
     fn no_start(&self) -> usize {
         self.scale.profiles.len()
@@ -164,7 +175,7 @@ impl<'a> Rota<'a> {
         self.pairs.next_row();
         match kind {
             Kind::Whole => self.add(&mut lineup, None),
-            Kind::Procedure => {
+            Kind::Procedure | Kind::OnlyProcedure => {
                 self.add(&mut lineup, Some(Part::Procedure));
                 self.add(&mut lineup, Some(Part::Start));
             }
@@ -179,7 +190,9 @@ impl<'a> Rota<'a> {
             }
         }
         // This adds nothing to a whole profile, which admits no other.
-        self.add(&mut lineup, Some(Part::Workload));
+        if kind != Kind::OnlyProcedure {
+            self.add(&mut lineup, Some(Part::Workload));
+        }
         lineup
     }
 

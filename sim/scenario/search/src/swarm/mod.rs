@@ -45,9 +45,9 @@ use self::describe::{features, story};
 use self::fit::{Stage, may_compare_hashes, without_power_loss};
 use self::flags::{enables_initial_check, has_old_flags};
 pub use self::limits::LIMITS;
-use self::lineup::Lineup;
+use self::lineup::{Lineup, Turn};
 use self::options::{client_options, options};
-use self::profiles::{ProfileLines, Subject, SwarmProfile};
+use self::profiles::{Part, ProfileLines, Subject, SwarmProfile};
 pub use self::scale::{LONG, SHORT, Scale};
 use self::shares::Share;
 use self::timing::Timing;
@@ -129,6 +129,7 @@ impl Swarm {
         match Share::of(seed) {
             (Share::Profiles, nth) => Some(self.combine(seed, nth)),
             (Share::Operator, _) => self.operate(seed),
+            (Share::Procedure, nth) => self.only_procedure(seed, nth),
             (Share::BuiltIn, nth) => self.built_in(seed, nth),
         }
         .unwrap_or_else(|| self.combine(seed, seed))
@@ -138,6 +139,34 @@ impl Swarm {
     /// cannot run are left out.
     pub fn combine(&self, seed: u64, nth: u64) -> Drawn {
         let Lineup { turns, members, families, overlapping } = Lineup::of(nth, self.scale);
+        let (mut profiles, mut given) = self.gather(turns, members);
+        let possible = families
+            .into_iter()
+            .filter_map(|family| Some((family, self.faults_of(family, seed, &given)?)));
+        // All families are fitted to the parts above, before any of them changes `given`.
+        for (family, lines) in Vec::from_iter(possible.take(overlapping)) {
+            given.combine(lines);
+            profiles.push(family);
+        }
+        self.complete(seed, &profiles, given)
+    }
+
+    /// Generates a scenario of the `nth` procedure without a fault phase, which costs far less.
+    /// `None` if the world cannot run that procedure.
+    fn only_procedure(&self, seed: u64, nth: u64) -> Option<Drawn> {
+        let Lineup { turns, members, .. } = Lineup::only_procedure(nth, self.scale);
+        let (profiles, mut given) = self.gather(turns, members);
+        given.without.push("faults");
+        let has_procedure = profiles.iter().any(|it| it.part == Some(Part::Procedure));
+        has_procedure.then(|| self.complete(seed, &profiles, given))
+    }
+
+    /// The profiles of these turns that the world can run, and their lines.
+    fn gather<'a>(
+        &self,
+        turns: Vec<Turn<'a>>,
+        members: usize,
+    ) -> (Vec<&'a SwarmProfile>, ProfileLines) {
         let mut given = ProfileLines { members: names(1..=members), ..ProfileLines::default() };
         let mut profiles = Vec::new();
         for turn in turns {
@@ -148,15 +177,15 @@ impl Swarm {
                 profiles.push(turn.profile);
             }
         }
-        let possible = families
-            .into_iter()
-            .filter_map(|family| Some((family, self.faults_of(family, seed, &given)?)));
-        // All families are fitted to the parts above, before any of them changes `given`.
-        for (family, lines) in Vec::from_iter(possible.take(overlapping)) {
-            given.combine(lines);
-            profiles.push(family);
-        }
-        self.complete(seed, &profiles, given)
+        (profiles, given)
+    }
+
+    /// The first lines of a scenario that has no profile: its story, its seed and the servers' options.
+    fn head(&self, seed: u64, story: &str) -> Script {
+        let given = ProfileLines { keeps_limits: true, ..ProfileLines::default() };
+        let options = self.server_options(&Streams::new(seed), &given);
+        let story = format!("Generated from seed {seed}: {story}.");
+        script(story, [vec![Statement::Seed(seed)], options].concat())
     }
 
     /// Chooses nemeses of a family that the world supports and the other parts allow. Returns

@@ -8,16 +8,19 @@ pub enum Share {
     Profiles,
     /// A careless operator.
     Operator,
+    /// The profile of one procedure, without a fault phase. Cheap ones have more `turns`.
+    Procedure,
     /// A built-in scenario.
     BuiltIn,
 }
 
 /// The shares of consecutive seeds.
-const ROTATION: [Share; 10] = {
-    use Share::{BuiltIn, Operator, Profiles};
+const ROTATION: [Share; 20] = {
+    use Share::{BuiltIn, Operator, Procedure, Profiles};
     [
-        Profiles, Operator, Profiles, Operator, Profiles, Operator, Profiles, Operator, BuiltIn,
-        Operator,
+        Profiles, Operator, Procedure, Profiles, Operator, Procedure, Profiles, Operator, BuiltIn,
+        Procedure, Profiles, Operator, Procedure, Profiles, Operator, Procedure, Profiles,
+        Operator, Procedure, Profiles,
     ]
 };
 
@@ -39,7 +42,8 @@ mod tests {
 
     #[test]
     fn each_share_numbers_its_seeds_without_a_gap() {
-        for (share, count) in [(Share::Profiles, 40), (Share::Operator, 50), (Share::BuiltIn, 10)] {
+        use Share::{BuiltIn, Operator, Procedure, Profiles};
+        for (share, count) in [(Profiles, 35), (Operator, 30), (Procedure, 30), (BuiltIn, 5)] {
             let own = (1..=100).map(Share::of).filter(|(of, _)| *of == share);
             assert!(own.map(|(_, nth)| nth).eq(1..=count), "{share:?}");
         }

@@ -96,7 +96,7 @@ fn the_features_of_a_swarm_are_spread() {
     assert!((230..280).contains(&production), "{production} of 1000 run as in production");
     let in_bytes = share("wire bytes");
     assert!((280..380).contains(&in_bytes), "{in_bytes} of 1000 carry bytes");
-    for profile in LONG.profiles() {
+    for profile in LONG.profiles().filter(|it| it.part != Some(Part::Procedure)) {
         assert!(share(&format!("about {}", profile.name)) >= 7, "{}", profile.name);
     }
     let has_flag = |name: &str| {
@@ -215,15 +215,14 @@ fn a_store_that_must_not_be_empty_gets_a_key_where_hashes_are_compared() {
 
 #[test]
 #[ignore = "a sweep: .ci/full sweep-tests"]
-fn any_250_seeds_draw_each_profile() {
+fn any_700_seeds_draw_each_profile() {
     for (scale, first) in [(&LONG, 1), (&SHORT, 1), (&LONG, 73_100_017), (&SHORT, 73_100_017)] {
         let swarm = without(scale, &[]);
-        let drawn =
-            Vec::from_iter((first..first + 450).map(|seed| swarm.combine(seed, seed).profiles));
+        let drawn = Vec::from_iter((first..first + 1_200).map(|seed| swarm.draw(seed).profiles));
         for profile in scale.profiles() {
             let has =
                 Vec::from_iter(drawn.iter().map(|all| all.iter().any(|it| it.0 == profile.name)));
-            assert!(has.windows(250).all(|seeds| seeds.contains(&true)), "{}", profile.name);
+            assert!(has.windows(700).all(|seeds| seeds.contains(&true)), "{}", profile.name);
         }
     }
 }
@@ -256,6 +255,19 @@ fn most_seeds_are_plain_chaos_in_every_world_and_few_have_one_member() {
 }
 
 #[test]
+fn a_procedure_runs_without_faults_as_often_as_its_turns_say() {
+    let swarm = without(&LONG, &[]);
+    let rounds = 2 * LONG.parts(Part::Procedure).map(|it| u64::from(it.turns)).sum::<u64>();
+    let drawn = Vec::from_iter((1..=rounds).filter_map(|nth| swarm.only_procedure(nth, nth)));
+    for profile in LONG.parts(Part::Procedure) {
+        let own = drawn.iter().filter(|it| it.profiles[0].0 == profile.name).count();
+        assert!(own.abs_diff(2 * profile.turns as usize) <= 1, "{}: {own}", profile.name);
+    }
+    let is_family = |name: &String| LONG.parts(Part::Faults).any(|it| it.name == *name);
+    assert!(!drawn.iter().flat_map(|it| &it.profiles).any(|(name, _)| is_family(name)));
+}
+
+#[test]
 fn parts_that_conflict_never_meet() {
     let named = |name| SHORT.profiles().find(|it| it.name == name).unwrap();
     assert!(!named("large entries").admits(named("events in fragments")));
@@ -278,7 +290,7 @@ fn operators_make_every_mistake_and_each_built_in_scenario_gets_its_turn() {
         let own = features.clone().filter(|feature| feature.starts_with(kind));
         std::collections::BTreeSet::from_iter(own).len()
     };
-    assert_eq!((count("procedure: "), count("mistake: ")), (8, 11));
+    assert_eq!((count("procedure: "), count("mistake: ")), (8, 14));
     for name in ["bootstrap/flags/list-differs", "disaster/restores/restore-different-lists"] {
         let has_it = |nth| simulated().built_in(1, nth).unwrap().script.to_string().contains(name);
         assert!((0..100).any(has_it), "{name}");

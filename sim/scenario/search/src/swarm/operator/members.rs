@@ -3,7 +3,7 @@
 use detsim_kernel::seed::Draw;
 use detsim_spec::joining::{FORGOTTEN, Fate, Founding, Hosts, REMOVED, Seat, State};
 
-use super::{MEMBERS_MAX, Operator, TOKENS, flags, name, names, say};
+use super::{HOSTS, MEMBERS_MAX, Operator, TOKENS, flags, name, names, say};
 
 /// How often flags are drawn in search of a mistake whose outcome is certain.
 const ATTEMPTS: usize = 8;
@@ -36,6 +36,9 @@ impl Operator {
     /// Starts a host without data and with wrong flags, and leaves it down. `is_remembered` says that
     /// the leader knows how long the log of that host was.
     fn start_wrongly(&mut self, host: usize, is_remembered: bool) {
+        if self.stream.one_in(5) {
+            return self.start_with_typo(host);
+        }
         for _ in 0..ATTEMPTS {
             let (founding, state) = self.careless_flags(host);
             let fate = self.cluster.fate(host, &founding, state);
@@ -70,6 +73,24 @@ impl Operator {
             }
             return;
         }
+    }
+
+    /// Starts a host without data, with flags that contradict each other.
+    fn start_with_typo(&mut self, host: usize) {
+        self.note("bootstrap flags contradict each other");
+        let (other, own) =
+            (self.any_of(&(&Hosts::from_iter(1..=HOSTS) - &[host].into())), name(host));
+        let entry = format!("initial-cluster={own}=${{{own}.peer}}");
+        let typos = [
+            format!("name=other {entry}"),
+            format!("{entry},n{other}=${{{own}.peer}}"),
+            format!("{entry} initial-advertise-peer-urls=http://10.9.9.9:2380"),
+            format!("{entry} initial-advertise-peer-urls=${{{own}.peer}},http://10.9.9.9:2380"),
+            format!("initial-cluster={own}"),
+        ];
+        let typo = &typos[self.stream.below(typos.len() as u64) as usize];
+        let state = self.stream.pick(&[State::New, State::Existing]);
+        say!(self: "start {own} wipe state={state} {typo}", "expect {own} exits code=1 within=60s");
     }
 
     /// Requires that some hosts run, but get no leader from the cluster beside them.
@@ -107,7 +128,7 @@ impl Operator {
     }
 
     /// Sends a request that changes the member list, and lets all members apply it.
-    fn change(&mut self, request: &str, expected: &str) {
+    pub(super) fn change(&mut self, request: &str, expected: &str) {
         // With the strict check, members must have been connected for five seconds.
         if self.is_strict {
             say!(self: "wait 6s");

@@ -12,13 +12,12 @@ use std::collections::BTreeSet;
 
 use detsim_harness::run::VOCABULARY;
 use detsim_kernel::seed::{Draw, Stream, Streams};
-use detsim_language::ast::{Flag, Statement};
+use detsim_language::ast::Flag;
 use detsim_language::parse;
 use detsim_record::words::{and, counted};
 use detsim_spec::joining::{Cluster, Founding, Hosts};
 
-use super::profiles::ProfileLines;
-use super::{Drawn, Swarm, script};
+use super::{Drawn, Swarm};
 
 /// Appends lines to the scenario.
 macro_rules! say {
@@ -50,7 +49,7 @@ type Procedure = fn(&mut Operator);
 const PROCEDURES: [(u64, (&str, Procedure)); 7] = [
     (5, ("restore", Operator::restore)),
     (4, ("replacement", Operator::replace)),
-    (2, ("forced cluster", Operator::force)),
+    (3, ("forced cluster", Operator::force)),
     (2, ("new member", Operator::grow)),
     (1, ("removal", Operator::shrink)),
     (1, ("restart with other flags", Operator::restart_carelessly)),
@@ -74,6 +73,8 @@ struct Operator {
     former: Vec<Founding>,
     /// Whether the cluster comes from a restore.
     is_restored: bool,
+    /// Whether a member was started with `force-new-cluster`.
+    was_forced: bool,
     /// Whether two clusters have served at the same time.
     has_second_cluster: bool,
     /// The mistakes that were made, for the statistics of a sweep.
@@ -225,8 +226,7 @@ impl Operator {
 impl Swarm {
     /// The operator's scenario of a seed. `None` if the world cannot run it.
     pub(super) fn operate(&self, seed: u64) -> Option<Drawn> {
-        let streams = &Streams::new(seed);
-        let mut stream = streams.stream("swarm/operator");
+        let mut stream = Streams::new(seed).stream("swarm/operator");
         let (size, is_strict) = (*stream.weigh(&SIZES), stream.one_in(3));
         let strict = Flag::new("strict-reconfig-check", &is_strict.to_string());
         let drawn = FLAGS.map(|(name, values)| Flag::new(name, stream.pick(values)));
@@ -248,6 +248,7 @@ impl Swarm {
             is_strict,
             former: Vec::new(),
             is_restored: false,
+            was_forced: false,
             has_second_cluster: false,
             mistakes: BTreeSet::new(),
         };
@@ -266,12 +267,8 @@ impl Swarm {
         self.require(detsim_language::needs(&body, VOCABULARY).map(|it| it.capability)).ok()?;
         let size = counted(size, "members");
         let procedures = and(done.iter().map(|name| format!("a {name}")).collect());
-        let story = format!(
-            "Generated from seed {seed}: an operator bootstraps {size}, and does {procedures}."
-        );
-        let given = ProfileLines { keeps_limits: true, ..ProfileLines::default() };
-        let head = [Statement::Seed(seed)].into_iter().chain(self.server_options(streams, &given));
-        let mut script = script(story, head.collect());
+        let mut script =
+            self.head(seed, &format!("an operator bootstraps {size}, and does {procedures}"));
         script.lines.extend(body.lines);
         let procedures = BTreeSet::from_iter(done.iter().map(|name| format!("procedure: {name}")));
         let features = [size].into_iter().chain(procedures).chain(mistakes).collect();

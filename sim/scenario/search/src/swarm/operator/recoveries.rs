@@ -153,13 +153,31 @@ impl Operator {
     pub(super) fn force(&mut self) {
         let all = self.cluster.hosts();
         let survivor = self.any_of(&all);
-        // A forced start keeps only the entries that the WAL shows to be committed, and a graceful
-        // stop writes that.
-        let others = &all - &[survivor].into();
-        if !others.is_empty() {
-            self.end(&others);
+        // The last entry decides what the database knows and the WAL does not.
+        if self.stream.one_in(3) {
+            self.note("a cluster is forced while a learner has yet to join");
+            let learner = self.any_of(&self.spares());
+            self.change(&format!("member-add n{learner} learner"), "");
         }
-        say!(self: "stop n{survivor}", "start n{survivor} force-new-cluster=true");
+        // A forced start keeps only the entries that the WAL shows to be committed. A graceful stop
+        // writes that, and so does a later entry. `forced-loss` excuses only the first such start.
+        let is_abrupt = !self.was_forced && self.stream.one_in(2);
+        self.was_forced = true;
+        let others = &all - &[survivor].into();
+        if is_abrupt {
+            self.note("a cluster is forced after a crash");
+            self.lines[1] += " forced-loss";
+            let (how, who) = (self.stream.pick(&["kill", "power-loss"]), names(&all));
+            let time = self.stream.pick(&["1ms", "300ms"]);
+            say!(self: "put last v via=n{survivor}", "wait {time}", "{how} {who}");
+            self.cluster.up = [survivor].into();
+        } else {
+            if !others.is_empty() {
+                self.end(&others);
+            }
+            say!(self: "stop n{survivor}");
+        }
+        say!(self: "start n{survivor} force-new-cluster=true");
         self.cluster.seats.retain(|host, _| *host == survivor);
         self.verify();
         if self.stream.one_in(3) {
@@ -167,7 +185,8 @@ impl Operator {
             say!(self: "restart n{survivor}");
             self.verify();
         }
-        say!(self: "stop n{survivor}", "start n{survivor}");
+        let how = self.stream.pick(&["stop", "kill"]);
+        say!(self: "{how} n{survivor}", "start n{survivor}");
         self.await_service();
         if !others.is_empty() && self.stream.one_in(2) {
             let host = self.any_of(&others);

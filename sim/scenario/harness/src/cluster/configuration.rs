@@ -5,7 +5,7 @@
 //! members stay a minority, no earlier change has an unknown outcome, and no member is joining.
 
 use detsim_language::ast::Request;
-use detsim_record::{Body, MemberEntry, MemberIndex, Outcome, PerMember};
+use detsim_record::{Body, MemberEntry, MemberIndex, Outcome, PerMember, Time};
 use detsim_world::World;
 
 use super::Cluster;
@@ -56,7 +56,13 @@ impl Cluster {
     }
 
     /// Updates the tracked configuration from the outcome of a membership change.
-    pub fn note_configuration(&mut self, via: MemberIndex, request: &Request, outcome: &Outcome) {
+    pub fn note_configuration(
+        &mut self,
+        now: Time,
+        via: MemberIndex,
+        request: &Request,
+        outcome: &Outcome,
+    ) {
         let (name, role) = match request {
             Request::MemberAdd { member, learner: true, .. } => (member, Role::Learner),
             Request::MemberAdd { member, .. } | Request::MemberPromote { member } => {
@@ -65,6 +71,7 @@ impl Cluster {
             Request::MemberRemove { member } => (member, Role::Removed),
             _ => return,
         };
+        self.reconfigured = now;
         match outcome {
             Outcome::Ok(reply) => {
                 let index = self.index_of(name).expect("a request is sent only for a known member");
@@ -104,6 +111,7 @@ impl Cluster {
             }
             let entry = listed.iter().find(|entry| self.is_entry_of(world, entry, index));
             let member = &mut self[index];
+            let before = member.membership.role;
             match (entry, member.is_in_configuration()) {
                 (Some(entry), is_in_configuration) => {
                     member.membership.role =
@@ -118,6 +126,9 @@ impl Cluster {
                 }
                 (None, true) => member.membership.role = Role::Removed,
                 (None, false) => {}
+            }
+            if member.membership.role != before {
+                self.reconfigured = world.now();
             }
         }
         self.has_unresolved_change = false;

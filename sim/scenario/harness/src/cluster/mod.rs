@@ -49,6 +49,9 @@ pub struct Cluster {
     /// Whether a membership change has an unknown outcome, so that the tracked roles may be wrong.
     /// A linearizable member list resolves this.
     pub has_unresolved_change: bool,
+    /// When the runner last learned of a membership change. A member list that was requested earlier
+    /// may lack that change.
+    pub reconfigured: Time,
     pub generations: Generations,
     pub faults: ActiveFaults,
     /// Whether any fault has been injected.

@@ -145,8 +145,8 @@ pub fn answered(
 /// event.
 fn finish(runner: &mut Runner<'_>, via: MemberIndex, operation: &Operation, ended: &Ended) {
     check(runner, operation, ended);
-    runner.cluster.note_configuration(via, &operation.request, &ended.outcome);
-    note_membership(runner, via, &operation.request, &ended.outcome);
+    runner.cluster.note_configuration(runner.world.now(), via, &operation.request, &ended.outcome);
+    note_membership(runner, via, &operation.request, ended);
     let what = match &ended.outcome {
         Outcome::Ok(_) => format!("{operation} succeeds"),
         Outcome::Fail(text) => format!("{operation} fails: {text}"),
@@ -157,18 +157,16 @@ fn finish(runner: &mut Runner<'_>, via: MemberIndex, operation: &Operation, ende
 
 /// Updates the members after a successful addition or member list. An added member is marked so
 /// that `heal` starts it, unless something else does so first.
-fn note_membership(
-    runner: &mut Runner<'_>,
-    via: MemberIndex,
-    request: &Request,
-    outcome: &Outcome,
-) {
-    match (request, outcome) {
+fn note_membership(runner: &mut Runner<'_>, via: MemberIndex, request: &Request, ended: &Ended) {
+    let is_current = |op| runner.history.operation(op).invoked >= runner.cluster.reconfigured;
+    match (request, &ended.outcome) {
         (Request::MemberAdd { member, .. }, Outcome::Ok(_)) => {
             let index = runner.cluster.index_of(member).expect("the request had its URLs");
             runner.cluster[index].restart = Restart::ByHeal;
         }
-        (Request::MemberList { serializable: false }, Outcome::Ok(reply)) => {
+        (Request::MemberList { serializable: false }, Outcome::Ok(reply))
+            if ended.op.is_some_and(is_current) =>
+        {
             if let Body::Members { members, .. } = &reply.body {
                 runner.cluster.learn_members(runner.world, via, members);
             }

@@ -36,7 +36,12 @@ pub fn perform_scripted(runner: &mut Runner<'_>, operation: &mut Operation) -> R
             let via = resolve_targets(runner, operation)?;
             let ended = send(runner, via, operation)?;
             runner.named.extend(operation.name.clone().zip(ended.op));
-            runner.cluster.note_configuration(via, &operation.request, &ended.outcome);
+            runner.cluster.note_configuration(
+                runner.world.now(),
+                via,
+                &operation.request,
+                &ended.outcome,
+            );
             check(runner, via, operation, &ended)
         }
     }

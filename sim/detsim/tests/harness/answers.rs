@@ -698,3 +698,24 @@ fn a_gap_is_listed_only_in_the_runs_to_which_it_applies() {
         assert!(lists(line) && !lists("put k a\nget k"), "{line}");
     }
 }
+
+#[test]
+fn a_member_list_that_arrives_late_does_not_undo_an_addition() {
+    let lines = "cluster n1 n2 n3 strict-reconfig-check=false\nmember n4\nstart n1 n2 n3\n\
+                 move-leader n1\nget a via=n2\nlink n2 -> clients latency=900ms\n\
+                 at 0s member-list via=n2\nat 100ms member-add n4 via=n1\n\
+                 at 300ms start n4 wipe state=existing\nat 1200ms member-list via=n1\n\
+                 at 2s kill n4\nrun 3s\nheal\nconverge\ncheck all\n";
+    let run = simulate(lines, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+    assert_eq!(run.history.facts().processes.starts(detsim_record::MemberIndex(3)).count(), 2);
+}
+
+#[test]
+fn a_leader_may_refuse_to_grow_until_it_has_dropped_the_streams_of_a_power_loss() {
+    let lines = "cluster n1 n2 election-timeout=500\nmember n3\nstart n1 n2\nmove-leader n1\nwait 6s\n\
+                 power-loss n2\nstart n2\nwait 8s\nmember-add n3 via=n1; expect fail \"unhealthy\"\n\
+                 wait 4s\nmember-add n3 learner via=n1\nput a 1 via=n1\ncheck all\n";
+    let run = simulate(lines, 1);
+    assert_eq!(run.verdict, Verdict::Passed, "{}{:?}", run.reason, run.findings);
+}

@@ -7,7 +7,7 @@
 
 use std::ops::RangeInclusive;
 
-use detsim_record::{History, Internals, Time};
+use detsim_record::{History, Internals, MemberIndex, Time};
 
 use super::Store;
 
@@ -58,14 +58,14 @@ fn period_at_risk(history: &History, internals: &Internals) -> Option<RangeInclu
     let (forced, commit) = history.forced_commit?;
     let host = history.facts().processes.forced().find(|up| up.from >= forced)?.host;
     let own = internals.syncs.iter().rfind(|it| it.member == host && it.at <= forced);
-    // Other clusters have logs of their own, and so has an earlier one with the same ID.
-    let is_own = |cluster| own.is_none_or(|own| own.cluster == cluster);
-    let entries = internals.committed.iter().filter(|it| is_own(it.cluster) && it.at <= forced);
-    let generation = entries.clone().map(|it| it.generation).max();
-    let entries = entries.filter(|it| Some(it.generation) == generation);
-    let began = entries.clone().map(|it| it.at).min().unwrap_or_default();
+    let is_entry = |(member, at): &(MemberIndex, Time)| *member == host && *at <= forced;
+    let restored = history.restored.iter().rfind(|it| it.entered.iter().any(is_entry));
+    let began = restored.and_then(|it| it.entered.iter().map(|(_, at)| *at).min());
+    // Other clusters have logs of their own, and so has the one with the same ID before a restore.
+    let is_own = |cluster, at| own.is_none_or(|own| own.cluster == cluster) && Some(at) >= began;
+    let entries = internals.committed.iter().filter(|it| is_own(it.cluster, it.at));
     let applied = entries.filter(|it| it.index > commit).map(|it| it.at);
-    let syncs = internals.syncs.iter().filter(|it| is_own(it.cluster) && it.at >= began);
+    let syncs = internals.syncs.iter().filter(|it| is_own(it.cluster, it.at));
     // `last` is the term and the index of a WAL's last entry.
     let synced = syncs.filter(|it| it.last.1 > commit).map(|it| it.at);
     applied.chain(synced).min().filter(|from| *from <= forced).map(|from| from..=forced)

@@ -248,10 +248,7 @@ impl Swarm {
         let nemeses = self.draw_nemeses(streams, &given, &stage);
         let phases = if given.has_fault_phase() { phases } else { 0 };
         flags.extend(self.verification(&flags, &nemeses, &given, streams));
-        // With its default, Go collects etcd's small heap so often that a seed costs 5 % more.
-        if self.has_sandboxed_etcd() {
-            flags.push(Flag::new("GOGC", "400"));
-        }
+        flags.extend(self.garbage_collection());
         let build = self.build_options(streams, &given);
         let has_bytes = self.has_bytes(streams, &build, &given);
         if has_bytes && phases > 0 {
@@ -291,6 +288,11 @@ impl Swarm {
         features.extend(self.features_of(&Options::of(&script, seed).settings));
         let profiles = profiles.iter().map(|used| (used.name.clone(), used.subject.clone()));
         Drawn { script, features, profiles: profiles.collect() }
+    }
+
+    /// With its default, Go collects etcd's small heap so often that a seed costs 5 % more.
+    fn garbage_collection(&self) -> Option<Flag> {
+        self.has_sandboxed_etcd().then(|| Flag::new("GOGC", "400"))
     }
 
     /// Declares the members and the spare hosts, after the recovery deadline that they need.

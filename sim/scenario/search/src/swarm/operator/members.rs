@@ -1,7 +1,7 @@
 //! The procedures that start members without data, or change the member list.
 
 use detsim_kernel::seed::Draw;
-use detsim_spec::joining::{FORGOTTEN, Fate, Founding, Hosts, REMOVED, Seat, State};
+use detsim_spec::joining::{Cluster, FORGOTTEN, Fate, Founding, Hosts, REMOVED, Seat, State};
 
 use super::{HOSTS, MEMBERS_MAX, Operator, TOKENS, flags, name, names, say};
 
@@ -55,6 +55,7 @@ impl Operator {
             };
             self.note(mistake);
             self.has_second_cluster |= fate == Fate::Alone;
+            let bystander = self.take_bystander(host, (&founding, state), fate);
             self.start_empty(host, &founding, state);
             match fate {
                 Fate::Refused(error) => {
@@ -63,6 +64,9 @@ impl Operator {
                 Fate::Apart => self.expect_apart(&[host].into()),
                 Fate::Alone => say!(self: "expect leader in n{host} within=60s", "wait 1s"),
                 _ => say!(self: "expect n{host} exits log=\"{FORGOTTEN}\" within=60s"),
+            }
+            if let Some(bystander) = bystander {
+                self.bring_up(bystander);
             }
             if matches!(fate, Fate::Apart | Fate::Alone) {
                 if self.cluster.is_quorum(&self.cluster.up) {
@@ -73,6 +77,35 @@ impl Operator {
             }
             return;
         }
+    }
+
+    /// Sometimes ends another member before a start that etcd must refuse with or without it.
+    fn take_bystander(
+        &mut self,
+        host: usize,
+        (founding, state): (&Founding, State),
+        fate: Fate,
+    ) -> Option<usize> {
+        if !matches!(fate, Fate::Refused(_)) || self.cluster.up.len() < 2 || self.stream.one_in(2) {
+            return None;
+        }
+        let bystander = self.any_of(&self.cluster.up.clone());
+        let up = &self.cluster.up - &[bystander].into();
+        if (Cluster { up, ..self.cluster.clone() }).fate(host, founding, state) != fate {
+            return None;
+        }
+        self.end(&[bystander].into());
+        Some(bystander)
+    }
+
+    /// Starts a member with its data, and waits until all serve again.
+    fn bring_up(&mut self, host: usize) {
+        say!(self: "start n{host}");
+        self.cluster.up.insert(host);
+        self.await_service();
+        // The others may still name a leader that has restarted.
+        say!(self: "wait 2s");
+        self.await_service();
     }
 
     /// Starts a host without data, with flags that contradict each other.
@@ -129,9 +162,11 @@ impl Operator {
 
     /// Sends a request that changes the member list, and lets all members apply it.
     pub(super) fn change(&mut self, request: &str, expected: &str) {
-        // With the strict check, members must have been connected for five seconds.
+        // With the strict check, members must have been connected for five seconds. After a power
+        // loss, it takes them as long to drop their old streams.
+        let seconds = if std::mem::take(&mut self.has_dead_streams) { 12 } else { 6 };
         if self.is_strict {
-            say!(self: "wait 6s");
+            say!(self: "wait {seconds}s");
         }
         let via = self.any_member();
         say!(self: "{request} via={via}{expected}", "wait 200ms");
@@ -158,6 +193,12 @@ impl Operator {
         self.change(&format!("member-add n{host}{}", if is_learner { " learner" } else { "" }), "");
         let voters = self.cluster.up.clone();
         self.cluster.seats.insert(host, Seat { is_founder: false, has_served: false });
+        // A member must remember the change, also if the new one has yet to start.
+        if self.cluster.is_quorum(&voters) && self.stream.one_in(3) {
+            let other = self.any_of(&voters);
+            self.end(&[other].into());
+            self.bring_up(other);
+        }
         if self.stream.one_in(2) {
             self.start_wrongly(host, false);
         }

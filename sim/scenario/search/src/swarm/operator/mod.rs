@@ -73,6 +73,8 @@ struct Operator {
     former: Vec<Founding>,
     /// Whether the cluster comes from a restore.
     is_restored: bool,
+    /// Whether a host has lost power since the last change of members.
+    has_dead_streams: bool,
     /// Whether a member was started with `force-new-cluster`.
     was_forced: bool,
     /// Whether two clusters have served at the same time.
@@ -125,6 +127,7 @@ impl Operator {
     fn end(&mut self, hosts: &Hosts) {
         let (how, who) = (self.stream.pick(&["kill", "stop", "power-loss"]), names(hosts));
         say!(self: "{how} {who}");
+        self.has_dead_streams |= *how == "power-loss";
         self.cluster.up.retain(|host| !hosts.contains(host));
     }
 
@@ -231,6 +234,7 @@ impl Swarm {
         let strict = Flag::new("strict-reconfig-check", &is_strict.to_string());
         let drawn = FLAGS.map(|(name, values)| Flag::new(name, stream.pick(values)));
         let common = drawn.into_iter().chain([strict]).filter(|flag| self.has_flag(flag));
+        let common = common.chain(self.garbage_collection());
         let common = String::from_iter(common.map(|flag| flag.to_string()));
         let founding = Founding { token: stream.pick(&TOKENS), hosts: (1..=size).collect() };
         let lines = vec![
@@ -248,6 +252,7 @@ impl Swarm {
             is_strict,
             former: Vec::new(),
             is_restored: false,
+            has_dead_streams: false,
             was_forced: false,
             has_second_cluster: false,
             mistakes: BTreeSet::new(),

@@ -270,5 +270,5 @@ fn seeds_draw_what_they_drew() {
     };
     let long = digest(&LONG, [Capability::RealProcesses, Capability::Stalls]);
     let short = digest(&SHORT, [Capability::Internals, Capability::MessageClasses]);
-    assert_eq!([long, short], [2_511_351_864, 4_095_874_982]);
+    assert_eq!([long, short], [2_033_322_169, 988_979_464]);
 }

@@ -106,5 +106,6 @@ pub(super) const SIGNS: &[Sign] = &[
     ("compactor-crash", EXIT, |case| case.has_trace()),
     ("campaign-crash", EXIT, |case| case.has_trace()),
     ("stop-hangs", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
+    ("tracing-stop", Rules(&[Rule::DoesNotStop]), |case| case.has_trace()),
     ("unread-meta", EXIT, |case| case.exited_with(Some(ExitCause::IoError), "invalid database")),
 ];

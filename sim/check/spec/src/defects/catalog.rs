@@ -356,6 +356,13 @@ pub const DEFECTS: &[Defect] = &[
         workaround: None,
     },
     Defect {
+        name: "tracing-stop",
+        what: "with distributed tracing, a graceful stop waits for a collector that is down",
+        releases: UNFIXED_SINCE_3_5,
+        fix: "",
+        workaround: None,
+    },
+    Defect {
         name: "unread-meta",
         what: "a member reports its database as invalid if the first read of it fails",
         releases: &[unfixed(4), fixed(5, 0, 8)],

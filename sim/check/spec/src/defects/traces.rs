@@ -54,4 +54,9 @@ pub(super) const TRACES: &[Trace] = &[
         message: "",
         functions: &["(*EtcdServer).Compact", "_KV_Compact_Handler"],
     },
+    Trace {
+        defect: "tracing-stop",
+        message: "",
+        functions: &["(*tracingExporter).Close", "(*batchSpanProcessor).Shutdown"],
+    },
 ];

@@ -63,6 +63,9 @@ fn a_known_crash_needs_both_its_message_and_its_stack() {
 #[test]
 fn a_stop_that_hangs_is_known_only_in_its_own_place() {
     assert_eq!(accepted(&hang(&[COMPACT, HANDLER])), "stop-hangs");
+    let flush = "go.opentelemetry.io/otel/sdk/trace.(*batchSpanProcessor).Shutdown";
+    let close = "go.etcd.io/etcd/server/v3/embed.(*tracingExporter).Close";
+    assert_eq!(accepted(&hang(&[flush, close])), "tracing-stop");
     for functions in [&[PROPOSAL, COMPACT, HANDLER][..], &[COMPACT, COMPACTOR], &[]] {
         assert_eq!(hang(functions).verdict, Verdict::Liveness, "{functions:?}");
     }

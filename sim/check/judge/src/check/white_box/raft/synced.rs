@@ -173,8 +173,12 @@ impl Raft<'_> {
     fn check_votes_synced(&mut self, cluster: &Cluster<'_>, leader: &RaftState) {
         let &RaftState { at, member, term, identity, .. } = leader;
         let has_voted = |host| {
-            let mut before = cluster.syncs.iter().take_while(|sync| sync.at <= at);
-            before.any(|sync| sync.member == host && sync.vote == (term, identity))
+            let before = cluster.syncs.iter().take_while(|sync| sync.at <= at);
+            let mut votes = before.filter(|sync| sync.member == host).map(|sync| sync.vote);
+            // A member with a slow disk may vote and reach a later term before it syncs. That term
+            // prevents a second vote too.
+            let deciding = votes.find(|&(own, vote)| own > term || (own == term && vote != 0));
+            deciding.is_some_and(|(own, vote)| own > term || vote == identity)
         };
         // The voters that decide are those at the first entry of the leader's term.
         let first_index = cluster.log.partition_point(|entry| entry.term < term) as u64 + 1;

@@ -225,6 +225,18 @@ pub(crate) fn elected_with(helper: usize, is_fourth_learner: bool, late: [u64; 2
 }
 
 #[test]
+fn a_later_term_in_a_real_wal_stands_for_a_vote() {
+    let lacks_quorum = |vote| {
+        let mut script = elected_with(1, true, [0, 0]);
+        script.internals.syncs[1].vote = vote;
+        let findings = check(&script.history, Some(&script.internals)).findings;
+        findings.iter().any(|finding| finding.rule.name() == "election-quorum")
+    };
+    assert_eq!([(3, 10), (4, 0)].map(lacks_quorum), [false; 2]);
+    assert_eq!([(2, 10), (3, 0), (3, 11)].map(lacks_quorum), [true; 3]);
+}
+
+#[test]
 fn a_real_leader_has_the_last_committed_entry_in_its_log_or_its_snapshot() {
     let violated = |last, commit| {
         let mut script = elected_with(1, true, [0, 0]);

@@ -544,6 +544,9 @@ pub struct Internals {
     /// When real servers logged that they had installed a leader's snapshot, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub installs: Vec<(MemberIndex, Time)>,
+    /// When real servers logged that their Raft loop had waited a second to hand over a read index.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub read_index_waits: Vec<(MemberIndex, Time)>,
     /// The starts and ends of leaders' snapshot transfers, in order.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub transfers: Vec<SnapshotTransfer>,

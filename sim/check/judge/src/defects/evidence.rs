@@ -105,6 +105,26 @@ impl<'a> Case<'a> {
         })
     }
 
+    /// Whether each cited request timed out while the Raft loop of its member or of the leader was
+    /// waiting to hand over a read index.
+    pub fn timed_out_behind_a_read_index(&self) -> bool {
+        /// How long the loop waits before it logs that.
+        const WAIT: Duration = Duration::from_secs(1);
+        let is_held_up = |operation: &Operation| {
+            self.internals.read_index_waits.iter().any(|&(member, logged)| {
+                let began = logged.before(WAIT);
+                let mut own = self.internals.raft.iter().filter(|it| it.member == member);
+                let leads =
+                    own.rfind(|it| it.at <= began).is_some_and(|it| it.role == RaftRole::Leader);
+                (leads || member == operation.member)
+                    && self.is_affected(member, logged)
+                    && (began..=logged.after(IN_PROGRESS)).contains(&operation.completed)
+                    && operation.invoked < logged
+            })
+        };
+        self.cited().next().is_some() && self.cited().all(is_held_up)
+    }
+
     /// Whether faults destroyed the data of a quorum at or after `since`, which explains any loss
     /// without a bug.
     pub fn is_data_destroyed(&self, since: Time) -> bool {

@@ -92,6 +92,7 @@ pub(super) const SIGNS: &[Sign] = &[
     ("keepalive-clock", Rules(&[Rule::NotServing]), |case| {
         case.connection_ended_after_a_clock_step()
     }),
+    ("late-read-index", Rules(&[Rule::NotServing]), |case| case.timed_out_behind_a_read_index()),
     ("unpinned-stream", WRONG_READS, |case| case.streamed_at_a_negative_revision()),
     ("requeued-lock", Rules(&[Rule::WrongOwner]), |case| case.lock_was_won_with_a_newer_key()),
     ("waiter-token", Rules(&[Rule::FalseError]), |case| case.waited_beside_an_invalid_token()),

@@ -276,6 +276,14 @@ pub const DEFECTS: &[Defect] = &[
         workaround: None,
     },
     Defect {
+        name: "late-read-index",
+        what: "each read index that arrives after its read has ended stops a member's Raft loop for \
+               a second",
+        releases: UNFIXED_SINCE_3_5,
+        fix: "",
+        workaround: None,
+    },
+    Defect {
         name: "unpinned-stream",
         what: "a range that is streamed at a negative revision mixes revisions",
         releases: &[unfixed(7)],

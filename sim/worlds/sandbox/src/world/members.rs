@@ -31,6 +31,8 @@ const READY: &str = "ready to serve client requests";
 /// What a server logs once clients can read the data of a snapshot that its leader has sent. A slow
 /// member finishes installing that snapshot much later.
 const RESTORED: &str = "\"restored mvcc store\"";
+/// What etcd logs after its Raft loop has waited in vain for a reader.
+const READ_INDEX_WAIT: &str = "timed out sending read state";
 
 const PEER_PORT: u16 = 2380;
 const DATA_DIR: &str = "data";
@@ -432,6 +434,8 @@ impl SandboxWorld {
                 monitor.installed(index);
             } else if line.contains(RESTORED) {
                 self.observer.seen.installs.push((member, now));
+            } else if line.contains(READ_INDEX_WAIT) {
+                self.observer.seen.read_index_waits.push((member, now));
             } else if log::is_own_removal(&line) {
                 monitor.seen.is_removed = true;
             } else if let Some(change) = log::transfer_change(&line) {

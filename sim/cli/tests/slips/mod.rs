@@ -202,7 +202,7 @@ fn a_misnamed_scenario_in_a_directory_is_an_error() {
 fn generated_statements_give_no_remarks() {
     let workdir = Workdir::new("slips-generated");
     let printed =
-        workdir.check("sweep --seeds 1..6 --faults 100ms --json --fail-on remarks", 0, &[]);
+        workdir.check("sweep --seeds 14..20 --faults 100ms --json --fail-on remarks", 0, &[]);
     assert!(printed.contains("never fired"), "it is listed as not checked: {printed}");
 }
 

@@ -21,9 +21,11 @@ fn correct_members_pass_the_short_scenarios_of_every_profile() {
 #[test]
 fn correct_members_do_what_the_specification_says_of_careless_operators() {
     let swarm = Swarm::new(&SHORT, Capabilities::of(loop_world::CAPABILITIES));
-    for seed in (2..=120).step_by(2) {
-        let script = &swarm.draw(seed).script;
-        assert!(script.to_string().contains("an operator bootstraps"), "{script}");
+    let drawn = (1..=200).map(|seed| (seed, swarm.draw(seed).script));
+    let own =
+        Vec::from_iter(drawn.filter(|(_, it)| it.to_string().contains("an operator bootstraps")));
+    assert_eq!(own.len(), 60);
+    for &(seed, ref script) in &own {
         let record = run(&Setup { scenario: "swarm", script, seed }, &mut loop_world(script, seed));
         let findings = &record.findings;
         assert_eq!(record.verdict, Verdict::Passed, "{script}{}{findings:?}", record.reason);

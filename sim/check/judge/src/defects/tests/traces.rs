@@ -11,7 +11,9 @@ const COMPACTOR: &str = "etcdserver/api/v3compactor.(*Periodic).Run.func1";
 const HANDLER: &str = "etcdserverpb._KV_Compact_Handler";
 
 fn stack(functions: &[&str]) -> Vec<Stack> {
-    vec![functions.iter().map(|name| format!("go.etcd.io/etcd/server/v3/{name}")).collect()]
+    let module =
+        |name: &str| if name.starts_with("go.") { "" } else { "go.etcd.io/etcd/server/v3/" };
+    vec![functions.iter().map(|name| format!("{}{name}", module(name))).collect()]
 }
 
 fn crash(reason: &str, functions: &[&str]) -> RunRecord {
@@ -64,7 +66,7 @@ fn a_known_crash_needs_both_its_message_and_its_stack() {
 fn a_stop_that_hangs_is_known_only_in_its_own_place() {
     assert_eq!(accepted(&hang(&[COMPACT, HANDLER])), "stop-hangs");
     let flush = "go.opentelemetry.io/otel/sdk/trace.(*batchSpanProcessor).Shutdown";
-    let close = "go.etcd.io/etcd/server/v3/embed.(*tracingExporter).Close";
+    let close = "embed.(*tracingExporter).Close";
     assert_eq!(accepted(&hang(&[flush, close])), "tracing-stop");
     for functions in [&[PROPOSAL, COMPACT, HANDLER][..], &[COMPACT, COMPACTOR], &[]] {
         assert_eq!(hang(functions).verdict, Verdict::Liveness, "{functions:?}");

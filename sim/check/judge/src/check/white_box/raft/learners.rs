@@ -22,6 +22,10 @@ impl Raft<'_> {
                 {
                     all.entry(added.id).or_insert(requested(added.id).unwrap_or(Time::NEVER));
                 }
+                // The log also has refused additions, and the next one may get the same ID.
+                Command::ConfChange { change: Some(MembershipChange::Add(added)), .. } => {
+                    all.entry(added.id).and_modify(|at| *at = entry.at.min(*at));
+                }
                 // A client that is not in the history may have asked for it, at any time. The log also
                 // has the refused promotions of voters.
                 Command::ConfChange { change: Some(MembershipChange::Promote(id)), .. } => {
@@ -78,6 +82,12 @@ mod tests {
             let report = super::super::check(&script.history, Some(&script.internals));
             let has_rule = report.findings.iter().any(|it| it.is(Rule::LeaderNotVoter));
             assert_eq!(has_rule, is_found, "{requested:?}");
+
+            let voter = MemberEntry { id: script.internals.raft[0].identity, ..Default::default() };
+            let change = Some(MembershipChange::Add(voter));
+            script.entry(2, Command::ConfChange { what: String::new(), change }, None);
+            let report = super::super::check(&script.history, Some(&script.internals));
+            assert!(!report.findings.iter().any(|it| it.is(Rule::LeaderNotVoter)));
         }
     }
 }

@@ -12,7 +12,7 @@ use detsim_record::{
     Internals, KeyValue, LastingFault, Leadership, MemberIndex, MembershipChange, NewData,
     Operation, RaftRole, RunRecord, Time,
 };
-use detsim_spec::errors::{CONNECTION_LOST, error_of};
+use detsim_spec::errors::{CONNECTION_LOST, Meaning, error_of, meaning};
 use detsim_spec::outcomes::{had_no_effect, is_one_cluster};
 use detsim_spec::requests::puts;
 
@@ -122,7 +122,11 @@ impl<'a> Case<'a> {
                     && operation.invoked < logged
             })
         };
-        self.cited().next().is_some() && self.cited().all(is_held_up)
+        let has_timed_out = |operation: &Operation| {
+            error_of(operation)
+                .is_some_and(|it| meaning(&operation.call, it) == Meaning::ClientTimeout)
+        };
+        self.cited().next().is_some() && self.cited().all(|it| has_timed_out(it) && is_held_up(it))
     }
 
     /// Whether faults destroyed the data of a quorum at or after `since`, which explains any loss

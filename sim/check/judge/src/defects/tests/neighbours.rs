@@ -711,18 +711,20 @@ fn only_a_recent_step_of_its_own_clock_explains_that_a_member_closes_a_connectio
 
 #[test]
 fn only_a_wait_of_its_member_or_the_leader_at_that_time_explains_a_timeout() {
-    let script = |member, logged| {
+    let script = |member, logged, error| {
         let mut script = Script::new();
         script.internals.raft = vec![leads(0, 0, 1)];
         script.internals.read_index_waits = vec![(MemberIndex(member), us(logged))];
         script.put(S, S + 1, "a", "1", 2);
         let read = script.invoke(60 * S, Call::Range(Range::get(Blob::text("a"))));
-        script.fail(read, 61 * S, "context deadline exceeded");
+        script.fail(read, 61 * S, error);
         script.history.settings.recovery_within_ms = 1_000;
         (script.history.healed, script.history.ended) = (Some(us(2 * S)), us(62 * S));
         script.history.survivors = vec![MemberIndex(0)];
         script
     };
-    let scripts = [script(0, 61 * S), script(1, 61 * S), script(0, 59 * S)];
+    let late = "context deadline exceeded";
+    let lost = script(0, 61 * S, detsim_spec::errors::CONNECTION_LOST);
+    let scripts = [script(0, 61 * S, late), script(1, 61 * S, late), script(0, 59 * S, late), lost];
     only_first("late-read-index", ("3.7.5", "recovery"), scripts);
 }

@@ -29,10 +29,14 @@ pub fn has_never_joined(files: &Member, members: &[Found]) -> bool {
     entries.any(|entry| entry.name.is_empty() && entry.peer_urls == files.peer_urls())
 }
 
+/// The IP address in a URL. `None` if the URL has a host name.
+fn address(url: &str) -> Option<IpAddr> {
+    url::host(url).parse().ok()
+}
+
 /// A sentence on a member that advertises another address than it listens on. In the sandbox, a host
 /// has all addresses of its files, so no trial shows that.
 pub fn unheard(member: &Member) -> Option<String> {
-    let address = |url: &str| url::host(url).parse::<IpAddr>().ok();
     let (advertised, listened) = (member.peer_url(), member.list("listen-peer-urls"));
     let own = address(&advertised)?;
     let is_other = |url: &String| address(url).is_some_and(|it| it != own && !it.is_unspecified());
@@ -49,7 +53,6 @@ pub fn unheard(member: &Member) -> Option<String> {
 
 /// A sentence on the members that [`unheard`] cannot check, because they advertise a host name.
 pub fn unresolved(deployment: &Deployment) -> Option<String> {
-    let address = |url: &str| url::host(url).parse::<IpAddr>().ok();
     let is_unchecked = |member: &&Member| {
         let (advertised, listened) = (member.peer_url(), member.list("listen-peer-urls"));
         let is_specific = |url: &String| address(url).is_some_and(|it| !it.is_unspecified());

@@ -155,7 +155,7 @@ fn newer_data(lab: &Lab<'_>) -> Option<String> {
     let minors = lab.members.iter().filter_map(|it| Some((it.database.as_ref()?.minor?, &it.name)));
     let (minor, name) = minors.max().filter(|(minor, _)| *minor > own)?;
     Some(format!(
-        "The data of {name} is of etcd 3.{minor}, which 3.{own} refuses. The refused start has not changed the data. Install 3.{minor} \
+        "The data of {name} is of etcd 3.{minor}, which 3.{own} refuses. That refusal is no sign of damage. Install 3.{minor} \
          again, and run this with `--server etcd=3.{minor}`. To go back later, begin with `etcdctl downgrade enable`."
     ))
 }

@@ -1,6 +1,6 @@
 //! What the deployment files say about how the members start.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use detsim::hosts::stored::first_id;
 use detsim_deployment::{Deployment, Member, Problem, Topic};
@@ -29,9 +29,12 @@ pub fn has_never_joined(files: &Member, members: &[Found]) -> bool {
     entries.any(|entry| entry.name.is_empty() && entry.peer_urls == files.peer_urls())
 }
 
-/// The IP address in a URL. `None` if the URL has a host name.
+/// The IP address in a URL. `None` if the URL has another host name than `localhost`.
 fn address(url: &str) -> Option<IpAddr> {
-    url::host(url).parse().ok()
+    match url::host(url) {
+        "localhost" => Some(Ipv4Addr::LOCALHOST.into()),
+        host => host.parse().ok(),
+    }
 }
 
 /// A sentence on a member that advertises another address than it listens on. In the sandbox, a host

@@ -301,11 +301,13 @@ impl<'a> Health<'a> {
 
     /// One item for each voter of `leader` just before `at`: since when the voter has followed that
     /// leader without a fault, or why it does not follow. The leader's own item comes first. Empty
-    /// unless `leader` leads at that time and is a voter.
+    /// unless `leader` leads at that time and is a voter. A power loss of the voter or the leader
+    /// counts as a fault for at least `redial`.
     pub(super) fn following_voters(
         &self,
         leader: MemberIndex,
         at: Time,
+        redial: Duration,
     ) -> Vec<Result<Time, Waiver>> {
         let Some(internals) = self.internals else { return Vec::new() };
         let led = internals.raft.iter().rfind(|state| state.member == leader && state.at < at);
@@ -322,7 +324,7 @@ impl<'a> Health<'a> {
         voters.sort_by_key(|voter| *voter != led.identity);
         voters
             .into_iter()
-            .map(|voter| self.following_since(voter, led, &internals.raft, at))
+            .map(|voter| self.following_since(voter, led, &internals.raft, (at, redial)))
             .collect()
     }
 
@@ -334,7 +336,7 @@ impl<'a> Health<'a> {
         voter: u64,
         led: &RaftState,
         states: &[RaftState],
-        at: Time,
+        (at, redial): (Time, Duration),
     ) -> Result<Time, Waiver> {
         let newest_first = || states.iter().rev().filter(|state| state.at < at);
         let Some(&RaftState { member, .. }) = newest_first().find(|state| state.identity == voter)
@@ -355,7 +357,9 @@ impl<'a> Health<'a> {
             .filter(|state| state.member == member)
             .take_while(|state| (state.leader, state.term) == (led.identity, led.term));
         let first = following.last().ok_or(self.no_leader(at))?;
-        Ok(first.at.max(healed))
+        let losses = [member, led.member].map(|it| self.history.facts().processes.lost_power(it));
+        let redialed = losses.into_iter().flatten().filter(|lost| *lost < at);
+        Ok(redialed.map(|lost| lost.after(redial)).fold(first.at.max(healed), Time::max))
     }
 }
 

@@ -1,7 +1,8 @@
 //! Executes scripted client operations and checks their responses.
 //!
 //! Like a dialing client, the script waits, up to its timeout, until the member is ready and the
-//! cluster version is decided. It then sends the request once. Nothing else is retried.
+//! cluster version is decided. It then sends the request once, or twice if the member has yet to learn
+//! of a login at another member. Nothing else is retried.
 
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use crate::run::calls::{call_with_lookup, lookup};
 use crate::run::runner::{Ended, Runner};
 use crate::run::watches;
 use crate::stop::Stop;
+use crate::workload::LOGGED_OUT;
 
 /// The error before the cluster version is decided. The request has no effect.
 const NOT_CAPABLE: &str = "etcdserver: not capable";
@@ -81,12 +83,27 @@ fn send(runner: &mut Runner<'_>, via: MemberIndex, operation: &Operation) -> Res
     if let Request::Watch { end, .. } = request {
         return watch(runner, via, call, end, detail(operation), timeout);
     }
-    let ended = ask_capable(runner, via, &call, detail(operation), timeout)?;
+    let mut ended = ask_capable(runner, via, &call, detail(operation), timeout)?;
+    if operation.expect.is_empty() && has_overtaken_login(runner, &ended) {
+        ended = ask_capable(runner, via, &call, detail(operation), timeout)?;
+    }
     match request {
         // The call has only listed the alarms.
         Request::AlarmDisarm(None) => disarm(runner, via, ended, timeout),
         _ => Ok(ended),
     }
+}
+
+/// Whether a member has refused a token that another one had only just issued. etcd's token names the
+/// entry before the login, so a member may look for it one entry too early.
+fn has_overtaken_login(runner: &Runner<'_>, ended: &Ended) -> bool {
+    let Some(op) = ended.op.filter(|_| ended.outcome.failed_with(LOGGED_OUT)) else { return false };
+    let refused = runner.history.operation(op);
+    let mut earlier = runner.history.operations[..op.0 as usize].iter();
+    let login = earlier.rfind(|it| matches!(it.call, Call::Authenticate { .. }));
+    login.is_some_and(|it| {
+        it.member != refused.member && refused.invoked <= it.completed.after(RETRY)
+    })
 }
 
 /// Checks a response against what its operation expects, which is success by default.

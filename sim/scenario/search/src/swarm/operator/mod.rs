@@ -77,6 +77,8 @@ struct Operator {
     has_dead_streams: bool,
     /// Whether a member was started with `force-new-cluster`.
     was_forced: bool,
+    /// Whether the first such start followed a crash, which needs `option forced-loss`.
+    may_lose_last: bool,
     /// Whether two clusters have served at the same time.
     has_second_cluster: bool,
     /// The mistakes that were made, for the statistics of a sweep.
@@ -237,11 +239,7 @@ impl Swarm {
         let common = common.chain(self.garbage_collection());
         let common = String::from_iter(common.map(|flag| flag.to_string()));
         let founding = Founding { token: stream.pick(&TOKENS), hosts: (1..=size).collect() };
-        let lines = vec![
-            "needs virtual-time".to_owned(),
-            "option client-timeout=20s linger=500ms".to_owned(),
-            format!("cluster {}{common}", names(&founding.hosts)),
-        ];
+        let lines = vec![format!("cluster {}{common}", names(&founding.hosts))];
         let mut operator = Operator {
             stream,
             lines,
@@ -254,18 +252,22 @@ impl Swarm {
             is_restored: false,
             has_dead_streams: false,
             was_forced: false,
+            may_lose_last: false,
             has_second_cluster: false,
             mistakes: BTreeSet::new(),
         };
         let done = operator.work();
         let spares = operator.used().split_off(&(size + 1));
         let spares = spares.into_iter().map(|host| format!("member n{host}{common}"));
-        let Operator { mut lines, mistakes, has_second_cluster, .. } = operator;
+        let Operator { mut lines, mistakes, has_second_cluster, may_lose_last, .. } = operator;
         // The checker of leases cannot tell those of two clusters apart.
         for line in lines.iter_mut().filter(|line| has_second_cluster && *line == LOAD) {
             *line += " leases=0%";
         }
-        lines.splice(3..3, spares);
+        lines.splice(1..1, spares);
+        let loss = if may_lose_last { " forced-loss" } else { "" };
+        lines
+            .insert(0, format!("needs virtual-time\noption client-timeout=20s linger=500ms{loss}"));
 
         let body = parse("operator", &lines.join("\n"), VOCABULARY)
             .unwrap_or_else(|errors| panic!("seed {seed}: {}", errors[0]));

@@ -166,7 +166,7 @@ impl Operator {
         let others = &all - &[survivor].into();
         if is_abrupt {
             self.note("a cluster is forced after a crash");
-            self.lines[1] += " forced-loss";
+            self.may_lose_last = true;
             let (how, who) = (self.stream.pick(&["kill", "power-loss"]), names(&all));
             let time = self.stream.pick(&["1ms", "300ms"]);
             say!(self: "put last v via=n{survivor}", "wait {time}", "{how} {who}");

@@ -43,7 +43,8 @@ pub(super) fn check(history: &History, health: &Health<'_>, report: &mut Report)
 fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<Time, Waiver>> {
     // A successful addition changes the voters, so look at the voters before it.
     let at = if operation.has_succeeded() { operation.invoked } else { operation.completed };
-    let mut voters = health.following_voters(operation.member, at);
+    // Peers do not notice a power loss, and drop their old streams only when those time out.
+    let mut voters = health.following_voters(operation.member, at, REDIAL);
     let leader = *voters.first()?;
     // The voters that follow the leader sort first, and among them those that have followed
     // longest.
@@ -54,10 +55,6 @@ fn may_grow_since(operation: &Operation, health: &Health<'_>) -> Option<Result<T
     // Peers can dial a member only at its current URLs, and may still be waiting at the old ones.
     let dialing = operation.invoked.before(health.bounds.healthy_interval() + REDIAL);
     let mut recent = health.during(dialing, operation.invoked);
-    // They do not notice a power loss, and drop their old streams only when those time out.
-    let mut power_losses = health.history.facts().processes.power_losses.iter();
-    let lost = power_losses.rfind(|(lost, _)| (dialing..=operation.invoked).contains(lost));
-    let since = since.map(|since| lost.map_or(since, |(lost, _)| since.max(lost.after(REDIAL))));
     let is_update = |op: OpId| may_change_urls(health.history, op);
     if let Some(update) = recent.find(|it| it.operation.is_some_and(is_update)) {
         return Some(Err(update.waiver()));

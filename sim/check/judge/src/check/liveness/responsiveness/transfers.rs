@@ -1,5 +1,7 @@
 //! On a graceful stop, a leader must transfer leadership before it exits if all voters follow it.
 
+use std::time::Duration;
+
 use detsim_record::{Exemption, History, Internals, RaftRole, Rule, Shutdown, Time, Waiver};
 
 use crate::check::health::{Health, Scope, Window};
@@ -15,7 +17,7 @@ pub(super) fn check(
     for &Shutdown { host: member, from: requested, to: ended } in
         &history.facts().processes.shutdowns
     {
-        let voters = health.following_voters(member, requested);
+        let voters = health.following_voters(member, requested, Duration::ZERO);
         // A kill or a power loss may have interrupted the shutdown.
         let has_exited = history.exits.iter().any(|exit| exit.member == member && exit.at == ended);
         if !has_exited || voters.len() <= 1 {

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use detsim_record::{Call, Command, Internals, MembershipChange, RaftRole, Rule, Time};
+use detsim_record::{Body, Call, Command, Internals, MembershipChange, RaftRole, Rule, Time};
 
 use super::Raft;
 
@@ -14,6 +14,12 @@ impl Raft<'_> {
             let mut all = self.history.operations.iter();
             all.find(|it| it.call == Call::MemberPromote { id }).map(|it| it.invoked)
         };
+        let was_added_as_learner = |id: u64| {
+            self.history.operations.iter().any(|it| {
+                matches!(it.call, Call::MemberAdd { is_learner: true, .. })
+                    && matches!(it.body(), Some(Body::Members { added, .. }) if *added == Some(id))
+            })
+        };
         let mut all = BTreeMap::new();
         for entry in &internals.committed {
             match &entry.command {
@@ -23,7 +29,9 @@ impl Raft<'_> {
                     all.entry(added.id).or_insert(requested(added.id).unwrap_or(Time::NEVER));
                 }
                 // The log also has refused additions, and the next one may get the same ID.
-                Command::ConfChange { change: Some(MembershipChange::Add(added)), .. } => {
+                Command::ConfChange { change: Some(MembershipChange::Add(added)), .. }
+                    if !was_added_as_learner(added.id) =>
+                {
                     all.entry(added.id).and_modify(|at| *at = entry.at.min(*at));
                 }
                 // A client that is not in the history may have asked for it, at any time. The log also
@@ -88,6 +96,13 @@ mod tests {
             script.entry(2, Command::ConfChange { what: String::new(), change }, None);
             let report = super::super::check(&script.history, Some(&script.internals));
             assert!(!report.findings.iter().any(|it| it.is(Rule::LeaderNotVoter)));
+
+            // If the learner was accepted, it is the second addition that was refused.
+            let added = Some(script.internals.raft[0].identity);
+            let call = Call::MemberAdd { peer_urls: Vec::new(), is_learner };
+            script.ok(0, 1, call, 0, Body::Members { members: Vec::new(), added });
+            let report = super::super::check(&script.history, Some(&script.internals));
+            assert_eq!(report.findings.iter().any(|it| it.is(Rule::LeaderNotVoter)), is_found);
         }
     }
 }

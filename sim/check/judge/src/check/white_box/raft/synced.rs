@@ -27,6 +27,8 @@ struct Cluster<'a> {
     advances: BTreeMap<MemberIndex, Vec<&'a WalSync>>,
     /// Each member ID with each host on which it has run.
     hosts: BTreeSet<(u64, MemberIndex)>,
+    /// Each host with each term in which it was a follower, and so may have voted for another.
+    followers: BTreeSet<(MemberIndex, u64)>,
 }
 
 /// The index of the last entry of a WAL.
@@ -102,7 +104,10 @@ impl Raft<'_> {
             let mut voters =
                 Vec::from_iter(members.changes().map(|it| (it.index, it.members.voters())));
             voters.dedup_by(|(_, next), (_, last)| next == last);
-            let cluster = Cluster { log, voters, advances: advances(&syncs), syncs, hosts };
+            let followers = states.clone().filter(|state| state.role == RaftRole::Follower);
+            let followers = followers.map(|state| (state.member, state.term)).collect();
+            let cluster =
+                Cluster { log, voters, advances: advances(&syncs), syncs, hosts, followers };
             for leader in states.filter(|state| state.role == RaftRole::Leader) {
                 self.check_votes_synced(&cluster, leader);
                 self.check_complete_log(&cluster, leader);
@@ -178,7 +183,10 @@ impl Raft<'_> {
             // A member with a slow disk may vote and reach a later term before it syncs. That term
             // prevents a second vote too.
             let deciding = votes.find(|&(own, vote)| own > term || (own == term && vote != 0));
-            deciding.is_some_and(|(own, vote)| own > term || vote == identity)
+            deciding.is_some_and(|(own, vote)| match own > term {
+                true => cluster.followers.contains(&(host, term)),
+                false => vote == identity,
+            })
         };
         // The voters that decide are those at the first entry of the leader's term.
         let first_index = cluster.log.partition_point(|entry| entry.term < term) as u64 + 1;

@@ -226,12 +226,15 @@ pub(crate) fn elected_with(helper: usize, is_fourth_learner: bool, late: [u64; 2
 
 #[test]
 fn a_later_term_in_a_real_wal_stands_for_a_vote() {
-    let lacks_quorum = |vote| {
+    let lacks_quorum_after = |followed, vote| {
         let mut script = elected_with(1, true, [0, 0]);
+        script.internals.raft[0].term = followed;
         script.internals.syncs[1].vote = vote;
         let findings = check(&script.history, Some(&script.internals)).findings;
         findings.iter().any(|finding| finding.rule.name() == "election-quorum")
     };
+    assert!(lacks_quorum_after(4, (4, 0)), "it has skipped the leader's term");
+    let lacks_quorum = |vote| lacks_quorum_after(3, vote);
     assert_eq!([(3, 10), (4, 0)].map(lacks_quorum), [false; 2]);
     assert_eq!([(2, 10), (3, 0), (3, 11)].map(lacks_quorum), [true; 3]);
 }

@@ -183,9 +183,9 @@ impl GatewayCapture {
 
 /// A JSON value of a response: a message or an error, which streams wrap in another object.
 fn answer(gateway: &Gateway, status: u16, mut value: Value) -> Result<Captured, Opaque> {
-    // A failed unary call has its error at the top level, and a stream has it under `error`.
-    let error =
-        if status != 200 && value["message"].is_string() { &value } else { &value["error"] };
+    // A call that fails before its first message has its error at the top level, and a stream has it
+    // under `error`. Only the body shows this if the status is hidden behind a WebSocket.
+    let error = if value["message"].is_string() { &value } else { &value["error"] };
     if let Some(text) = error["message"].as_str() {
         // In a stream, etcd 3.5 names the field `grpc_code`.
         let number = error["code"].as_u64().or(error["grpc_code"].as_u64());
@@ -204,4 +204,19 @@ fn failed(code: Code, text: String) -> Captured {
 
 fn decoded(message: serde_json::Result<Bytes>) -> Result<Bytes, Opaque> {
     message.map_err(|error| Opaque::Message(error.to_string()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_is_no_empty_response_whatever_the_status() {
+        let watch = Gateway::find("/v3/watch").unwrap();
+        let error = serde_json::json!({"code": 14, "message": "connection error"});
+        for status in [200, 503] {
+            let found = answer(&watch, status, error.clone());
+            assert!(matches!(found, Ok(Captured::Ended(Ending::Failed(Code::Unavailable, _)))));
+        }
+    }
 }

@@ -3,6 +3,7 @@
 mod active_faults;
 mod answers;
 mod checkers;
+mod control_plane;
 mod decoding;
 mod delays;
 mod exemptions;

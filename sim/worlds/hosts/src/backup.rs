@@ -234,7 +234,7 @@ fn generate(bytes: u64, value_bytes: usize) -> Result<Vec<u8>, Box<dyn Error>> {
     schema::initialize(&mut database)?;
     // An empty store has revision 1, so the first put has revision 2.
     let mut rows = (2..).map(|revision: i64| {
-        let key = format!("/preloaded/{revision:09}").into();
+        let key = detsim_world::preloaded_key(revision as u64 - 2).into();
         let kv = mvccpb::KeyValue {
             key,
             create_revision: revision,

@@ -641,3 +641,8 @@ pub trait Simulation {
     /// [`Capability::Internals`] they are empty, or inferred from outside.
     fn internals(&mut self) -> Internals;
 }
+
+/// The key with this index in a database that `preload` has generated. It has the revision that wrote it.
+pub fn preloaded_key(index: u64) -> String {
+    format!("/preloaded/{:09}", index + 2)
+}

@@ -10,7 +10,9 @@
 //! call `Registry::with_workload` instead.
 
 mod auth;
+mod caches;
 mod concurrency;
+pub mod control_plane;
 mod generator;
 mod kubernetes;
 mod kv;
@@ -58,6 +60,8 @@ pub type Build = fn(&Settings) -> Box<dyn Workload>;
 pub const BUILT_IN: &[(Entry, Build)] = &[
     (transactions::APPEND, |given| Box::new(Transactions::new(Written::Lists, given))),
     (auth::ENTRY, |given| Box::new(auth::AuthWorkload::new(given))),
+    (caches::ENTRY, |given| Box::new(caches::Caches::new(given))),
+    (control_plane::ENTRY, |given| Box::new(control_plane::Requests::new(given))),
     (concurrency::ELECTION, |given| Box::new(ConcurrencyWorkload::new(Recipe::Election, given))),
     (kubernetes::ENTRY, |given| Box::new(kubernetes::Kubernetes::new(given))),
     (kv::ENTRY, |given| Box::new(kv::Kv::new(given))),

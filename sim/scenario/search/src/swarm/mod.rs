@@ -63,8 +63,8 @@ const ADDITIONS: [(u64, usize); 2] = [(2, 0), (1, 1)];
 /// Profiles with a shorter or a longer fault phase get no extra workloads or nemeses.
 const BUSY: RangeInclusive<Duration> = Duration::from_millis(100)..=Duration::from_secs(60);
 /// Workloads that are not chosen at random like the others. `auth` needs the setup of a profile,
-/// `kv` is only for measurements, and `monitor` needs links that carry bytes.
-const SET_APART: [&str; 3] = ["auth", "kv", "monitor"];
+/// `monitor` needs links that carry bytes, and the rest are only for measurements.
+const SET_APART: [&str; 5] = ["auth", "monitor", "kv", "control-plane", "caches"];
 /// How many choices of a family of faults are tried before a seed takes the next family.
 const FAMILY_ATTEMPTS: u64 = 8;
 /// How long a new cluster may take to serve. This is far longer than any election should take.

@@ -17,6 +17,10 @@ pub use self::table::{OPTIONS, WARNABLE};
 
 /// The name of the workload that exists only to be measured.
 pub const KV: &str = "kv";
+/// The name of the workload that measures the requests of a Kubernetes cluster.
+pub const CONTROL_PLANE: &str = "control-plane";
+/// The name of the workload that only keeps watches open.
+pub const CACHES: &str = "caches";
 
 /// The name of the workload that scrapes metrics over HTTP.
 pub const MONITOR: &str = "monitor";
@@ -63,7 +67,8 @@ impl CpuCosts {
 fn is_measuring(statement: &Statement) -> bool {
     match statement {
         Statement::Workload(workload) => {
-            workload.kind == KV || matches!(workload.settings.get("rate"), Some(Value::Ramp(..)))
+            [KV, CONTROL_PLANE].contains(&&*workload.kind)
+                || matches!(workload.settings.get("rate"), Some(Value::Ramp(..)))
         }
         Statement::Expect(expect) => matches!(expect, Expect::Performance(_)),
         Statement::Option(settings) => settings.has("measure") || settings.has("benchmark"),

@@ -8,7 +8,7 @@ use detsim_language::capability::Capability;
 use detsim_language::value::{Entry, Settings, Value, ValueType};
 use detsim_record::{Reason, Unchecked};
 use detsim_spec::defects::{NEWEST_MINOR, Workaround};
-use detsim_world::options::{KV, MONITOR, Options};
+use detsim_world::options::{CACHES, KV, MONITOR, Options};
 use litemap::LiteMap;
 
 use crate::run::registry::Registry;
@@ -55,7 +55,7 @@ impl Workloads {
         let workload = build(&Settings([settings.0.clone(), derived].concat()));
         // `detsim bench` explains the limits of a closed loop itself, so no remark is needed.
         let is_explained = named.kind == KV && runner.options.is_benchmark();
-        if !settings.has("rate") && named.kind != MONITOR && !is_explained {
+        if !settings.has("rate") && ![MONITOR, CACHES].contains(&&*named.kind) && !is_explained {
             runner.omissions.unpaced.push(named.kind.clone());
         }
         start(runner, &named.kind, workload);

@@ -12,11 +12,12 @@ use serde_json::{Map, Value, json};
 
 pub use super::comparison::conclusion;
 use super::layout::{Layout, Part};
-use super::{answer, causes, comparison, largest, plots, show};
+use super::{answer, causes, comparison, headroom, largest, plots, scraped, show};
 use crate::cells;
 use crate::render::html::address;
 use crate::render::table::{Cell, Table};
 use detsim_measure::comparison::Comparison;
+use detsim_measure::headroom::Headroom;
 use detsim_outcomes::formats::baseline::FORMAT;
 
 /// The results of a benchmark.
@@ -27,6 +28,8 @@ pub struct Report {
     pub fit: Vec<String>,
     /// The measurements of each combination of scenario, server and setting.
     pub subjects: Vec<Subject>,
+    /// How far the load can grow, by the index of each subject for which that was searched.
+    pub headroom: BTreeMap<usize, Headroom>,
     /// The comparisons of subjects with each other, or with a baseline.
     pub comparisons: Vec<Comparison>,
     /// The servers and the verdicts of all runs.
@@ -180,15 +183,24 @@ impl Report {
             tables: Vec::new(),
         }];
         parts.extend(self.comparisons.iter().map(comparison::part));
-        parts.extend(self.subjects.iter().map(|subject| Part {
-            heading: subject.title(),
-            answer: [answer::sentences(subject), alerts(subject)].concat(),
-            tables: vec![
-                requests(subject),
-                causes::zones(subject),
-                causes::parts(subject),
-                expectations(subject),
-            ],
+        parts.extend(self.subjects.iter().enumerate().map(|(index, subject)| {
+            Part {
+                heading: subject.title(),
+                answer: [
+                    self.headroom.get(&index).map(headroom::sentences).unwrap_or_default(),
+                    answer::sentences(subject),
+                    scraped::sentences(subject),
+                    alerts(subject),
+                ]
+                .concat(),
+                tables: vec![
+                    requests(subject),
+                    headroom::table(self.headroom.get(&index)),
+                    causes::zones(subject),
+                    causes::parts(subject),
+                    expectations(subject),
+                ],
+            }
         }));
         Layout::new(parts, &self.subjects, &self.tally)
     }
@@ -224,15 +236,18 @@ impl Report {
     /// Renders the figures of every run, their medians and the comparisons as JSON. The latency of
     /// a request that was not served is `null`.
     pub fn json(&self) -> String {
-        let of_subject = |subject: &Subject| {
+        let of_subject = |(index, subject): (usize, &Subject)| {
             let median = |figure: &Figure| {
                 Some((figure.key.to_owned(), json!(subject.estimate(figure.key)?)))
             };
             let mut value = json!(subject);
             value["medians"] = Map::from_iter(COMPARED.iter().filter_map(median)).into();
+            if let Some(found) = self.headroom.get(&index) {
+                value["headroom"] = headroom::json(found);
+            }
             value
         };
-        let subjects = Value::from_iter(self.subjects.iter().map(of_subject));
+        let subjects = Value::from_iter(self.subjects.iter().enumerate().map(of_subject));
         let comparisons = Value::from_iter(self.comparisons.iter().map(comparison::json));
         format!(
             "{:#}\n",

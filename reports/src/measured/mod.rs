@@ -4,8 +4,10 @@ mod answer;
 pub mod bench;
 mod causes;
 mod comparison;
+pub mod headroom;
 mod layout;
 mod plots;
+mod scraped;
 pub mod servers;
 pub mod sizing;
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::alerts::Fired;
 use crate::resources::{PARTS, Resource, Utilization};
 use crate::saturation::Saturation;
+use crate::scrapes::Scraped;
 use crate::statistics::{self, Difference, Estimate};
 use crate::{Interval, Measurement, NEVER, Requests, WHOLE};
 
@@ -240,6 +241,9 @@ pub struct Subject {
     /// The HTML report of one of the runs, relative to the output directory.
     #[serde(skip)]
     pub html_report: Option<String>,
+    /// What the scrapes show from which the load was derived, if it was.
+    #[serde(skip)]
+    pub scraped: Option<Scraped>,
 }
 
 impl Subject {

@@ -3,6 +3,7 @@
 mod answers;
 mod causes;
 mod endpoints;
+mod sizing;
 
 use super::{Workdir, runnable_detcd, text};
 

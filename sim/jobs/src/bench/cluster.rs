@@ -6,7 +6,9 @@ use std::time::Duration;
 use crate::engine::{Usage, shown};
 use detsim::language::value::{Value, show_duration, show_percent, show_size};
 use detsim::run::CpuCosts;
+use detsim_record::words::counted;
 
+use super::deployed::Deployed;
 use super::processor::Processor;
 use crate::engine::disks::{Disk, usual_disks};
 
@@ -15,6 +17,10 @@ use crate::engine::disks::{Disk, usual_disks};
 pub struct ClusterOptions {
     /// The name of each zone, and the number of its members, which must be at least 1.
     pub zones: Vec<(String, usize)>,
+    /// The number of members, which are spread evenly over the zones. It replaces their own numbers.
+    pub members: Option<usize>,
+    /// The members and flags of deployment files, in place of plain members.
+    pub deployed: Option<Deployed>,
     /// Round-trip times, as `ping` shows them.
     pub rtt: Vec<(Distance, Duration)>,
     /// The zone of the clients. `None` means that they are next to every member.
@@ -51,6 +57,9 @@ pub enum Distance {
 pub enum Preload {
     /// Generated keys with this total size in bytes.
     Bytes(u64),
+    /// Likewise, with values of `each` bytes.
+    #[allow(missing_docs, reason = "the variant names them")]
+    Values { bytes: u64, each: u64 },
     /// The content of this snapshot file.
     Snapshot(PathBuf),
 }
@@ -59,6 +68,9 @@ impl Preload {
     fn statement(&self) -> Result<String, Usage> {
         match self {
             Preload::Bytes(bytes) => Ok(format!("preload {}", show_size(*bytes))),
+            Preload::Values { bytes, each } => {
+                Ok(format!("preload {} size={each}", show_size(*bytes)))
+            }
             Preload::Snapshot(file) if file.is_file() => {
                 Ok(format!("preload file={}", Value::Text(file.display().to_string())))
             }
@@ -72,6 +84,11 @@ impl Preload {
 }
 
 impl ClusterOptions {
+    /// Whether the disk comes from a file of measurements, and the round trips are given.
+    pub(super) fn is_measured(&self) -> bool {
+        self.disk.has_file() && !self.rtt.is_empty()
+    }
+
     /// The last round-trip time that was given for a distance.
     fn rtt_of(&self, distance: &Distance) -> Option<Duration> {
         self.rtt.iter().rfind(|(given, _)| given == distance).map(|(_, time)| *time)
@@ -107,9 +124,12 @@ pub(super) struct Cluster {
     pub is_spread: bool,
     /// Whether the zones differ in size or distance, so that the leader's zone affects the figures.
     pub is_unequal: bool,
-    /// The first lines of a scenario, up to and including the `cluster` statement.
-    declaration: String,
-    /// The statements that follow, which describe the hardware and the data.
+    /// The first lines of a scenario, which declare the members.
+    declaration: Vec<String>,
+    /// The user's flags, each preceded by a space.
+    flags: String,
+    is_deployed: bool,
+    /// The statements that follow, which describe the hardware and the data, and start the members.
     setup: Vec<String>,
 }
 
@@ -126,6 +146,7 @@ impl Cluster {
         let places = with_clients(&zones, options.client_zone.as_ref());
         let members = Vec::from_iter(zones.iter().flat_map(|zone| &zone.hosts).map(String::as_str));
         let declaration = declaration(options, &members, &places)?;
+        let flags = options.flags.iter().map(|flag| format!(" {}", flag.trim_start_matches('-')));
 
         let mut setup = Vec::new();
         let tail =
@@ -147,7 +168,19 @@ impl Cluster {
         setup.extend(usual_disks(options.disk.model(options.tail)?));
         setup.extend(options.cores.map(|cores| format!("processor all cores={cores}")));
         setup.extend(options.preload.as_ref().map(Preload::statement).transpose()?);
-        Ok(Cluster { zones, is_spread, is_unequal: is_spread && !is_symmetric, declaration, setup })
+        match &options.deployed {
+            Some(deployed) => setup.extend(deployed.start.iter().cloned()),
+            None => setup.extend(["start all", "expect all ready within=10m"].map(str::to_owned)),
+        }
+        Ok(Cluster {
+            zones,
+            is_spread,
+            is_unequal: is_spread && !is_symmetric,
+            declaration,
+            flags: flags.collect(),
+            is_deployed: options.deployed.is_some(),
+            setup,
+        })
     }
 
     /// Whether the cluster has a member with this name.
@@ -163,9 +196,14 @@ impl Cluster {
     /// The statements that declare and start the cluster. `flags` are extra flags of etcd, each
     /// preceded by a space.
     pub fn statements(&self, flags: &str) -> Vec<String> {
-        let mut lines = vec![format!("{}{flags}", self.declaration)];
+        let (mut lines, flags) = (self.declaration.clone(), format!("{}{flags}", self.flags));
+        if !self.is_deployed {
+            lines.last_mut().expect("the last one is `cluster`").push_str(&flags);
+        } else if !flags.is_empty() {
+            let members = self.zones.iter().flat_map(|zone| &zone.hosts);
+            lines.extend(members.map(|member| format!("flags {member}{flags}")));
+        }
         lines.extend(self.setup.iter().cloned());
-        lines.extend(["start all", "expect all ready within=10m"].map(str::to_owned));
         lines
     }
 }
@@ -176,8 +214,8 @@ fn declaration(
     options: &ClusterOptions,
     members: &[&str],
     places: &[Zone],
-) -> Result<String, Usage> {
-    let mut lines = Vec::new();
+) -> Result<Vec<String>, Usage> {
+    let mut lines = options.deployed.as_ref().map(|it| it.header.clone()).unwrap_or_default();
     if let Some(cpu) = &options.cpu {
         lines.push(CpuCosts::statement(cpu.percent()?));
     }
@@ -189,24 +227,45 @@ fn declaration(
         // Each direction takes half of the round trip, give or take a fifth of that.
         lines.push(format!("option latency={}", Value::Span(rtt * 2 / 5, rtt * 3 / 5)));
     }
-    let flags = options.flags.iter().map(|flag| format!(" {}", flag.trim_start_matches('-')));
-    lines.push(format!("cluster {}{}", members.join(" "), String::from_iter(flags)));
-    Ok(lines.join("\n"))
+    match &options.deployed {
+        Some(deployed) => lines.extend(deployed.declarations.iter().cloned()),
+        None => lines.push(format!("cluster {}", members.join(" "))),
+    }
+    Ok(lines)
 }
 
-/// Distributes the members `n1`, `n2` and so on over the zones, in order.
+/// Distributes the members over the zones, in order. Plain ones are named `n1`, `n2` and so on.
 fn zones(options: &ClusterOptions) -> Result<Vec<Zone>, Usage> {
-    let usual = ["a", "b", "c"].map(|name| (name.to_owned(), 1));
-    let mut numbers = 1..;
+    let deployed = options.deployed.as_ref().map(|it| &it.members);
+    let mut counts = options.zones.clone();
+    let mut total = options.members;
+    if counts.is_empty() {
+        counts.extend(["a", "b", "c"].map(|name| (name.to_owned(), 1)));
+        total = total.or(deployed.map(Vec::len));
+    }
+    if let Some(total) = total {
+        let zones = counts.len();
+        for (index, (_, count)) in counts.iter_mut().enumerate() {
+            *count = total / zones + usize::from(index < total % zones);
+        }
+        counts.retain(|(_, count)| *count > 0);
+    }
+    let total: usize = counts.iter().map(|(_, count)| count).sum();
+    let plain = Vec::from_iter((1..=total).map(|number| format!("n{number}")));
+    let names = deployed.unwrap_or(&plain);
+    if names.len() != total {
+        let has = counted(names.len(), "members");
+        return Err(Usage(format!("the files have {has}, but the options describe {total}")));
+    }
+    let mut names = names.iter().cloned();
     let mut zones = Vec::<Zone>::new();
-    for (name, count) in if options.zones.is_empty() { &usual[..] } else { &options.zones } {
-        if zones.iter().any(|zone| zone.name == *name) {
+    for (name, count) in counts {
+        if zones.iter().any(|zone| zone.name == name) {
             return Err(Usage(format!(
                 "--zones: the zone `{name}` is named twice; name each zone once"
             )));
         }
-        let hosts = numbers.by_ref().take(*count).map(|number| format!("n{number}")).collect();
-        zones.push(Zone { name: name.clone(), hosts });
+        zones.push(Zone { name, hosts: names.by_ref().take(count).collect() });
     }
     Ok(zones)
 }
@@ -284,6 +343,19 @@ fn ends_of(pair: &str, zones: &[Zone]) -> Result<[usize; 2], Usage> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn members_are_spread_evenly_over_the_zones() {
+        let sizes = |members, given: &[(&str, usize)]| {
+            let given = given.iter().map(|&(name, count)| (name.to_owned(), count)).collect();
+            let options = ClusterOptions { members, zones: given, ..ClusterOptions::default() };
+            Vec::from_iter(zones(&options).unwrap().iter().map(|zone| zone.hosts.len()))
+        };
+        assert_eq!(sizes(Some(5), &[]), [2, 2, 1]);
+        assert_eq!(sizes(Some(1), &[]), [1]);
+        assert_eq!(sizes(Some(5), &[("x", 1), ("y", 2)]), [3, 2]);
+        assert_eq!(sizes(None, &[("x", 1), ("y", 2)]), [1, 2]);
+    }
 
     #[test]
     fn the_zone_of_the_clients_needs_a_time_to_every_other_zone() {

@@ -13,6 +13,7 @@ use detsim::language::value::{Value, show_size};
 use detsim::measure::benchmark::{DISK_BYTES, DISK_SYNCS, Subject};
 use detsim::measure::resources::Resource;
 use detsim::workload::KV;
+use detsim::world::options::CACHES;
 use detsim_record::words::{and, counted};
 use detsim_settings::Config;
 
@@ -24,6 +25,8 @@ const PING: &str = "give the times of `ping` to --rtt";
 const BENCHMARK: &str = "give the number of cores and the output of etcd's `benchmark` to --cores";
 const ACCURACY: &str = "Even with the right inputs, expect an error of up to 25% in a median, and \
     of up to 50% in a p99 or a rate.";
+const UNKNOWN_ERROR: &str = "Not all inputs that matter were measured, so the error of this \
+    prediction is unknown.";
 const CLOSED_LOOP: &str = "A closed loop hides stalls: its clients send nothing while they wait, \
     so its percentiles are too low. To see stalls, give a rate with --load.";
 
@@ -104,13 +107,20 @@ fn with_unit(bytes: u64) -> String {
 }
 
 /// Returns sentences on how far to trust the figures of a subject. `script` must be the script as
-/// the user gave it, without the defaults that detsim adds.
-pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<String> {
+/// the user gave it, without the defaults that detsim adds. `is_measured` says that the disk and the
+/// links come from measurements.
+pub(super) fn notes(
+    subject: &Subject,
+    script: &Script,
+    choice: &Choice,
+    is_measured: bool,
+) -> Vec<String> {
     let mut notes = Vec::new();
     if choice.is_deterministic() {
         let (given, assumed): (Vec<_>, Vec<_>) =
             inputs(subject, script, choice).into_iter().partition(|input| input.given.is_some());
-        let load = quote(script, |statement| matches!(statement, Statement::Workload(_)));
+        let load =
+            quote(script, |it| matches!(it, Statement::Workload(load) if load.kind != CACHES));
         let given = load.into_iter().chain(given.into_iter().filter_map(|input| input.given));
         let given = Vec::from_iter(given);
         notes.extend((!given.is_empty()).then(|| format!("Given: {}.", and(given))));
@@ -131,7 +141,9 @@ pub(super) fn notes(subject: &Subject, script: &Script, choice: &Choice) -> Vec<
         }));
         notes.extend(short_run_warning(subject, script, choice));
         if choice.kind().has(Capability::Cores) {
-            notes.push(ACCURACY.to_owned());
+            notes.push(
+                if is_measured && ranges.is_empty() { ACCURACY } else { UNKNOWN_ERROR }.to_owned(),
+            );
         }
     }
     if subject.is_closed_loop {
@@ -268,15 +280,19 @@ fn is_large(subject: &Subject, change_ns: f64) -> bool {
     median_ns.is_some_and(|median_ns| change_ns > median_ns * LARGE_CHANGE)
 }
 
-/// Returns a warning if the run was too short to include a member's periodic work (backend commits
-/// and Raft snapshots), which causes much of the tail latency.
-fn short_run_warning(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
+/// The configuration of a script whose members have started, and so have accepted their flags.
+pub(super) fn config(script: &Script) -> Config {
     // The last statement that sets a flag counts, with its first choice.
     let flags = script.statements().flat_map(Statement::flags);
     let mut flags = Vec::from_iter(flags.map(|it| (setting(&it.name), it.choices[0].clone())));
     flags.reverse();
-    // A measured run has started its members, so they have accepted these flags.
-    let config = Config::of_readable(&flags);
+    Config::of_readable(&flags)
+}
+
+/// Returns a warning if the run was too short to include a member's periodic work (backend commits
+/// and Raft snapshots), which causes much of the tail latency.
+fn short_run_warning(subject: &Subject, script: &Script, choice: &Choice) -> Option<String> {
+    let config = config(script);
     let minors = choice.servers().iter().filter_map(|server| Some(server.release?.minor));
     let snapshot_entries = config.snapshot_count_in(minors.min().or(Some(u32::MAX))) as f64;
     let commit_s = config.backend_batch_interval.as_secs_f64();

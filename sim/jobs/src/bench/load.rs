@@ -6,10 +6,15 @@ use std::time::Duration;
 use crate::engine::{Loaded, Usage};
 use detsim::language::limits;
 use detsim::language::value::{Settings, Value, ValueType, show_duration};
+use detsim::measure::scrapes::Scraped;
 use detsim::run::Registry;
+use detsim::workload::control_plane::{Cluster as ControlPlane, OBJECT_BYTES};
 use detsim_record::words::counted;
 
 use super::cluster::{Cluster, ClusterOptions, Preload, Zone};
+use super::headroom::Condition;
+use super::kubernetes;
+use super::scraped::Scrapes;
 use crate::engine::settings::{self, ANY, Legal};
 
 /// A cluster and its load.
@@ -35,7 +40,15 @@ pub struct Load {
     settings: Settings,
     /// For how long the load runs before it is measured. `None` means 1 s.
     pub(super) warm_up: Option<Duration>,
+    /// The scrapes of a real member from which the load was derived.
+    scrapes: Option<Scrapes>,
+    /// Whether the run needs a real cluster's whole database, and not only `SAMPLE_BYTES` of it.
+    has_whole_database: bool,
 }
+
+/// etcd appends each write to its database, so a steady load hardly depends on the size. But
+/// generating and restoring a large database costs more than the run.
+const SAMPLE_BYTES: u64 = 16 << 20;
 
 impl Default for Load {
     fn default() -> Load {
@@ -52,6 +65,8 @@ enum Kind {
     CheckPerf,
     /// A class of etcd's hardware guide, with the size of the database at the start.
     HardwareClass { megabytes: u64 },
+    /// The requests and the database of a Kubernetes cluster.
+    Kubernetes(ControlPlane),
 }
 
 /// The settings that `--load` accepts.
@@ -94,9 +109,11 @@ fn read_rate(text: &str) -> Result<Value, Usage> {
         let rate = ValueType::Ramp.describe();
         let names = NAMED.map(|(name, ..)| name).join(", ");
         Usage(format!(
-            "--load: expected {rate} ({}/s to {}/s), or one of {names}; found `{text}`",
+            "--load: expected {rate} ({}/s to {}/s), one of {names}, {}, or two files with \
+             scrapes of /metrics; found `{text}`",
             RATES.start(),
-            RATES.end()
+            RATES.end(),
+            kubernetes::NAME
         ))
     })
 }
@@ -121,13 +138,27 @@ impl Placed {
 impl Load {
     /// Reads the words of `--load`: a rate (`500/s`), a ramp (`1000/s..20000/s`) or the name of a
     /// load (`check-perf-s`, `small`), and settings. These are those of `workload kv`,
-    /// `connections=`, `watchers=`, `warm-up=` and `zone=`.
+    /// `connections=`, `watchers=`, `warm-up=` and `zone=`. Or they are `kubernetes` with its settings,
+    /// or two files with scrapes of a member's `/metrics`, whose figures the settings then replace.
     ///
     /// # Errors
     ///
     /// If a word is neither a name, a rate nor a legal setting, or a closed loop is given a rate.
     pub fn read(words: &[String]) -> Result<Load, Usage> {
-        let (name, settings) = settings::read("--load", words, &SETTINGS)?;
+        if words.iter().any(|word| word == kubernetes::NAME) {
+            let (plane, settings) = kubernetes::read(words)?;
+            return Ok(Load {
+                name: kubernetes::name(&plane),
+                rate: Value::Rate(plane.rate()),
+                kind: Kind::Kubernetes(plane),
+                warm_up: settings.duration("warm-up"),
+                settings,
+                scrapes: None,
+                has_whole_database: false,
+            });
+        }
+        let (scrapes, words) = Scrapes::take(words)?;
+        let (name, settings) = settings::read("--load", &words, &SETTINGS)?;
         if let Some(name) = name
             && settings.has("clients")
         {
@@ -141,7 +172,47 @@ impl Load {
             None => (read_rate(name)?, Kind::Plain),
         };
         let warm_up = settings.duration("warm-up");
-        Ok(Load { name: name.to_owned(), rate, kind, settings, warm_up })
+        Ok(Load {
+            name: name.to_owned(),
+            rate,
+            kind,
+            settings,
+            warm_up,
+            scrapes,
+            has_whole_database: false,
+        })
+    }
+
+    /// The words of a load after a change. A new rate or name replaces the old one, and keeps only the
+    /// settings that it can have too.
+    pub fn changed(old: &[String], new: &[String]) -> Vec<String> {
+        let is_name = |word: &String| !word.contains('=') && word != "serializable";
+        let is_kubernetes = |words: &[String]| words.iter().any(|word| word == kubernetes::NAME);
+        let is_kept = |word: &&String| match new.iter().any(is_name) {
+            true => is_kubernetes(old) == is_kubernetes(new) && !is_name(word),
+            false => true,
+        };
+        old.iter().filter(is_kept).chain(new).cloned().collect()
+    }
+
+    /// The requests per second, if they are constant.
+    pub(super) fn steady_rate(&self) -> Option<u64> {
+        if let Value::Rate(rate) = self.rate { self.is_steady().then_some(rate) } else { None }
+    }
+
+    /// The same load at another rate, after a short warm-up.
+    pub(super) fn at(&self, rate: u64) -> Load {
+        Load { rate: Value::Rate(rate), warm_up: Some(Duration::from_millis(500)), ..self.clone() }
+    }
+
+    /// The Kubernetes cluster that sends this load, if one does.
+    pub(super) fn control_plane(&self) -> Option<ControlPlane> {
+        if let Kind::Kubernetes(plane) = self.kind { Some(plane) } else { None }
+    }
+
+    /// What the scrapes show, if the load was derived from any.
+    pub(super) fn scraped(&self) -> Option<Scraped> {
+        self.scrapes.as_ref().map(|it| it.figures.clone())
     }
 
     /// Whether the requests arrive at a constant rate, regardless of how fast the cluster responds.
@@ -160,12 +231,51 @@ impl Load {
         self.settings.number("reads") != Some(10_000)
     }
 
-    /// A caveat that the report must show for this load, if there is one.
-    pub(super) fn note(&self) -> Option<String> {
+    /// The caveats that the report must show for this load.
+    pub(super) fn notes(&self) -> Vec<String> {
         let note = "`check-perf-*` sends the same requests as `etcdctl check perf`, and applies \
             the same criteria. The real check can still fail on a cluster that passes here, \
             because it is also limited by etcdctl's own rate limiter and CPU.";
-        (self.kind == Kind::CheckPerf).then(|| note.to_owned())
+        let mut notes = match self.kind {
+            Kind::CheckPerf => vec![note.to_owned()],
+            Kind::Kubernetes(plane) => vec![kubernetes::note(&plane)],
+            _ => self.scrapes.iter().flat_map(Scrapes::notes).collect(),
+        };
+        if let Some(bytes) = self.real_bytes().filter(|it| Some(*it) > self.simulated_bytes()) {
+            notes.push(format!(
+                "The database has about {}MB. Only the runs with a backup, a defragmentation or a \
+                 restart have all of it, so the others have a shorter compaction.",
+                bytes >> 20
+            ));
+        }
+        notes
+    }
+
+    /// The size of the database of the real cluster that this load describes, if it describes one.
+    fn real_bytes(&self) -> Option<u64> {
+        let scraped = self.scrapes.as_ref().map(Scrapes::database_bytes);
+        self.control_plane().map(|plane| plane.database_bytes()).or(scraped)
+    }
+
+    /// How much of that database a run generates.
+    fn simulated_bytes(&self) -> Option<u64> {
+        let is_whole = self.has_whole_database || self.settings.has(kubernetes::RESTART);
+        let bytes = self.real_bytes()?.next_multiple_of(1 << 20);
+        Some(if is_whole { bytes } else { bytes.min(SAMPLE_BYTES) })
+    }
+
+    /// The user's options, completed with what the load says about its cluster.
+    fn complete(&self, options: &ClusterOptions) -> ClusterOptions {
+        let mut options = options.clone();
+        options.preload = options.preload.or(match (self.kind, self.simulated_bytes()) {
+            (Kind::HardwareClass { megabytes }, _) => Some(Preload::Bytes(megabytes << 20)),
+            (Kind::Kubernetes(_), Some(bytes)) => {
+                Some(Preload::Values { bytes, each: OBJECT_BYTES })
+            }
+            (_, bytes) => bytes.map(Preload::Bytes),
+        });
+        self.scrapes.iter().for_each(|scrapes| scrapes.complete(&mut options));
+        options
     }
 
     /// Describes the cluster for this load. `endpoints` is the number of members of a running
@@ -180,7 +290,12 @@ impl Load {
         options: &ClusterOptions,
         endpoints: usize,
     ) -> Result<Cluster, Usage> {
-        let mut options = options.clone();
+        if self.control_plane().is_some() && options.preload.is_some() {
+            return Err(Usage(
+                "--preload: the load `kubernetes` has a database of its own".to_owned(),
+            ));
+        }
+        let mut options = self.complete(options);
         if let Some(zone) = self.settings.text("zone") {
             if options.rtt.is_empty() {
                 return Err(Usage(
@@ -190,9 +305,6 @@ impl Load {
                 ));
             }
             options.client_zone = Some(zone.to_owned());
-        }
-        if let Kind::HardwareClass { megabytes } = self.kind {
-            options.preload.get_or_insert(Preload::Bytes(megabytes << 20));
         }
         if endpoints > 0 {
             if options != ClusterOptions::default() {
@@ -207,9 +319,10 @@ impl Load {
         let cluster = Cluster::of(&options)?;
         let via = self.settings.text("via").unwrap_or("all");
         if !cluster.has(via) && !["all", "leader", "follower"].contains(&via) {
-            let last = cluster.size();
+            let hosts = Vec::from_iter(cluster.zones.iter().flat_map(|zone| &zone.hosts));
+            let (first, last) = (hosts[0], hosts[hosts.len() - 1]);
             return Err(Usage(format!(
-                "--load: expected `via=` with all, leader, follower, or n1 to n{last}; found \
+                "--load: expected `via=` with all, leader, follower, or {first} to {last}; found \
                  `{via}`"
             )));
         }
@@ -236,6 +349,15 @@ impl Load {
 
     /// The statements that start the load. `watchers` is the default for `watchers=`.
     pub(super) fn workloads(&self, watchers: u64) -> Vec<String> {
+        if let Kind::Kubernetes(plane) = self.kind {
+            let bytes = self.simulated_bytes().expect("it has a database");
+            return kubernetes::workloads(
+                &plane,
+                &self.rate,
+                bytes,
+                self.settings.duration(kubernetes::RESTART),
+            );
+        }
         let mut requests = match self.settings.number("clients") {
             Some(clients) => format!("workload kv clients={clients}"),
             None => format!("workload kv rate={}", self.rate),
@@ -258,7 +380,8 @@ impl Load {
         // The watches are ordinary ones: valid, on streams of their own, and never slow readers.
         let watch_settings = "rate=20/s open=2s..8s whole=0% invalid=0% shared=0% slow=1GB";
         let watch = format!("workload watch writers=1 watchers={watchers} {watch_settings}");
-        [requests].into_iter().chain((watchers > 0).then_some(watch)).collect()
+        let caches = self.scrapes.as_ref().and_then(Scrapes::watches);
+        [requests].into_iter().chain((watchers > 0).then_some(watch)).chain(caches).collect()
     }
 
     /// The performance expectations that the cluster must meet under this load. A ramp has none.
@@ -281,6 +404,11 @@ impl Load {
 }
 
 impl Setup {
+    /// Whether the disk and the links come from measurements.
+    pub(super) fn is_measured(&self) -> bool {
+        self.load.clone().unwrap_or_default().complete(&self.cluster).is_measured()
+    }
+
     /// The scenarios that measure the load: one for each zone in which the leader is tried.
     /// `endpoints` is as for [`Load::cluster`].
     pub(super) fn scenarios(
@@ -288,13 +416,31 @@ impl Setup {
         endpoints: usize,
         registry: Registry,
     ) -> Result<Vec<Placed>, Usage> {
-        let load = self.load.clone().unwrap_or_default();
+        self.scenarios_under(Condition::Normal, endpoints, registry)
+    }
+
+    /// Like [`Setup::scenarios`], with the statements that bring about a condition.
+    pub(super) fn scenarios_under(
+        &self,
+        condition: Condition,
+        endpoints: usize,
+        registry: Registry,
+    ) -> Result<Vec<Placed>, Usage> {
+        let mut load = self.load.clone().unwrap_or_default();
+        let warm_up = load.warm_up.unwrap_or(Duration::from_secs(1));
+        load.has_whole_database =
+            matches!(condition, Condition::Backup | Condition::Defragmentation);
+        if condition == Condition::Restart {
+            load.settings.set(kubernetes::RESTART, Value::Duration(warm_up));
+        }
         let cluster = load.cluster(&self.cluster, endpoints)?;
         // The leader's zone matters if the zones differ, or if the clients use one fixed member.
         let is_via_member = load.settings.text("via").is_some_and(|via| cluster.has(via));
-        let zones = match &self.leader {
+        let is_placed = !self.cluster.zones.is_empty() || self.cluster.members.is_some();
+        let scraped = load.scrapes.as_ref().filter(|_| !is_placed).and_then(Scrapes::leader_zone);
+        let zones = match self.leader.as_deref().or(scraped) {
             Some(name) => {
-                let zone = cluster.zones.iter().find(|zone| zone.name == *name);
+                let zone = cluster.zones.iter().find(|zone| zone.name == name);
                 vec![Some(zone.ok_or_else(|| {
                     Usage(format!(
                         "--leader: there is no zone `{name}`; name one of the zones of --zones"
@@ -310,17 +456,22 @@ impl Setup {
             Some(clients) => format!("load of {}", counted(clients as usize, "clients")),
             None => format!("load {}", load.name),
         };
-        let stem = name.replace("/s", "").replace(' ', "-");
+        let stem = name.replace("/s", "").replace(',', "").replace(' ', "-");
+        let files = self.cluster.deployed.iter().map(|files| format!(" on {}", files.name));
+        let name = name + &String::from_iter(files);
+        let (before, during) = condition.statements(cluster.size());
         let placed = |zone: Option<&Zone>| {
             let mut lines = Vec::from_iter(load.options());
             lines.extend(cluster.statements(""));
             lines.extend(zone.map(|zone| {
                 format!("move-leader {0}; expect any\nexpect leader in {0}", zone.hosts[0])
             }));
+            lines.extend(before.clone());
             lines.extend(load.workloads(0));
-            let warm_up = show_duration(load.warm_up.unwrap_or(Duration::from_secs(1)));
+            lines.push(format!("warm-up {}", show_duration(warm_up)));
+            lines.extend(during.clone());
             let time = show_duration(self.time.unwrap_or(Duration::from_secs(10)));
-            lines.push(format!("warm-up {warm_up}\nrun {time}\nsettle"));
+            lines.push(format!("run {time}\nsettle"));
             lines.extend(load.expectations());
             let scenario = Loaded::composed(&name, &lines.join("\n"), registry)?;
             Ok(Placed { zone: zone.map(|zone| zone.name.clone()), scenario, stem: stem.clone() })

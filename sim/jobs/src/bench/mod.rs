@@ -4,12 +4,16 @@
 
 mod cluster;
 mod cost;
+mod deployed;
+mod headroom;
 pub(crate) mod inputs;
+mod kubernetes;
 mod load;
 mod outages;
 mod processor;
 mod ramp;
 mod scenarios;
+mod scraped;
 mod servers;
 pub(crate) mod variant;
 
@@ -23,11 +27,13 @@ use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Call, History, Outcome, ServerBinary};
 
 pub use self::cluster::{ClusterOptions, Distance, Preload};
+pub use self::deployed::Deployed;
 pub use self::load::{Load, Setup};
 pub use self::outages::{OutageOptions, outages};
 pub use self::processor::Processor;
 pub use self::scenarios::{Options, bench};
 pub use self::servers::{ServerOptions, servers};
+pub use self::variant::Variant;
 
 /// The number of samples of each figure in a comparison. It is enough for a rank test to show a
 /// difference.

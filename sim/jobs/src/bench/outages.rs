@@ -102,6 +102,9 @@ impl<'a> Plan<'a> {
         add(FaultKind::Member, "the leader is restarted", "restart leader");
         if survives_loss {
             add(FaultKind::Member, "a follower is killed", "kill follower");
+            // Five members survive this, and three do not.
+            let both = "let second = follower\nkill leader second";
+            add(FaultKind::Member, "the leader and a follower are killed", both);
         }
         if zones.len() > 1 {
             for zone in zones {
@@ -274,7 +277,8 @@ impl Experiment<'_> {
     fn finish(self, given: &Script) -> Measured<Report> {
         let Experiment { plan, choice, campaign, mut report, mut summaries, .. } = self;
         campaign.fold(&mut summaries, |run| choice.test(&run.scenario));
-        let notes = inputs::notes(&report.subjects[0], given, &choice);
+        let notes =
+            inputs::notes(&report.subjects[0], given, &choice, plan.options.cluster.is_measured());
         report.subjects[0].notes.extend(notes);
         note_interrupt(&mut report.subjects);
         let tally = Tally::of(&summaries);
@@ -370,13 +374,13 @@ mod tests {
         let distances = [("a-b", 2), ("a-c", 12), ("b-c", 12)];
         let hyphenated = [("us-east-us-west", 60), ("us-us-east", 2), ("us-us-west", 60)];
         for (load, cluster, faults) in [
-            ("", ClusterOptions::default(), 8),
-            ("small reads=10% size=1KB", ClusterOptions::default(), 8),
-            ("", cluster(&[("a", 2), ("b", 2), ("c", 1)], &distances), 8),
-            ("", ClusterOptions { disk: slow, tail, ..cluster(&[("a", 2), ("b", 1)], &[]) }, 7),
-            ("", cluster(&hyphens, &hyphenated), 8),
+            ("", ClusterOptions::default(), 9),
+            ("small reads=10% size=1KB", ClusterOptions::default(), 9),
+            ("", cluster(&[("a", 2), ("b", 2), ("c", 1)], &distances), 9),
+            ("", ClusterOptions { disk: slow, tail, ..cluster(&[("a", 2), ("b", 1)], &[]) }, 8),
+            ("", cluster(&hyphens, &hyphenated), 9),
             ("watchers=0", ClusterOptions { tail, ..cluster(&[("a", 1)], &[]) }, 1),
-            ("", limited, 8),
+            ("", limited, 9),
         ] {
             let context = Context::default();
             let options = OutageOptions {

@@ -1,10 +1,11 @@
 //! Finds a cluster's saturation point. A ramp, which is a rising request rate, gives a first
 //! estimate. Runs at constant rates then narrow it down.
 
+use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use crate::engine::{Case, Choice, Loaded};
+use crate::engine::{Case, Choice, Context, Loaded, interrupt};
 use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
@@ -29,6 +30,26 @@ pub(super) struct Unconfirmed {
     pub verdict: Verdict,
     /// A sentence for the user.
     pub why: String,
+}
+
+/// What the trials at constant rates have shown so far, in requests per second.
+#[derive(Default)]
+struct Bounds {
+    sustained: Option<u64>,
+    overloading: Option<u64>,
+}
+
+impl fmt::Display for Bounds {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (self.sustained, self.overloading) {
+            (Some(low), Some(high)) => {
+                write!(f, "The cluster saturates between {low}/s and {high}/s.")
+            }
+            (Some(low), None) => write!(f, "The cluster saturates above {low}/s."),
+            (None, Some(high)) => write!(f, "The cluster saturates below {high}/s."),
+            (None, None) => f.write_str("No constant load had been measured yet."),
+        }
+    }
 }
 
 /// The first ramp of a script.
@@ -136,12 +157,14 @@ impl Ramp {
     /// If a run at a constant rate fails for another reason than overload.
     pub fn confirm(
         &self,
+        context: &Context,
         choice: &Choice,
         ramp_record: &RunRecord,
         run: &mut Run,
     ) -> Result<(), Unconfirmed> {
         let least = trial_time(idle_latency(&ramp_record.history, self.warm_up));
         let guess = saturation::guess(&run.ramp);
+        let mut bounds = Bounds::default();
         let found = saturation::search(self.rates.clone(), guess, |rate| {
             let mut last_trial = None;
             let is_overloaded = keeps_growing(least, |time| {
@@ -153,11 +176,19 @@ impl Ramp {
                 let trial = self.setup.with_script(self.constant(rate, time).lenient());
                 let record = last_trial
                     .insert(Case { scenario: &trial, seed: ramp_record.seed, choice }.run());
+                if interrupt::is_requested() {
+                    let why =
+                        format!("The search for the saturation point was interrupted. {bounds}");
+                    return Err(Unconfirmed { verdict: Verdict::Undecided, why });
+                }
                 self.backlog(record, least).map_err(|Unconfirmed { verdict, why }| Unconfirmed {
                     verdict,
                     why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),
                 })
             })?;
+            *(if is_overloaded { &mut bounds.overloading } else { &mut bounds.sustained }) =
+                Some(rate);
+            context.monitor.note(&bounds.to_string());
             if is_overloaded {
                 run.utilizations =
                     last_trial.and_then(|record| measurement(&record.history).utilizations);

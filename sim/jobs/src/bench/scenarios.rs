@@ -1,12 +1,15 @@
 //! Runs scenarios or a load, and measures the latency, throughput and outages that their clients
 //! saw.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use crate::engine::case::draw;
 use crate::engine::library::parse;
 use crate::engine::{
-    self, About, Campaign, Choice, Context, Files, Keep, Loaded, Seeds, Series, Store, Usage, shown,
+    self, About, Campaign, Choice, Context, Files, Keep, Loaded, Seeds, Series, Store, Usage,
+    interrupt, shown,
 };
 use detsim::capability::Capability;
 use detsim::language::Script;
@@ -23,14 +26,15 @@ use detsim_record::text::{self, bytes_max};
 use detsim_record::{RunRecord, Verdict};
 use detsim_reports::measured::bench as report;
 use detsim_reports::measured::bench::Report;
-use detsim_reports::summary;
+use detsim_reports::{measured, summary};
 
 use super::load::{Load, Placed, Setup};
 use super::processor::{Fit, Processor};
 use super::ramp::{Ramp, Unconfirmed};
+use super::variant::Variant;
 use super::{
-    COMPARISON_SEEDS, Measured, Rendered, conclude, cost, inputs, note_interrupt, open, subject,
-    usual_error, variant,
+    COMPARISON_SEEDS, Measured, Rendered, conclude, cost, headroom, inputs, note_interrupt, open,
+    subject, usual_error, variant,
 };
 
 /// A run with more operations gets no HTML report, because a browser could not display it.
@@ -51,8 +55,11 @@ pub struct Options {
     /// Each seed gives one sample of each figure. `None` means 1..3, or one seed for a ramp, or
     /// 1..10 for a comparison; rounded up to try the leader in each zone.
     pub seeds: Option<Seeds>,
-    /// Flags (`election-timeout=500`) or statements with which everything is measured again.
-    pub variants: Vec<String>,
+    /// The changes with which everything is measured again.
+    pub variants: Vec<Variant>,
+    /// The limit on the p99 latency up to which the load is raised, to find the headroom. `None` finds
+    /// it only for a load that describes a real cluster.
+    pub headroom: Option<Duration>,
     /// Whether all scenarios are compared with the first.
     pub compare: bool,
     /// The `figures.json` of an earlier measurement, with which these figures are compared.
@@ -71,6 +78,9 @@ struct Case {
     /// The script of the first scenario, without the defaults that detsim has added.
     given: Script,
     choice: Choice,
+    /// The cluster and the load, and the flags or the statement of a variant.
+    setup: Setup,
+    change: String,
     /// The index of the subject with which this one is compared. If that is its own index, there is
     /// no comparison.
     compared_with: usize,
@@ -90,18 +100,18 @@ impl Case {
 
 impl Options {
     /// The scenarios to measure, each with its copies for the zones in which the leader is tried.
-    fn selected(&self, context: &Context) -> Result<Vec<Vec<Placed>>, Usage> {
+    fn selected(&self, context: &Context, setup: &Setup) -> Result<Vec<Vec<Placed>>, Usage> {
         let endpoints = context.cluster.as_ref().map_or(0, |cluster| cluster.endpoints.len());
-        let is_described = self.setup != Setup::default();
+        let is_described = *setup != Setup::default();
         let files = match &self.scenarios[..] {
             [] if is_described || endpoints > 0 => {
-                return Ok(vec![self.setup.scenarios(endpoints, context.registry)?]);
+                return Ok(vec![setup.scenarios(endpoints, context.registry)?]);
             }
             [] => context.library().select(&["benchmarks".to_owned()]),
             _ if is_described => Err(Usage(
-                "a scenario or a deployment file describes its own cluster and load, so options \
-                 cannot describe them too. Give a statement instead, such as `--variant 'link all \
-                 | all latency=5ms usual'` or `--variant 'disk all sync-latency=6ms usual'`"
+                "a scenario describes its own cluster and load, so options cannot describe them \
+                 too. Give a statement instead, such as `--variant 'link all | all latency=5ms \
+                 usual'` or `--variant 'disk all sync-latency=6ms usual'`"
                     .into(),
             )),
             named => context.library().select(named),
@@ -115,22 +125,31 @@ impl Options {
         context: &Context,
         scenarios: &[Vec<Placed>],
     ) -> Result<(Vec<Case>, Vec<Subject>), Usage> {
-        let load_note = self.setup.load.as_ref().and_then(Load::note);
         let mut cases = Vec::new();
         let mut subjects = Vec::<Subject>::new();
-        for plain in scenarios {
+        // The empty variant is the scenario as it was given.
+        let given = Variant::Scenario(String::new());
+        for (nth, plain) in scenarios.iter().enumerate() {
             let compared_with = if self.compare { 0 } else { cases.len() };
-            // The empty variant is the scenario as it was given.
-            for text in [""].into_iter().chain(self.variants.iter().map(String::as_str)) {
-                let mut placed = plain.clone();
+            for variant in [&given].into_iter().chain(&self.variants) {
+                let mut context = context.clone();
+                let (text, change, setup, mut placed) = match variant {
+                    Variant::Scenario(text) => (text, &**text, &self.setup, plain.clone()),
+                    Variant::Inputs { text, setup, server } => {
+                        context.server = server.clone().map_or(context.server, |it| vec![it]);
+                        let all =
+                            self.selected(&context, setup).about(format!("--variant `{text}`"));
+                        (text, "", &**setup, all?.swap_remove(nth))
+                    }
+                };
                 for Placed { scenario, .. } in &mut placed {
-                    *scenario = variant::benchmark(scenario, text)?;
+                    *scenario = variant::benchmark(scenario, change)?;
                 }
                 let scenario = &placed[0].scenario;
-                for (number, choice) in (1..).zip(choices(context, scenario)?) {
-                    let mut subject = subject(&scenario.name, text, &choice);
+                for (number, choice) in (1..).zip(choices(&context, scenario)?) {
+                    let mut subject = subject(&plain[0].scenario.name, text, &choice);
                     subject.is_closed_loop = inputs::is_closed_loop(&scenario.script);
-                    subject.notes.extend(load_note.clone());
+                    subject.notes.extend(setup.load.iter().flat_map(Load::notes));
                     // Two builds of one version are told apart by their positions.
                     if subjects.iter().any(|other| other.title() == subject.title()) {
                         subject.server += &format!(" ({number})");
@@ -140,12 +159,9 @@ impl Options {
                     for Placed { scenario, .. } in &mut placed {
                         *scenario = variant::with_usual_disk(scenario, &choice)?;
                     }
-                    cases.push(Case {
-                        placed,
-                        given: scenario.script.clone(),
-                        choice,
-                        compared_with,
-                    });
+                    let (given, setup, change) =
+                        (scenario.script.clone(), setup.clone(), change.to_owned());
+                    cases.push(Case { placed, given, choice, setup, change, compared_with });
                 }
             }
         }
@@ -239,6 +255,7 @@ impl Done {
     /// Measures a run that had its leader in `zone`. A ramp causes further runs, which confirm its
     /// result.
     fn of(
+        context: &Context,
         &engine::Case { scenario, seed, choice }: &engine::Case<'_>,
         zone: Option<String>,
         record: &RunRecord,
@@ -259,7 +276,7 @@ impl Done {
         if history.load.ramp.is_some() {
             let drawn = draw(choice, scenario, seed).expect("it was run");
             unconfirmed = match Ramp::of(&drawn) {
-                Some(ramp) => ramp.confirm(choice, record, &mut run).err(),
+                Some(ramp) => ramp.confirm(context, choice, record, &mut run).err(),
                 None => Some(Unconfirmed {
                     verdict: Verdict::Undecided,
                     why: "The saturation point is unknown, because the ramp is inside a `repeat`. \
@@ -333,12 +350,22 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
         _ => None,
     };
     if let Some(fit) = &fit {
-        options.setup.cluster.cpu = fit.speed.map(Processor::Percent);
+        let like = options.setup.cluster.cpu.clone();
+        let varied = options.variants.iter_mut().filter_map(|variant| match variant {
+            Variant::Inputs { setup, .. } => Some(&mut **setup),
+            Variant::Scenario(_) => None,
+        });
+        for setup in varied.chain([&mut options.setup]).filter(|it| it.cluster.cpu == like) {
+            setup.cluster.cpu = fit.speed.map(Processor::Percent);
+        }
     }
-    let scenarios = options.selected(context)?;
+    let scenarios = options.selected(context, &options.setup)?;
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
     let policy = context.criteria.policy_of_selection(&scenarios, &options.scenarios)?;
+    let limits =
+        cases.iter().map(|case| headroom::limit(options.headroom, &case.setup, &case.choice));
+    let limits: Vec<Option<Duration>> = limits.collect::<Result<_, _>>()?;
     let stored = match &options.baseline {
         Some(file) => baselines(file, &subjects).in_file(file).about("--baseline")?,
         None => Vec::new(),
@@ -348,15 +375,29 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     if let Some(warning) = cost_warning(&cases, seeds) {
         context.monitor.note(&warning);
     }
-    let Outcomes { mut runs, unconfirmed } =
+    let Outcomes { mut runs, mut unconfirmed } =
         measure(context, &campaign, &cases, seeds, &mut subjects)?;
-    for (subject, case) in subjects.iter_mut().zip(&cases) {
-        subject.notes.extend(inputs::notes(subject, &case.given, &case.choice));
+    let mut headroom = BTreeMap::new();
+    for (index, (subject, case)) in subjects.iter_mut().zip(&cases).enumerate() {
+        let Case { setup, change, choice, given, .. } = case;
+        subject.notes.extend(inputs::notes(subject, given, choice, setup.is_measured()));
+        subject.scraped = setup.load.as_ref().and_then(Load::scraped);
+        if let Some(limit) =
+            limits[index].filter(|_| subject.problem.is_none() && !subject.runs.is_empty())
+        {
+            let found = headroom::Search { context, setup, change, choice, limit }.run(subject)?;
+            let failures = found.rows.iter().filter_map(|row| row.found.clone().err());
+            unconfirmed.extend(
+                failures.map(|why| RunSummary::of_job("headroom", Verdict::Undecided, why)),
+            );
+            subject.note(measured::headroom::note(&found));
+            headroom.insert(index, found);
+        }
     }
     note_interrupt(&mut subjects);
     let fit = fit.map(|fit| fit.describe(&subjects[0])).unwrap_or_default();
     let comparisons = comparisons(options, &cases, &subjects, &stored);
-    let report = Report { fit, subjects, comparisons, tally: Tally::of(&runs) };
+    let report = Report { fit, subjects, headroom, comparisons, tally: Tally::of(&runs) };
     let mut text = report.text();
     let failures = summary::failures(&runs, &shown(campaign.directory.path()));
     if !failures.is_empty() {
@@ -430,7 +471,7 @@ fn measure(
         let Placed { scenario, stem, zone } = &placed[placement];
         let case = engine::Case { scenario, seed, choice };
         let record = case.run();
-        let done = Done::of(&case, zone.clone(), &record);
+        let done = Done::of(context, &case, zone.clone(), &record);
         let replay =
             context.replay_command(&engine::Case { scenario: &files[index][placement], ..case });
         let keep = keep(&record, stem, seed == seeds.first);
@@ -452,6 +493,15 @@ fn measure(
         verdict
     });
     for ((case, runs), subject) in cases.iter().zip(&mut summaries).zip(subjects) {
+        let is_idle = subject.requests_of("all").is_none_or(|requests| requests.served == 0);
+        if let Some(run) = runs.first().filter(|_| is_idle && !subject.variant.is_empty())
+            && !interrupt::is_requested()
+        {
+            let (variant, why) = (&subject.variant, &run.explanation);
+            return Err(Usage(format!(
+                "--variant `{variant}`: the cluster has served no request. {why}"
+            )));
+        }
         campaign.fold(runs, |run| case.choice.test(&run.scenario));
         let zones = case.placed.len();
         if (1..zones).contains(&runs.len()) {

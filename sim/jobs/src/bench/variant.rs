@@ -7,7 +7,24 @@ use detsim::language::value::show_size;
 use detsim::run::Options;
 
 use super::inputs;
+use super::load::Setup;
 use crate::engine::disks::USUAL_BANDWIDTH;
+
+/// A change with which everything is measured again.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Variant {
+    /// Flags of etcd, such as `election-timeout=500`, or a statement.
+    Scenario(String),
+    /// Another cluster or load, or another server.
+    Inputs {
+        /// The change as the user wrote it.
+        text: String,
+        /// The whole setup after the change.
+        setup: Box<Setup>,
+        /// The server, as in [`Context::server`](crate::engine::Context), if that changes.
+        server: Option<String>,
+    },
+}
 
 /// Returns the scenario with `option benchmark` and with a variant applied. An empty variant
 /// changes nothing.

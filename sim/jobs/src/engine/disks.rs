@@ -36,6 +36,21 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// This disk with the properties of `old` that it does not set itself.
+    pub fn over(self, mut old: Disk) -> Disk {
+        // A file and a range both give the latency of syncs.
+        if self.sync.is_some() || self.has_file() {
+            old.settings.retain(|word| !Path::new(word).is_file());
+            old.sync = self.sync;
+        }
+        Disk { sync: old.sync, settings: [old.settings, self.settings].concat() }
+    }
+
+    /// Whether one of the settings names a file of measurements.
+    pub(crate) fn has_file(&self) -> bool {
+        self.settings.iter().any(|word| Path::new(word).is_file())
+    }
+
     /// Builds the disk's model. `tail` is the probability, in parts of 10,000, that a sync takes
     /// twice as long.
     pub(crate) fn model(&self, tail: Option<u32>) -> Result<DiskModel, Usage> {

@@ -122,8 +122,17 @@ pub(super) fn header(deployment: &Deployment) -> Vec<String> {
     ["# World: sandbox".to_owned()].into_iter().chain(server).collect()
 }
 
+/// The [`header`], and a comment for each thing that detsim has changed or assumed.
+pub(crate) fn header_with_caveats(deployment: &Deployment) -> Vec<String> {
+    let mut lines = header(deployment);
+    let guesses = deployment.guesses.iter().map(|guess| guess.what.to_string());
+    let caveats = deployment.changes.iter().cloned().chain(guesses);
+    lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
+    lines
+}
+
 /// The statements that declare and configure a deployment's members.
-pub(super) fn declarations(deployment: &Deployment) -> Vec<String> {
+pub(crate) fn declarations(deployment: &Deployment) -> Vec<String> {
     let mut lines = vec!["option exact-flags all-endpoints".to_owned()];
     lines.extend(doubt(deployment).map(|why| format!("option doubt={}", quoted(&why))));
     [lines, deployment.configuration()].concat()
@@ -140,10 +149,7 @@ pub(crate) fn scenario(
     deployment: &Deployment,
     registry: Registry,
 ) -> Result<Loaded, Usage> {
-    let mut lines = header(deployment);
-    let guesses = deployment.guesses.iter().map(|guess| guess.what.to_string());
-    let caveats = deployment.changes.iter().cloned().chain(guesses);
-    lines.extend(caveats.map(|caveat| format!("# {CAVEAT}{}", caveat.replace(['\n', '\r'], " "))));
+    let mut lines = header_with_caveats(deployment);
     lines.extend(declarations(deployment));
     lines.extend(deployment.first_start(deployment.patience()));
     let setup = lines.join("\n");

@@ -1,16 +1,18 @@
 //! `detsim bench`: prints the latency, throughput and outages that clients see. Its subcommands
 //! measure real servers and the simulator itself.
 
+mod variant;
+
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::builder::PossibleValuesParser;
-use clap::{Args, Subcommand, value_parser};
+use clap::{ArgGroup, Args, Subcommand, value_parser};
 use detsim::language::value::{Value, ValueType};
 use detsim::measure::disk::FIO_OPTIONS;
 use detsim_jobs::bench::{
-    self, ClusterOptions, Distance, Load, Measured, Options, OutageOptions, Preload, Processor,
-    ServerOptions, Setup,
+    self, ClusterOptions, Deployed, Distance, Load, Measured, Options, OutageOptions, Preload,
+    Processor, ServerOptions, Setup,
 };
 use detsim_jobs::disks::{read_disk, usual_disks};
 use detsim_jobs::engine::files::write;
@@ -24,11 +26,13 @@ use crate::output::{self, INTERRUPTED, junit};
 
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
+#[command(group(ArgGroup::new("placement").args(["leader", "endpoints"])))]
 pub struct Bench {
     #[command(subcommand)]
     subcommand: Option<BenchCommand>,
-    /// Names, groups or files of scenarios.
+    /// Names, groups or files of scenarios, or your etcd's deployment files.
     ///
+    /// Deployment files give the members and their flags, and the options describe the rest.
     /// Default: the group `benchmarks`, unless options describe a load or a cluster.
     scenarios: Vec<String>,
     /// The seeds, each of which gives one sample.
@@ -79,6 +83,14 @@ struct LoadArgs {
     /// `warm-up=1s` is how long the load runs before it is measured. `zone=a` puts the clients in a
     /// zone. That zone needs no members if `--rtt` gives its distances. By default, the clients are
     /// close to every member.
+    ///
+    /// `kubernetes,nodes=500,pods=15000` is the load and the database of such a cluster. `pod-life=4h`
+    /// is the mean time until a pod is replaced, and `api-servers=3` the number of API servers.
+    /// With `restart=5s`, one of them lists all objects again after that time.
+    ///
+    /// `before.txt,after.txt` are two saved copies of one member's `/metrics`. They give the load, the
+    /// members, the round trips, the disk and the database, unless options do. `interval=60s` is the
+    /// time between them, which by default the files' times show.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
     /// For how long the load is measured. Default: 10s.
@@ -88,6 +100,16 @@ struct LoadArgs {
     /// `--tolerate`, but at most 10m with `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
+    /// Find the factor by which the load can grow until the p99 latency of writes exceeds this.
+    ///
+    /// It is also found with one member down, and during a backup and a defragmentation. Default:
+    /// 100ms if a real server gets the load of `kubernetes` or of scrapes. `0s` turns the search off.
+    #[arg(long, value_name = "TIME", value_parser = any_time)]
+    headroom: Option<Duration>,
+}
+
+fn any_time(text: &str) -> Result<Duration, Usage> {
+    if text == "0s" { Ok(Duration::ZERO) } else { time(text) }
 }
 
 #[derive(Args, Debug)]
@@ -97,6 +119,9 @@ struct ClusterArgs {
     /// `a=1,b=1,c=1`.
     #[arg(long, value_name = "ZONE=N", value_delimiter = ',', value_parser = zone)]
     zones: Vec<(String, usize)>,
+    /// Number of members, which are spread evenly over the zones.
+    #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=9))]
+    members: Option<u8>,
     /// Round-trip times: `2ms`, or `a-b=2ms,a-c=12ms,b-c=12ms` for each pair of zones.
     ///
     /// A time without zones applies to all pairs of zones that have no time of their own.
@@ -106,7 +131,7 @@ struct ClusterArgs {
     rtt: Vec<(Distance, Duration)>,
     /// The zone of the leader. By default, if the zones differ in size or distance, the seeds try
     /// each zone in turn.
-    #[arg(long, value_name = "ZONE", conflicts_with = "endpoints")]
+    #[arg(long, value_name = "ZONE")]
     leader: Option<String>,
     #[command(flatten)]
     disks: DiskArgs,
@@ -182,7 +207,9 @@ impl ClusterArgs {
             }
         }
         let disk = self.disks.disk();
-        Ok(ClusterOptions { zones, rtt, client_zone: None, disk, tail, cores, cpu, preload, flags })
+        let members = self.members.map(usize::from);
+        let rest = ClusterOptions::default();
+        Ok(ClusterOptions { zones, members, rtt, disk, tail, cores, cpu, preload, flags, ..rest })
     }
 }
 
@@ -190,12 +217,12 @@ impl ClusterArgs {
 #[derive(Args, Debug, Default, PartialEq)]
 #[command(next_help_heading = "Outages and election timeouts")]
 #[group(conflicts_with_all = [
-    "scenarios", "leader", "variant", "compare", "baseline", "endpoints"
+    "leader", "variant", "compare", "baseline", "endpoints", "headroom"
 ])]
 struct OutageArgs {
     /// Measure the outages after faults.
     ///
-    /// The faults are the loss of a leader, a follower, a host and each zone. The other options for
+    /// The faults are the loss of a leader, a follower, both, a host and each zone. The other options for
     /// outages imply this one.
     #[arg(long)]
     outages: bool,
@@ -217,8 +244,11 @@ struct OutageArgs {
 #[derive(Args, Debug)]
 #[command(next_help_heading = "A against B (to compare servers, repeat --server)")]
 struct ComparisonArgs {
-    /// Also measure with these flags (`election-timeout=500`) or with this statement
-    /// (`disk all iops=500 usual`), and compare. Can be repeated.
+    /// Also measure with this change, and compare. Can be repeated.
+    ///
+    /// It is options that describe the cluster, the load or the server (`members=5`, `sync=1ms
+    /// cores=4`, `server=etcd=3.6`), flags of etcd (`election-timeout=500`), or a statement (`disk all
+    /// iops=500 usual`).
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     variant: Vec<String>,
     /// Compare all scenarios with the first.
@@ -329,17 +359,30 @@ pub fn bench(context: &Context, command: Bench) -> Result<u8, Usage> {
 fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context =
         &configured_for_document(context, &[&command.world, &command.job, &command.running])?;
-    let Bench { scenarios, seeds, outages, comparison, .. } = command;
-    let LoadArgs { load, time } = command.load;
-    let load = (!load.is_empty()).then(|| Load::read(&load)).transpose()?;
+    let Bench { mut scenarios, seeds, outages, comparison, .. } = command;
+    let LoadArgs { load: words, time, headroom } = command.load;
+    let load = (!words.is_empty()).then(|| Load::read(&words)).transpose()?;
     let format = command.job.format();
     let csv = command.csv.as_deref();
     let leader = command.cluster.leader.clone();
-    let cluster = command.cluster.options()?;
-    if outages != OutageArgs::default() {
+    let mut setup = Setup { load, cluster: command.cluster.options()?, leader, time };
+    let has_outages = outages != OutageArgs::default();
+    let changes_inputs = comparison.variant.iter().any(|text| variant::changes_inputs(text));
+    // Without any such option, deployment files are a scenario with a load of its own.
+    if setup != Setup::default() || has_outages || changes_inputs || headroom.is_some() {
+        setup.cluster.deployed = Deployed::read(&scenarios)?;
+        scenarios.retain(|_| setup.cluster.deployed.is_none());
+        if scenarios.is_empty() && !has_outages {
+            setup.load.get_or_insert_default();
+        }
+    }
+    if has_outages {
+        if !scenarios.is_empty() {
+            return Err(Usage("--outages takes deployment files, but no scenarios".to_owned()));
+        }
         let options = OutageOptions {
-            load: load.unwrap_or_default(),
-            cluster,
+            load: setup.load.unwrap_or_default(),
+            cluster: setup.cluster,
             election_timeouts: outages.election_timeout,
             heartbeat_intervals: outages.heartbeat_interval,
             tolerate: outages.tolerate,
@@ -349,11 +392,13 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         };
         return Ok(print(bench::outages(context, &options)?, format, csv));
     }
+    let variants = comparison.variant.iter().map(|text| variant::read(text, &setup, &words));
     let options = Options {
         scenarios,
-        setup: Setup { load, cluster, leader, time },
+        variants: variants.collect::<Result<_, _>>()?,
+        setup,
         seeds,
-        variants: comparison.variant,
+        headroom,
         compare: comparison.compare,
         baseline: comparison.baseline,
         tolerance_per_10k: comparison.tolerance,

@@ -160,6 +160,8 @@ pub(super) fn saturation(subject: &Subject) -> Vec<String> {
 /// Says at which rate one run saturates, and why. The result is empty if the run had no ramp.
 fn describe_saturation(run: &Run) -> Vec<String> {
     let rate = |rate: u64| show(Unit::Rate, rate as f64);
+    const UNCLEAR: &str = "At that rate the backlog grew slowly, and a longer `--time` shows whether it \
+        levels off";
     let point = match run.saturation {
         None => return Vec::new(),
         Some(Saturation::Above(sustained)) => {
@@ -167,6 +169,12 @@ fn describe_saturation(run: &Run) -> Vec<String> {
                 "A constant load of {} is sustained, so the saturation point is above the ramp.",
                 rate(sustained)
             )];
+        }
+        Some(Saturation::Below(overloading)) if run.may_level_off => {
+            format!("perhaps at {} or below. {UNCLEAR}", rate(overloading))
+        }
+        Some(Saturation::Between { sustained, overloading }) if run.may_level_off => {
+            format!("above {}, and perhaps at {}. {UNCLEAR}", rate(sustained), rate(overloading))
         }
         Some(Saturation::Below(overloading)) => format!(
             "below the ramp: the backlog of requests keeps growing even at {}",

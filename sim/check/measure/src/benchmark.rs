@@ -91,6 +91,9 @@ pub struct Run {
     /// The saturation point, as confirmed by constant loads after the ramp.
     #[serde(skip)]
     pub saturation: Option<Saturation>,
+    /// Whether the backlog at that point grew so slowly that a longer trial may see it level off.
+    #[serde(skip)]
+    pub may_level_off: bool,
     /// How busy the simulated hardware was. If there is a saturation point, this was measured at
     /// that rate.
     #[serde(skip)]

@@ -21,7 +21,7 @@ const COUNTS: usize = 50;
 /// A trial lasts this many times the latency of an idle cluster, within the limits of `trial_time`.
 const TRIAL_LATENCIES: u32 = 60;
 /// An unclear trial is repeated for this many times as long.
-const RETRIAL_FACTOR: u32 = 4;
+pub const RETRIAL_FACTOR: u32 = 4;
 /// Under constant overload the backlog grows linearly, so the last part's mean is 1.8 times the
 /// third part's, and 1.29 times the fourth part's. A backlog that levels off stays below these
 /// smaller ratios.
@@ -45,23 +45,22 @@ pub enum Backlog {
     Runaway,
 }
 
-/// Decides whether the backlog of a constant load keeps growing. `trial` runs the load for the
-/// given time.
+/// How the backlog of a constant load develops. `trial` runs the load for the given time. A result of
+/// [`Backlog::Rising`] is unclear if the trial may not be repeated for longer.
 ///
 /// # Errors
 ///
 /// Returns the error of a failed trial.
-pub fn keeps_growing<E>(
+pub fn develops<E>(
     time: Duration,
+    may_repeat: bool,
     mut trial: impl FnMut(Duration) -> Result<Backlog, E>,
-) -> Result<bool, E> {
-    // Near its capacity, a server that batches takes long to settle, so repeat an unclear trial for
-    // longer.
-    let mut backlog = trial(time)?;
-    if backlog == Backlog::Rising {
-        backlog = trial(RETRIAL_FACTOR * time)?;
+) -> Result<Backlog, E> {
+    // Near its capacity, a server that batches takes long to settle.
+    match trial(time)? {
+        Backlog::Rising if may_repeat => trial(RETRIAL_FACTOR * time),
+        backlog => Ok(backlog),
     }
-    Ok(backlog != Backlog::Steady)
 }
 
 /// Classifies the backlog of a constant load during `period`. Each request is given as (time due,
@@ -207,6 +206,13 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
+    fn keeps_growing(
+        time: Duration,
+        trial: impl FnMut(Duration) -> Result<Backlog, ()>,
+    ) -> Result<bool, ()> {
+        Ok(develops(time, true, trial)? != Backlog::Steady)
+    }
+
     /// A server that takes up to `batch` waiting requests at once. That takes a sync, whose time
     /// varies by half and now and then is tenfold, and some work for each request.
     #[derive(Clone, Copy, Debug)]
@@ -223,7 +229,7 @@ mod tests {
                 seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
                 (seed >> 24) % bound.max(1)
             };
-            let ends = (Duration::from_secs(2) + time).as_nanos() as u64;
+            let ends = time.as_nanos() as u64;
             let mut arrivals = Arrivals::new((rate, rate), Time::ZERO);
             let due = std::iter::repeat_with(|| arrivals.next(&mut below).0);
             let due = Vec::from_iter(due.take_while(|at| *at < ends));
@@ -271,6 +277,26 @@ mod tests {
                 assert!(grows * 100 <= holds * 115, "{found:?}");
             }
             assert_eq!(queue.search(2 * capacity..=5_000, 5_000), Saturation::Below(2 * capacity));
+        }
+    }
+
+    #[test]
+    fn without_longer_trials_a_high_capacity_is_still_bracketed() {
+        for (sync_ms, work_us) in [(1, 50), (5, 80), (10, 100)] {
+            let (sync_ns, work_ns) = (sync_ms * MS, work_us * 1_000);
+            let queue = Queue { sync_ns, work_ns, batch: usize::MAX, travel_ns: MS };
+            let capacity = 1_000_000 / work_us;
+            for guess in [3_000, 9_000, 14_000, 30_000] {
+                let trial = |rate, time| Ok::<_, ()>(queue.trial(rate, time, guess));
+                let grows = |rate| {
+                    let backlog = develops(trial_time(Duration::ZERO), false, |it| trial(rate, it));
+                    backlog.map(|it| it != Backlog::Steady)
+                };
+                let found = search(1_000..=40_000, guess, grows).unwrap();
+                let Saturation::Between { sustained, overloading } = found else { panic!() };
+                assert!(sustained * 100 <= capacity * 105, "{queue:?}: {found:?}");
+                assert!(capacity * 90 <= overloading * 100, "{queue:?}: {found:?}");
+            }
         }
     }
 

@@ -86,7 +86,7 @@ fn a_wrong_argument_gets_an_error_that_says_what_to_write() {
         ("rehearse --accept step=disk-los", "`disk-loss`"),
         ("bench --load read=10%", "reads"),
         ("planted --sweep 1s --budget 1s", "cannot be used with"),
-        ("bench --outages good.scenario", "cannot be used with"),
+        ("bench --outages good.scenario", "takes deployment files, but no scenarios"),
         ("run --strict", "unexpected argument '--strict'"),
         ("sweep profiles/rights-that-end", "there is no scenario and no file"),
     ] {

@@ -65,7 +65,7 @@ fn the_headroom_ends_where_a_constant_load_breaks_the_limit() {
     let workdir = Workdir::new("headroom");
     let cluster = "--members 1 --disk bandwidth=4MB";
     let load = |rate: f64| format!("{cluster} --load {rate:.0}/s,reads=0%,size=8KB");
-    let found = bench(&workdir, &format!("{} --headroom 100ms --json", load(20.0)));
+    let found = bench(&workdir, &format!("{},p99=100ms --json", load(20.0)));
     let json = serde_json::Deserializer::from_str(&found.printed).into_iter().next();
     let json: serde_json::Value = json.unwrap().unwrap();
     let rows = json["subjects"][0]["headroom"]["conditions"].as_array().unwrap();
@@ -75,15 +75,16 @@ fn the_headroom_ends_where_a_constant_load_breaks_the_limit() {
     bench(&workdir, &load(20.0 * factor / 1.5)).has("write.p99_ns", 0.0..1e8);
     bench(&workdir, &load(20.0 * factor * 1.5)).has("write.p99_ns", 1e8..f64::MAX);
 
-    let slow = bench(&workdir, "--sync 20ms --members 1 --headroom 5ms");
+    let slow = bench(&workdir, "--sync 20ms --members 1 --load p99=5ms");
     slow.says(0, "This cluster has no headroom");
-    bench(&workdir, "--load clients=2 --headroom 5ms").says(2, "a --load with a constant rate");
+    bench(&workdir, "--load clients=2,p99=5ms").says(2, "and a constant rate");
+    bench(&workdir, "--load p99=5ms --outages").says(2, "--outages searches for no headroom");
 }
 
 #[test]
 fn a_kubernetes_cluster_grows_until_its_database_is_full() {
     let workdir = Workdir::new("headroom-nodes");
-    let load = "--members 1 --load kubernetes,nodes=20 --headroom 1s";
+    let load = "--members 1 --load kubernetes,nodes=20,p99=1s";
     bench(&workdir, &format!("{load} --flag quota-backend-bytes=31000000"))
         .says(0, "This cluster carries about 58 nodes")
         .says(0, "a larger `quota-backend-bytes`")

@@ -12,14 +12,16 @@ use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::Verdict;
 
 use super::load::{Load, Setup};
-use super::{inputs, variant};
-use crate::engine::{Case, Choice, Context, Goal, Usage, interrupt};
+use super::{cost, inputs, variant};
+use crate::engine::{Case, Choice, Context, Goal, Loaded, Usage, interrupt};
 
 /// etcd logs a request that takes longer than this.
 const USUAL_LIMIT: Duration = Duration::from_millis(100);
 /// A trial measures about this many requests, within the bounds of `TRIAL_MS`.
 const TRIAL_REQUESTS: u64 = 5_000;
 const TRIAL_MS: (u64, u64) = (1_000, 4_000);
+/// The usual number of trials under one condition: if a quota bounds the search, and if none does.
+const TRIALS: (f64, f64) = (2.0, 4.0);
 /// The search begins at the rate at which the busiest resource would be this busy.
 const FIRST_SHARE: f64 = 0.8;
 
@@ -64,17 +66,14 @@ impl Condition {
 ///
 /// # Errors
 ///
-/// If the user has `given` a limit, but the load cannot be raised or the world has real time.
-pub(super) fn limit(
-    given: Option<Duration>,
-    setup: &Setup,
-    choice: &Choice,
-) -> Result<Option<Duration>, Usage> {
+/// If the user has given a limit, but the load cannot be raised or the world has real time.
+pub(super) fn limit(setup: &Setup, choice: &Choice) -> Result<Option<Duration>, Usage> {
     let load = setup.load.clone().unwrap_or_default();
+    let given = load.p99_limit();
     let is_possible =
         *setup != Setup::default() && load.steady_rate().is_some() && choice.is_deterministic();
     if given.is_some() && !is_possible {
-        let why = "--headroom needs a simulated cluster, and a --load with a constant rate";
+        let why = "--load: `p99=` needs a simulated cluster and a constant rate";
         return Err(Usage(why.to_owned()));
     }
     let is_real = load.control_plane().is_some() || load.scraped().is_some();
@@ -103,15 +102,34 @@ impl Search<'_> {
         if self.load().has_writes() { "write" } else { "all" }
     }
 
-    /// Measures the load at a rate. Fails with a sentence if the run has measured nothing.
-    fn trial(&self, condition: Condition, rate: u64) -> Result<Subject, String> {
+    /// The scenario of a trial.
+    fn scenario(&self, condition: Condition, rate: u64) -> Result<Loaded, Usage> {
         let millis = (TRIAL_REQUESTS * 1_000 / rate).clamp(TRIAL_MS.0, TRIAL_MS.1);
         let (load, time) = (Some(self.load().at(rate)), Some(Duration::from_millis(millis)));
-        let scenario = Setup { load, time, ..self.setup.clone() }
-            .scenarios_under(condition, 0, self.context.registry)
-            .and_then(|placed| variant::benchmark(&placed[0].scenario, self.change))
-            .and_then(|scenario| variant::with_usual_disk(&scenario, self.choice))
-            .map_err(|Usage(why)| why)?;
+        let setup = Setup { load, time, ..self.setup.clone() };
+        let placed = setup.scenarios_under(condition, 0, self.context.registry)?;
+        variant::with_usual_disk(
+            &variant::benchmark(&placed[0].scenario, self.change)?,
+            self.choice,
+        )
+    }
+
+    /// Warns if the searches under these conditions, each from its rate, will take long.
+    fn warn(&self, searches: impl Iterator<Item = (Condition, u64)>) -> Result<(), Usage> {
+        let trials = if self.load().control_plane().is_some() { TRIALS.0 } else { TRIALS.1 };
+        let mut seconds = 0.0;
+        for (condition, rate) in searches {
+            seconds += trials * cost::seconds(&self.scenario(condition, rate)?.script, self.choice);
+        }
+        if let Some(warning) = cost::warning("The search for the headroom", seconds) {
+            self.context.monitor.note(&warning);
+        }
+        Ok(())
+    }
+
+    /// Measures the load at a rate. Fails with a sentence if the run has measured nothing.
+    fn trial(&self, condition: Condition, rate: u64) -> Result<Subject, String> {
+        let scenario = self.scenario(condition, rate).map_err(|Usage(why)| why)?;
         let record = Case { scenario: &scenario, seed: 1, choice: self.choice }.run();
         if interrupt::is_requested() {
             return Err(INTERRUPTED.to_owned());
@@ -167,10 +185,6 @@ impl Search<'_> {
         let busiest = subject.runs.iter().flat_map(|run| run.utilizations.iter().flatten());
         let share = busiest.map(|it| it.share).fold(0.01, f64::max);
         let first = if size.is_some() { most } else { (rate as f64 * FIRST_SHARE / share) as u64 };
-        let normal = self.row(Condition::Normal, [rate, first, most]);
-
-        // No disturbance is credited with more headroom than the healthy cluster has.
-        let most = normal.sustained().unwrap_or(rate);
         let members = load.cluster(&self.setup.cluster, 0)?.size();
         let others = [
             (Condition::MemberDown, members > 2),
@@ -178,8 +192,16 @@ impl Search<'_> {
             (Condition::Defragmentation, true),
             (Condition::Restart, size.is_some()),
         ];
-        let others = others.into_iter().filter(|(_, applies)| *applies && normal.found.is_ok());
-        let others = Vec::from_iter(others.map(|(condition, _)| condition));
+        let mut others = Vec::from_iter(others.iter().filter(|it| it.1).map(|it| it.0));
+        let all = others.iter().chain([&Condition::Normal]);
+        let start =
+            |it| if it == Condition::Defragmentation { rate } else { first.clamp(rate, most) };
+        self.warn(all.map(|it| (*it, start(*it))))?;
+        let normal = self.row(Condition::Normal, [rate, first, most]);
+
+        // No disturbance is credited with more headroom than the healthy cluster has.
+        let most = normal.sustained().unwrap_or(rate);
+        others.retain(|_| normal.found.is_ok());
         let work = |condition: &Condition| self.row(*condition, [rate, most, most]);
         let mut rows =
             self.context.workers().begin(Goal::default()).map(others.iter(), work, |_| false);

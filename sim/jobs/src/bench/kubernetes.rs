@@ -19,7 +19,8 @@ const PODS_PER_NODE: u64 = 30;
 /// The largest database that `preload` generates.
 const DATABASE_MAX: u64 = 2 << 30;
 
-const SETTINGS: [Legal; 7] = [
+const SETTINGS: [Legal; 8] = [
+    ("p99", ValueType::Duration, ANY),
     ("nodes", ValueType::Count, 1..=100_000),
     ("pods", ValueType::Count, 0..=1_000_000),
     ("pod-life", ValueType::Duration, ANY),

@@ -70,7 +70,8 @@ enum Kind {
 }
 
 /// The settings that `--load` accepts.
-const SETTINGS: [Legal; 11] = [
+const SETTINGS: [Legal; 12] = [
+    ("p99", ValueType::Duration, ANY),
     ("warm-up", ValueType::Duration, ANY),
     ("zone", ValueType::Text, ANY),
     ("reads", ValueType::Percent, ANY),
@@ -138,7 +139,7 @@ impl Placed {
 impl Load {
     /// Reads the words of `--load`: a rate (`500/s`), a ramp (`1000/s..20000/s`) or the name of a
     /// load (`check-perf-s`, `small`), and settings. These are those of `workload kv`,
-    /// `connections=`, `watchers=`, `warm-up=` and `zone=`. Or they are `kubernetes` with its settings,
+    /// `connections=`, `watchers=`, `warm-up=`, `p99=` and `zone=`. Or they are `kubernetes` with its settings,
     /// or two files with scrapes of a member's `/metrics`, whose figures the settings then replace.
     ///
     /// # Errors
@@ -198,6 +199,11 @@ impl Load {
     /// The requests per second, if they are constant.
     pub(super) fn steady_rate(&self) -> Option<u64> {
         if let Value::Rate(rate) = self.rate { self.is_steady().then_some(rate) } else { None }
+    }
+
+    /// The limit on the p99 latency up to which the user wants the load raised.
+    pub(super) fn p99_limit(&self) -> Option<Duration> {
+        self.settings.duration("p99")
     }
 
     /// The same load at another rate, after a short warm-up.

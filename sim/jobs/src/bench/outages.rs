@@ -305,6 +305,9 @@ impl Experiment<'_> {
 /// If the load is not steady or has no writes, the options do not describe a cluster that etcd
 /// accepts, its world is not available, or the output directory cannot be opened.
 pub fn outages(context: &Context, options: &OutageOptions) -> Result<Measured<Report>, Usage> {
+    if options.load.p99_limit().is_some() {
+        return Err(Usage("--load: --outages searches for no headroom; leave out `p99=`".into()));
+    }
     let plan = Plan::of(context, options)?;
     let settings = plan.settings()?;
     let choice = Choice::new(context)?;

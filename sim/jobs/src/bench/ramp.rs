@@ -10,15 +10,20 @@ use detsim::language::Script;
 use detsim::language::ast::{Action, Line, Named, Statement};
 use detsim::language::value::Value;
 use detsim::measure::benchmark::Run;
-use detsim::measure::saturation::{self, Backlog, keeps_growing, trial_time};
+use detsim::measure::saturation::{self, Backlog, RETRIAL_FACTOR, develops, trial_time};
 use detsim::run::measure::{backlog, idle_latency, measurement, period};
 use detsim_outcomes::run_summary::RunSummary;
 use detsim_record::{Ending, RunRecord, Verdict};
 
-use super::usual_error;
+use super::{cost, usual_error};
 
 /// A constant load begins this long after the faults that precede it, so that elections are over.
 const RECOVERY: Duration = Duration::from_secs(10);
+/// An unclear trial is not repeated for longer if that would cost more CPU seconds than this. Such a
+/// run would also need gigabytes of memory.
+const RETRIAL_CPU_S_MAX: f64 = 30.0;
+/// The usual cost of a search in trials at its first rate, without and with longer ones.
+const TRIALS: (f64, f64) = (3.0, 6.0);
 /// Substrings of the errors that overload can cause. Any other frequent error means that the
 /// measurement is not valid. Clients see only these texts. `leader` covers the errors about a lost
 /// or changed leader, because overload can cause elections.
@@ -129,6 +134,13 @@ impl Ramp {
         script
     }
 
+    /// Builds the trial of a `rate`. It lasts `time` with its warm-up, in which the backlog counts too.
+    /// If the user has asked for more than the `least` time, it is longer by the difference.
+    fn trial(&self, rate: u64, time: Duration, least: Duration) -> Script {
+        let measured = time.saturating_sub(self.warm_up).max(time / 2);
+        self.constant(rate, measured + self.time.saturating_sub(least)).lenient()
+    }
+
     /// Measures the backlog of requests in a run at a constant rate. A run that was stopped early
     /// for lack of memory still counts if it has lasted for the `least` time.
     fn backlog(&self, record: &RunRecord, least: Duration) -> Result<Backlog, Unconfirmed> {
@@ -164,16 +176,20 @@ impl Ramp {
     ) -> Result<(), Unconfirmed> {
         let least = trial_time(idle_latency(&ramp_record.history, self.warm_up));
         let guess = saturation::guess(&run.ramp);
+        let cost_of = |rate, time| cost::seconds(&self.trial(rate, time, least), choice);
+        let may_repeat = |rate| cost_of(rate, RETRIAL_FACTOR * least) <= RETRIAL_CPU_S_MAX;
+        let first = guess.clamp(*self.rates.start(), *self.rates.end());
+        let seconds = cost_of(first, least) * if may_repeat(first) { TRIALS.1 } else { TRIALS.0 };
+        if let Some(warning) = cost::warning("The search for the saturation point", seconds) {
+            context.monitor.note(&warning);
+        }
         let mut bounds = Bounds::default();
         let found = saturation::search(self.rates.clone(), guess, |rate| {
             let mut last_trial = None;
-            let is_overloaded = keeps_growing(least, |time| {
-                // If the user has asked for more than the least time, each trial is longer by the
-                // difference.
-                let time = time + self.time.saturating_sub(least);
+            let backlog = develops(least, may_repeat(rate), |time| {
                 // Free the previous record before the next one grows, because each can be large.
                 last_trial = None;
-                let trial = self.setup.with_script(self.constant(rate, time).lenient());
+                let trial = self.setup.with_script(self.trial(rate, time, least));
                 let record = last_trial
                     .insert(Case { scenario: &trial, seed: ramp_record.seed, choice }.run());
                 if interrupt::is_requested() {
@@ -186,10 +202,13 @@ impl Ramp {
                     why: format!("The saturation point is unknown. At a constant {rate}/s: {why}"),
                 })
             })?;
+            let is_overloaded = backlog != Backlog::Steady;
             *(if is_overloaded { &mut bounds.overloading } else { &mut bounds.sustained }) =
                 Some(rate);
             context.monitor.note(&bounds.to_string());
             if is_overloaded {
+                // Each overloading rate is lower than the earlier ones.
+                run.may_level_off = backlog == Backlog::Rising && !may_repeat(rate);
                 run.utilizations =
                     last_trial.and_then(|record| measurement(&record.history).utilizations);
             }

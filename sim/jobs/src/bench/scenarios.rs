@@ -11,7 +11,6 @@ use crate::engine::{
     self, About, Campaign, Choice, Context, Files, Keep, Loaded, Seeds, Series, Store, Usage,
     interrupt, shown,
 };
-use detsim::capability::Capability;
 use detsim::language::Script;
 use detsim::language::flags::SERVER;
 use detsim::measure::benchmark::{Mark, Run, Subject};
@@ -57,9 +56,6 @@ pub struct Options {
     pub seeds: Option<Seeds>,
     /// The changes with which everything is measured again.
     pub variants: Vec<Variant>,
-    /// The limit on the p99 latency up to which the load is raised, to find the headroom. `None` finds
-    /// it only for a load that describes a real cluster.
-    pub headroom: Option<Duration>,
     /// Whether all scenarios are compared with the first.
     pub compare: bool,
     /// The `figures.json` of an earlier measurement, with which these figures are compared.
@@ -363,8 +359,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     let (cases, mut subjects) = options.cases(context, &scenarios)?;
     let scenarios = Vec::from_iter(scenarios.iter().map(|placed| placed[0].scenario.clone()));
     let policy = context.criteria.policy_of_selection(&scenarios, &options.scenarios)?;
-    let limits =
-        cases.iter().map(|case| headroom::limit(options.headroom, &case.setup, &case.choice));
+    let limits = cases.iter().map(|case| headroom::limit(&case.setup, &case.choice));
     let limits: Vec<Option<Duration>> = limits.collect::<Result<_, _>>()?;
     let stored = match &options.baseline {
         Some(file) => baselines(file, &subjects).in_file(file).about("--baseline")?,
@@ -372,7 +367,7 @@ pub fn bench(context: &Context, options: &Options) -> Result<Measured<Report>, U
     };
     let campaign = open(context, policy, cases.iter().all(|case| case.choice.is_deterministic()))?;
     let seeds = options.seeds(context, &cases);
-    if let Some(warning) = cost_warning(&cases, seeds) {
+    if let Some(warning) = cost_warning(&cases, seeds, limits.iter().any(Option::is_some)) {
         context.monitor.note(&warning);
     }
     let Outcomes { mut runs, mut unconfirmed } =
@@ -431,15 +426,14 @@ fn cases_of_figures(report: &Report) -> Vec<RunSummary> {
     cases
 }
 
-/// A warning for the user, if the simulations are expected to take long.
-fn cost_warning(cases: &[Case], seeds: Seeds) -> Option<String> {
-    let mut per_seed_s = 0.0;
-    for case in cases.iter().filter(|case| case.choice.is_deterministic()) {
-        // Of the simulated worlds, only the sandbox has cores.
-        let share = if case.choice.kind().has(Capability::Cores) { 1.0 } else { cost::LOOP_SHARE };
-        per_seed_s += cost::seconds(&case.scenario().script) * share;
-    }
-    cost::warning(seeds.count().unwrap_or(1) as f64 * per_seed_s)
+/// A warning for the user, if the simulations are expected to take long. The cost of a search depends
+/// on what they measure, so each search gives a warning of its own.
+fn cost_warning(cases: &[Case], seeds: Seeds, has_headroom: bool) -> Option<String> {
+    let has_search = has_headroom || cases.iter().any(|case| Ramp::of(case.scenario()).is_some());
+    let what = if has_search { "The runs before the search" } else { "This" };
+    let costs = cases.iter().map(|case| cost::seconds(&case.scenario().script, &case.choice));
+    let warning = cost::warning(what, seeds.count().unwrap_or(1) as f64 * costs.sum::<f64>())?;
+    Some(warning + " To reduce that, use fewer --seeds or a shorter --time.")
 }
 
 /// The test cases that a measurement gives.

@@ -91,6 +91,11 @@ struct LoadArgs {
     /// `before.txt,after.txt` are two saved copies of one member's `/metrics`. They give the load, the
     /// members, the round trips, the disk and the database, unless options do. `interval=60s` is the
     /// time between them, which by default the files' times show.
+    ///
+    /// `p99=50ms` finds the headroom: the factor by which a constant load can grow until the p99 latency
+    /// of writes exceeds that time. It is also found with one member down, and during a backup and a
+    /// defragmentation. The default is 100ms if a real server gets the load of `kubernetes` or of
+    /// scrapes. `p99=0s` turns the search off.
     #[arg(long, value_name = "SETTINGS", value_delimiter = ',')]
     load: Vec<String>,
     /// For how long the load is measured. Default: 10s.
@@ -100,16 +105,6 @@ struct LoadArgs {
     /// `--tolerate`, but at most 10m with `--server`.
     #[arg(long, value_parser = time)]
     time: Option<Duration>,
-    /// Find the factor by which the load can grow until the p99 latency of writes exceeds this.
-    ///
-    /// It is also found with one member down, and during a backup and a defragmentation. Default:
-    /// 100ms if a real server gets the load of `kubernetes` or of scrapes. `0s` turns the search off.
-    #[arg(long, value_name = "TIME", value_parser = any_time)]
-    headroom: Option<Duration>,
-}
-
-fn any_time(text: &str) -> Result<Duration, Usage> {
-    if text == "0s" { Ok(Duration::ZERO) } else { time(text) }
 }
 
 #[derive(Args, Debug)]
@@ -217,7 +212,7 @@ impl ClusterArgs {
 #[derive(Args, Debug, Default, PartialEq)]
 #[command(next_help_heading = "Outages and election timeouts")]
 #[group(conflicts_with_all = [
-    "leader", "variant", "compare", "baseline", "endpoints", "headroom"
+    "leader", "variant", "compare", "baseline", "endpoints"
 ])]
 struct OutageArgs {
     /// Measure the outages after faults.
@@ -360,7 +355,7 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let context =
         &configured_for_document(context, &[&command.world, &command.job, &command.running])?;
     let Bench { mut scenarios, seeds, outages, comparison, .. } = command;
-    let LoadArgs { load: words, time, headroom } = command.load;
+    let LoadArgs { load: words, time } = command.load;
     let load = (!words.is_empty()).then(|| Load::read(&words)).transpose()?;
     let format = command.job.format();
     let csv = command.csv.as_deref();
@@ -369,7 +364,7 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
     let has_outages = outages != OutageArgs::default();
     let changes_inputs = comparison.variant.iter().any(|text| variant::changes_inputs(text));
     // Without any such option, deployment files are a scenario with a load of its own.
-    if setup != Setup::default() || has_outages || changes_inputs || headroom.is_some() {
+    if setup != Setup::default() || has_outages || changes_inputs {
         setup.cluster.deployed = Deployed::read(&scenarios)?;
         scenarios.retain(|_| setup.cluster.deployed.is_none());
         if scenarios.is_empty() && !has_outages {
@@ -398,7 +393,6 @@ fn measure_cluster(context: &Context, command: Bench) -> Result<u8, Usage> {
         variants: variants.collect::<Result<_, _>>()?,
         setup,
         seeds,
-        headroom,
         compare: comparison.compare,
         baseline: comparison.baseline,
         tolerance_per_10k: comparison.tolerance,

@@ -172,21 +172,24 @@ impl Control<'_> {
 
     /// The generation that a member enters by a restore from this origin. It is the newest cluster
     /// with that origin, unless the member has entered that one before: its second restore begins
-    /// another cluster.
+    /// another cluster. So does a restore after all members have left that cluster.
     fn find_or_create_cluster(
         &mut self,
         index: MemberIndex,
         origin: Origin,
         names: &[String],
     ) -> usize {
-        let Generations { origins, contents, .. } = &mut self.cluster.generations;
         let restored = &mut self.history.restored;
-        assert_eq!(origins.len(), restored.len());
-        if let Some(at) = origins.iter().rposition(|known| *known == origin)
-            && restored[at].entered.iter().all(|(member, _)| *member != index)
-        {
-            return at + 1;
+        assert_eq!(self.cluster.generations.origins.len(), restored.len());
+        if let Some(at) = self.cluster.generations.origins.iter().rposition(|it| *it == origin) {
+            let mut entered = restored[at].entered.iter().map(|(member, _)| *member);
+            if entered.clone().all(|member| member != index)
+                && entered.any(|member| self.cluster[member].membership.generation == at + 1)
+            {
+                return at + 1;
+            }
         }
+        let Generations { origins, contents, .. } = &mut self.cluster.generations;
         restored.push(Restored {
             saved: origin.saved,
             bumped: origin.bumped,

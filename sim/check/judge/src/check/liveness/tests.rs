@@ -114,10 +114,15 @@ fn a_compaction_excuses_the_end_of_an_observer_that_it_precedes() {
 
 #[test]
 fn only_an_observer_that_may_lack_permissions_is_ended_without_an_error() {
-    for (user, is_enabled, passes) in
-        [("anna", true, true), ("root", true, false), ("boss", true, false), ("anna", false, false)]
-    {
+    for (user, is_enabled, token_ttl_s, passes) in [
+        ("anna", true, 300, true),
+        ("root", true, 300, false),
+        ("root", true, 2, true),
+        ("boss", true, 300, false),
+        ("anna", false, 300, false),
+    ] {
         let mut script = led();
+        script.history.settings.auth_token_ttl_s = token_ttl_s;
         let mut calls = vec![AuthCall::RoleAdd { role: "root".to_owned() }];
         for (user, is_root) in [("root", true), ("boss", true), ("anna", false)] {
             let [user, role, password] = [user, "root", "secret"].map(str::to_owned);

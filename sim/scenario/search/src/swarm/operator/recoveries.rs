@@ -172,6 +172,8 @@ impl Operator {
             say!(self: "put last v via=n{survivor}", "wait {time}", "{how} {who}");
             self.cluster.up = [survivor].into();
         } else {
+            // A follower learns of a commit after the client does, but before it serves a read.
+            self.expect_keys(survivor, &self.keys.clone(), "");
             if !others.is_empty() {
                 self.end(&others);
             }
@@ -186,7 +188,8 @@ impl Operator {
             self.verify();
         }
         let how = self.stream.pick(&["stop", "kill"]);
-        say!(self: "{how} n{survivor}", "start n{survivor}");
+        // A member's ID depends on the second of its addition, and a removed ID cannot return.
+        say!(self: "{how} n{survivor}", "wait 1s", "start n{survivor}");
         self.await_service();
         if !others.is_empty() && self.stream.one_in(2) {
             let host = self.any_of(&others);

@@ -90,7 +90,7 @@ fn failure<'a>(
 
 /// Whether an operation observes an election whose leader it may not be allowed to read, for lack of
 /// a permission or of a valid token. etcd refuses such an observer by ending its stream without an
-/// error. It never refuses root.
+/// error. Root lacks no permission, but its token can become invalid too.
 fn may_be_refused_observer(
     health: &Health<'_>,
     internals: Option<&Internals>,
@@ -119,8 +119,8 @@ fn may_be_refused_observer(
         || changes.any(|it| !it.precedes(login) && !operation.precedes(it));
     let prefix = Blob([&name.0[..], b"/"].concat().into());
     uses_authentication(history)
-        && !is_root
-        && (may_be_invalid || authorization::may_lack_read(internals, health, operation, &prefix))
+        && (may_be_invalid
+            || (!is_root && authorization::may_lack_read(internals, health, operation, &prefix)))
 }
 
 /// The report on an external cluster, whose faults are not recorded. Its errors become remarks

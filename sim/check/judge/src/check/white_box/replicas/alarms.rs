@@ -1,7 +1,7 @@
-//! Checks the alarms that members raise by themselves. CORRUPT is right only if members differ. The
-//! module `space` checks NOSPACE.
+//! Checks the alarms that members raise by themselves. CORRUPT is right only if members differ, or if
+//! a file is damaged. The module `space` checks NOSPACE.
 
-use detsim_record::{Alarm, Call, Command, Committed, Internals, Rule};
+use detsim_record::{Alarm, Call, Command, Committed, History, Internals, Rule};
 
 use crate::check::report::Report;
 
@@ -14,8 +14,14 @@ pub(super) fn raised(log: &[Committed], alarm: Alarm) -> impl Iterator<Item = (&
     })
 }
 
-/// Reports each CORRUPT alarm that a member raised by itself, unless members `may_differ`.
-pub(super) fn check_corrupt(internals: &Internals, may_differ: bool, report: &mut Report) {
+/// Reports each CORRUPT alarm that a member raised by itself, unless members `have_differed` or a
+/// fault has damaged a file. A member that finds damage raises the alarm before it serves a wrong byte.
+pub(super) fn check_corrupt(
+    history: &History,
+    internals: &Internals,
+    have_differed: bool,
+    report: &mut Report,
+) {
     let why = if internals.is_inferred {
         "no fault has damaged a member's files"
     } else {
@@ -23,7 +29,7 @@ pub(super) fn check_corrupt(internals: &Internals, may_differ: bool, report: &mu
     };
     for (entry, member) in raised(&internals.committed, Alarm::Corrupt) {
         report.count(&[Rule::FalseAlarm], 1);
-        if !may_differ {
+        if !have_differed && !history.facts().faults.has_damaged(entry.at) {
             let text = format!(
                 "entry {} raises a CORRUPT alarm for member {member:x}, although {why}",
                 entry.index

@@ -15,7 +15,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use detsim_record::{
-    Applied, Body, Call, CheckReport, History, Internals, Operation, Reason, Rule, Sample, Time,
+    Applied, Body, Call, CheckReport, History, Internals, Operation, Reason, Rule, Sample,
 };
 use detsim_spec::model::Model;
 
@@ -43,7 +43,7 @@ pub(in crate::check) fn check(
             let from_model = against_model(history, internals, health, &mut report);
             let have_differed =
                 check_digests(history, internals, &from_model.differences, health, &mut report);
-            alarms::check_corrupt(internals, have_differed, &mut report);
+            alarms::check_corrupt(history, internals, have_differed, &mut report);
             from_model.report(history, health, &mut report);
         }
         None => {
@@ -52,8 +52,7 @@ pub(in crate::check) fn check(
                 "state at every applied index: this world records no internal state",
             );
             if let Some(log) = log {
-                let is_damaged = history.facts().faults.has_damaged(Time::NEVER);
-                alarms::check_corrupt(log.internals, is_damaged, &mut report);
+                alarms::check_corrupt(history, log.internals, false, &mut report);
                 expiries::check_inferred(log, health, &mut report);
             }
         }
